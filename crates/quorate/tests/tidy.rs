@@ -21,8 +21,17 @@ use workspace::Workspace;
 
 /// Whether a crate may use sockets, files, clocks, threads and system randomness.
 fn does_io(name: &str) -> bool {
-    const OTHERS: [&str; 8] =
-        ["runtime", "admin", "bulk", "http1", "server", "client", "mapreduce", "crawler"];
+    const OTHERS: [&str; 9] = [
+        "runtime",
+        "management",
+        "admin",
+        "bulk",
+        "http1",
+        "server",
+        "client",
+        "mapreduce",
+        "crawler",
+    ];
     name.ends_with("-service") || is_command_line(name) || OTHERS.contains(&name)
 }
 
@@ -134,8 +143,11 @@ fn the_runtime_names_no_service() {
 
 #[test]
 fn the_modules_of_the_runtime_form_no_cycle() {
-    let cycle = modules::cycle(&Workspace::load().crates["runtime"]);
-    assert_eq!(cycle, None, "move what they share into a lower module; `lib.rs` shows the order");
+    let workspace = Workspace::load();
+    for name in ["runtime", "management"] {
+        let cycle = modules::cycle(&workspace.crates[name]);
+        assert_eq!(cycle, None, "{name}: move what they share into a lower module; see `lib.rs`");
+    }
 }
 
 #[test]

@@ -183,7 +183,7 @@ impl Catalog {
     }
 
     /// A configured member's entry in the member list.
-    pub(crate) fn member(self, member: &MemberAddress) -> Member {
+    pub fn member(self, member: &MemberAddress) -> Member {
         let of_service =
             |service: &Descriptor| Some((service.name.into(), (service.published)(member)?));
         let mut published: BTreeMap<_, _> = self.services().filter_map(of_service).collect();
@@ -192,7 +192,7 @@ impl Catalog {
     }
 
     /// Returns a member's client address for each service.
-    pub(crate) fn client_addresses(self, member: &Member) -> BTreeMap<String, String> {
+    pub fn client_addresses(self, member: &Member) -> BTreeMap<String, String> {
         let address = |service: &Descriptor| {
             let address = member.published.get(service.name)?.rsplit(';').next()?;
             check_address(address).ok()?;

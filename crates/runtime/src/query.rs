@@ -80,7 +80,7 @@ pub fn is_of_one_node(key: &str) -> bool {
 }
 
 /// Merges the responses of several services by concatenating lists and summing numbers.
-pub(crate) fn merge(answers: impl IntoIterator<Item = Value>) -> Option<Value> {
+pub fn merge(answers: impl IntoIterator<Item = Value>) -> Option<Value> {
     answers.into_iter().reduce(|mut all, more| {
         if let (Value::Object(all), Value::Object(more)) = (&mut all, more) {
             for (key, more) in more {

@@ -128,7 +128,7 @@ pub struct ConnectionThread(Remote<()>);
 impl ConnectionThread {
     /// Starts the configured number of threads. If no number is configured, it is derived from the
     /// number of cores.
-    pub(crate) fn start_all(configured: Option<u8>) -> io::Result<Vec<Self>> {
+    pub fn start_all(configured: Option<u8>) -> io::Result<Vec<Self>> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         (0..configured.map_or(default_count(cores), usize::from)).map(|_| Self::start()).collect()
     }

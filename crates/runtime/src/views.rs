@@ -23,13 +23,14 @@ use crate::members::{Link, LinkEvent, Links};
 use crate::os::since_boot;
 use crate::status::{GroupStatus, NodeStatus, ViewStatus};
 
-pub(crate) const GROUP: GroupId = GroupId(3);
+/// The Raft group that keeps the views.
+pub const GROUP: GroupId = GroupId(3);
 
 type Listener = Box<dyn Fn(ViewUpdate)>;
 
 /// The replicas' access to the group.
 #[derive(Clone)]
-pub(crate) struct ViewService {
+pub struct ViewService {
     node: NodeId,
     queue: RequestQueue<ViewServerInput>,
     lease: Rc<RefCell<SharedLease>>,
@@ -61,14 +62,15 @@ struct Adapter {
 }
 
 impl ViewService {
-    pub(crate) fn new(node: NodeId, inbox: &Inbox) -> Self {
+    /// Creates the service. It has no group until it is hosted or connected.
+    pub fn new(node: NodeId, inbox: &Inbox) -> Self {
         let lease = Rc::new(RefCell::new(SharedLease::new(node, LeaseTerms::default())));
         let (replicas, latest) = Default::default();
         Self { node, queue: inbox.requests(GROUP), lease, replicas, latest }
     }
 
     /// Runs the group on a member.
-    pub(crate) fn host(self, groups: &mut GroupBuilder<'_>, links: &Links) -> io::Result<()> {
+    pub fn host(self, groups: &mut GroupBuilder<'_>, links: &Links) -> io::Result<()> {
         let (server, queue) = (
             ViewServer::new(self.node, LeaseTerms::default(), first_request()?),
             self.queue.clone(),
@@ -91,7 +93,7 @@ impl ViewService {
     }
 
     /// Connects a worker to the group.
-    pub(crate) fn connect(self, groups: &mut GroupBuilder<'_>, links: &Links) {
+    pub fn connect(self, groups: &mut GroupBuilder<'_>, links: &Links) {
         let views = self.clone();
         let link = links.open(GROUP, move |event| {
             if let LinkEvent::Message(_, body) = event

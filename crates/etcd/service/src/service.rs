@@ -23,8 +23,8 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::level::{BOUNDED_WORK, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Port;
-use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::random_u64;
+use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };

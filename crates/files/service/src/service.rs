@@ -18,8 +18,8 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{Inbox, first_request};
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
-use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::random_u64;
+use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };

@@ -13,9 +13,9 @@ use quorate_runtime::config::{ConfigError, NodeConfig, units};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::level::BOUNDED_WORK;
-use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::query::Query;
+use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };

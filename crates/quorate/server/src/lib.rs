@@ -8,7 +8,7 @@ mod services;
 mod settings;
 mod zoo_cfg;
 
-use quorate_runtime::serve::Setup;
+use quorate_management::serve::Setup;
 
 pub use config::ServeConfig;
 pub use managed::{NewNode, OFFSET_MAX};
@@ -17,13 +17,18 @@ pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
 pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
 pub use quorate_jobs_service::{can_close_ports, enter_task};
+pub use quorate_management::calls::MemberListed;
+pub use quorate_management::offline::{
+    Bootstrap, BootstrapError, ChainLog, LogEnd, OfflineError, RecoverError, Recovery, Survivor,
+    rejoin,
+};
+pub use quorate_management::serve::{Ended, Stop};
 pub use quorate_redis_service::{
     CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus,
     run_replica as run_redis_replica,
 };
 pub use quorate_runtime::address::host_of;
 pub use quorate_runtime::budget::{MeterStatus, Plan, Unit as MeterUnit};
-pub use quorate_runtime::calls::MemberListed;
 pub use quorate_runtime::chains::Directory as ChainDirectory;
 pub use quorate_runtime::config::{
     AdminAccess, BudgetConfig, ConfigError, DashboardEdits, MemberAddress, ShareConfig,
@@ -33,12 +38,7 @@ pub use quorate_runtime::disk::{DataDir, DataDirError, LockError, RealDisk, abso
 pub use quorate_runtime::error::ServeError;
 pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
-pub use quorate_runtime::offline::{
-    Bootstrap, BootstrapError, ChainLog, LogEnd, OfflineError, RecoverError, Recovery, Survivor,
-    rejoin,
-};
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
-pub use quorate_runtime::serve::{Ended, Stop};
 pub use quorate_runtime::status::{
     ClockStatus, DiskState, GroupStatus, SettingsStatus, Stats, TimeSource, ViewStatus,
     WritesStatus, seconds_between,
@@ -53,7 +53,7 @@ pub use zoo_cfg::ZooCfg;
 /// The status of a node and its services.
 pub type NodeStatus = quorate_runtime::status::NodeStatus<ServicesStatus>;
 /// The status of a cluster and its services.
-pub type ClusterStatus = quorate_runtime::calls::ClusterStatus<NodeStatus>;
+pub type ClusterStatus = quorate_management::calls::ClusterStatus<NodeStatus>;
 
 /// Runs a node until `stop` completes or its role changes.
 pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<Ended, ServeError> {
@@ -71,7 +71,7 @@ pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<E
         plan: config.plan(None),
         open_admin: &|node| quorate_admin::open(node, WEB),
     };
-    quorate_runtime::serve::serve(&setup, Box::pin(stop))
+    quorate_management::serve::serve(&setup, Box::pin(stop))
 }
 
 /// Serves one of the dashboard's static files.

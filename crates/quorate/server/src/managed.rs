@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use quorate_runtime::enrolment::{Applicant, TlsFolder, Welcome};
+use quorate_management::enrolment::{Applicant, TlsFolder, Welcome};
 use quorate_runtime::set_up::SetUp;
 use serde_json::{Map, Value, json};
 

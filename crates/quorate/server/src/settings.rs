@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorate_runtime::settings::{self, Settings, Values};
+use quorate_management::settings::{self, Settings, Values};
 use quorate_runtime::status::SettingsStatus;
 use serde_json::{Value, json};
 

@@ -17,7 +17,7 @@ use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::Port;
-use quorate_runtime::offline::read_snapshot;
+use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use quorate_runtime::serve::NodeHandle;
+use quorate_management::serve::NodeHandle;
 use tokio::time::timeout;
 
 use super::{AdminHandle, Unavailable, error_response};

@@ -5,7 +5,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
-use quorate_runtime::timekeeping::ConfirmError;
+use quorate_management::timekeeping::ConfirmError;
 
 use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
 

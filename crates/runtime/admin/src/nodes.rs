@@ -10,8 +10,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use quorate_contracts::NodeId;
-use quorate_runtime::roles::{Operation, OperationError};
-use quorate_runtime::serve::NodeHandle;
+use quorate_management::roles::{Operation, OperationError};
+use quorate_management::serve::NodeHandle;
 
 use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
 

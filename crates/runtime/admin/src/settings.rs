@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use bytes::Bytes;
+use quorate_management::settings::{self, Values};
 use quorate_runtime::records::RecordError;
-use quorate_runtime::settings::{self, Values};
 use serde_json::json;
 
 use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};

@@ -11,7 +11,7 @@ const BACKLOG_BYTES_MIN: usize = 16 << 20;
 
 /// The memory that the buffers may use together.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Buffers(pub(super) u64);
+pub struct Buffers(pub(super) u64);
 
 impl Buffers {
     /// Lowers `bytes` to a fraction of the memory.
@@ -27,7 +27,7 @@ impl Buffers {
     }
 
     /// Limits a log's batches, and the entries that it reads at a start.
-    pub(crate) fn fit_storage(self, options: &mut StorageOptions) {
+    pub fn fit_storage(self, options: &mut StorageOptions) {
         self.fit(&mut options.batch_bytes, 32);
         self.fit(&mut options.tail_bytes, 8);
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use crate::os::{open_files, release_free_memory, resident_bytes};
 use crate::sync::{Mutex, lock};
 
-pub(crate) use buffers::Buffers;
+pub use buffers::Buffers;
 use meter::Pool;
 pub use meter::{Meter, MeterStatus, Taken, Unit};
 pub use plan::{Claim, Plan, Share, Weights};
@@ -100,12 +100,12 @@ impl Budgets {
     }
 
     /// The sizes of the log's buffers.
-    pub(crate) fn buffers(&self) -> Buffers {
+    pub fn buffers(&self) -> Buffers {
         Buffers(self.0.plan.reserve.memory_bytes)
     }
 
     /// Feeds the meters of the node's process, and returns memory to the system when data shrinks.
-    pub(crate) async fn watch(self) {
+    pub async fn watch(self) {
         let Resources { memory_bytes, descriptors, .. } = self.0.plan.resources;
         let memory = self.meter(NODE, "memory", Unit::Bytes, memory_bytes);
         let files = self.meter(NODE, "descriptors", Unit::Descriptors, descriptors as u64);

@@ -38,7 +38,8 @@ impl Directory {
         Self::of_service(data_dir, chain.name)
     }
 
-    pub(crate) fn of_service(data_dir: &Path, service: &str) -> Self {
+    /// Like [`Self::new`], by the name of the chain's service.
+    pub fn of_service(data_dir: &Path, service: &str) -> Self {
         Self(data_dir.join(service))
     }
 
@@ -78,7 +79,7 @@ impl Directory {
     }
 
     /// Returns the identity of the replica's log, creating the directory if it is missing.
-    pub(crate) fn open(&self, node: Identity) -> io::Result<Identity> {
+    pub fn open(&self, node: Identity) -> io::Result<Identity> {
         match self.identity(node)? {
             Some(identity) => Ok(identity),
             None => self.create(node).map_err(|error| self.locate(&error)),

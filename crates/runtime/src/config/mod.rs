@@ -265,13 +265,13 @@ impl NodeConfig {
     }
 
     /// The interval between comparisons of digests, unless they are off.
-    pub(crate) fn digest_interval(&self) -> Option<Duration> {
+    pub fn digest_interval(&self) -> Option<Duration> {
         let interval = Duration::from_millis(self.digest_interval_ms.unwrap_or(60_000));
         Some(interval).filter(|interval| !interval.is_zero())
     }
 
     /// How long a graceful shutdown waits for transfers.
-    pub(crate) fn shutdown_grace(&self) -> Duration {
+    pub fn shutdown_grace(&self) -> Duration {
         Duration::from_millis(self.shutdown_grace_ms.unwrap_or(60_000))
     }
 
@@ -388,7 +388,7 @@ impl NodeConfig {
     }
 
     /// Reads the members' shared secret, if one is configured.
-    pub(crate) fn member_secret(&self) -> Result<Option<Vec<u8>>, ConfigError> {
+    pub fn member_secret(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.member_secret_file else { return Ok(None) };
         let text = std::fs::read(path)
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error })?;
@@ -402,7 +402,7 @@ impl NodeConfig {
     }
 
     /// The storage options for this node's logs.
-    pub(crate) fn storage(&self) -> quorate_storage::StorageOptions {
+    pub fn storage(&self) -> quorate_storage::StorageOptions {
         quorate_storage::StorageOptions {
             segment_bytes: self.segment_bytes,
             reserve_bytes: self.log_reserve_bytes,

@@ -53,7 +53,8 @@ const LIFE: &str = "recovered-";
 
 /// A new incarnation of a data directory that is still being written.
 #[derive(Debug)]
-pub(crate) struct Generation {
+pub struct Generation {
+    /// The identity that the directory will have.
     pub identity: Identity,
     name: String,
     home: PathBuf,
@@ -61,7 +62,7 @@ pub(crate) struct Generation {
 
 impl Generation {
     /// The log directory of the new incarnation.
-    pub(crate) fn log(&self) -> PathBuf {
+    pub fn log(&self) -> PathBuf {
         self.home.join("log")
     }
 }
@@ -142,7 +143,7 @@ impl DataDir {
 
     /// Generates the identity of a new data directory. The directory cannot be used until
     /// [`Self::seal`] is called.
-    pub(crate) fn prepare(
+    pub fn prepare(
         path: &Path,
         cluster: ClusterId,
         node: NodeId,
@@ -158,7 +159,7 @@ impl DataDir {
     }
 
     /// Turns a prepared directory into a usable data directory.
-    pub(crate) fn seal(path: &Path, identity: Identity) -> Result<(), DataDirError> {
+    pub fn seal(path: &Path, identity: Identity) -> Result<(), DataDirError> {
         Self::identify(path, identity, String::new(), MemberState::default())
     }
 
@@ -239,7 +240,7 @@ impl DataDir {
     }
 
     /// Stores the node's other role for its next start, after the roster that gives it that role.
-    pub(crate) fn switch(&self, is_worker: bool, roster: &Roster) -> Result<(), DataDirError> {
+    pub fn switch(&self, is_worker: bool, roster: &Roster) -> Result<(), DataDirError> {
         let io = |error| DataDirError::Io { path: self.path.clone(), error };
         self.remember_roster(roster).map_err(io)?;
         let member_state =
@@ -249,7 +250,7 @@ impl DataDir {
 
     /// Deletes the log that the node had before it became a worker. A worker that is one only by its
     /// configuration keeps any log, because the groups may still know its incarnation.
-    pub(crate) fn discard_former_log(&self) -> Result<(), DataDirError> {
+    pub fn discard_former_log(&self) -> Result<(), DataDirError> {
         if self.member_state.worker != Some(true) {
             return Ok(());
         }
@@ -342,7 +343,7 @@ impl DataDir {
     }
 
     /// Whether this node joined a running cluster.
-    pub(crate) fn has_joined(&self) -> bool {
+    pub fn has_joined(&self) -> bool {
         self.member_state.joined
     }
 
@@ -362,14 +363,14 @@ impl DataDir {
     }
 
     /// The file with the node's copy of the cluster's records.
-    pub(crate) fn records(&self) -> PathBuf {
+    pub fn records(&self) -> PathBuf {
         self.home.join("records")
     }
 
     /// Prepares a new incarnation of the directory with a different cluster id. The current
     /// incarnation stays valid until [`turn_to`](Self::turn_to) is called. Any files left by an
     /// interrupted attempt are removed.
-    pub(crate) fn next_generation(&self, cluster: ClusterId) -> io::Result<Generation> {
+    pub fn next_generation(&self, cluster: ClusterId) -> io::Result<Generation> {
         for entry in fs::read_dir(&self.path)?.flatten() {
             let left = entry.file_name().to_string_lossy().starts_with(LIFE);
             if left && entry.path() != self.home {
@@ -386,7 +387,7 @@ impl DataDir {
 
     /// Switches atomically to a new incarnation, whose files must already be durable. The old files
     /// stay in place.
-    pub(crate) fn turn_to(
+    pub fn turn_to(
         self,
         generation: &Generation,
         roster: &Roster,
@@ -424,7 +425,7 @@ impl DataDir {
     }
 
     /// Saves the member list for the next startup.
-    pub(crate) fn remember_roster(&self, roster: &Roster) -> io::Result<()> {
+    pub fn remember_roster(&self, roster: &Roster) -> io::Result<()> {
         write_roster(&self.home, roster)
     }
 

@@ -10,7 +10,7 @@ use crate::os::random_u64;
 /// A node's place in its cluster. By default, the node is a founding member.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MemberState {
+pub struct MemberState {
     /// Whether the node joined a running cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) joined: bool,
@@ -25,12 +25,12 @@ pub(crate) struct MemberState {
 impl MemberState {
     /// A worker that may have been a member. It gets an incarnation that no group knows, so a vote
     /// after a later promotion cannot count as one of the discarded log.
-    pub(crate) fn worker() -> io::Result<Self> {
+    pub fn worker() -> io::Result<Self> {
         Ok(Self { joined: true, worker: Some(true), raft_incarnation: Some(random_u64()? | 1) })
     }
 
     /// The only member of a recovered cluster.
-    pub(crate) fn survivor() -> Self {
+    pub fn survivor() -> Self {
         Self { worker: Some(false), ..Self::default() }
     }
 

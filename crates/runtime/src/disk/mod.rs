@@ -28,11 +28,11 @@ use rustix::io::Errno;
 use crate::sync::lock;
 use appending::Appender;
 
-pub(crate) use data_dir::Generation;
+pub use data_dir::Generation;
 pub use data_dir::{
     DataDir, DataDirError, LockError, absolute, lock_file, write_atomically, write_privately,
 };
-pub(crate) use member_state::MemberState;
+pub use member_state::MemberState;
 pub use quorate_storage::is_shortage;
 
 /// A disk that is backed by a directory in the real file system.
@@ -115,7 +115,7 @@ impl RealDisk {
 
     /// Like [`new`](Self::new), but can simulate a slow disk. If `delay` is set, each sync is
     /// delayed by the number of milliseconds stored in that file.
-    pub(crate) fn delayed(
+    pub fn delayed(
         directory: &Path,
         delay: Option<&Path>,
         completed: impl Fn(Completion) + Clone + Send + 'static,

@@ -20,7 +20,7 @@ use crate::os::random_u64;
 use crate::traces::{self, Exporter, Tracer};
 
 /// The recovered state of every group in a log.
-pub(crate) type AllRecovered = BTreeMap<GroupId, Recovered>;
+pub type AllRecovered = BTreeMap<GroupId, Recovered>;
 
 /// Tracks the groups that were recovered from disk and those that have already been started.
 pub struct GroupBuilder<'c> {
@@ -32,13 +32,14 @@ pub struct GroupBuilder<'c> {
     exporter: Option<Exporter>,
     hosted: Vec<Box<dyn Administered>>,
     /// The service whose groups are being added.
-    pub(crate) service: &'static str,
+    pub service: &'static str,
     /// The rows of the Raft groups, for the placement table.
-    pub(crate) rows: BTreeMap<GroupId, GroupRow>,
+    pub rows: BTreeMap<GroupId, GroupRow>,
 }
 
 impl<'c> GroupBuilder<'c> {
-    pub(crate) fn new(
+    /// Begins without groups. Each group takes its part of `recovered` when it is hosted.
+    pub fn new(
         config: &'c NodeConfig,
         buffers: Buffers,
         data_dir: &DataDir,
@@ -115,12 +116,12 @@ impl<'c> GroupBuilder<'c> {
     }
 
     /// Adds a component that runs alongside the groups but has no log.
-    pub(crate) fn add(&mut self, hosted: impl Administered + 'static) {
+    pub fn add(&mut self, hosted: impl Administered + 'static) {
         self.hosted.push(Box::new(hosted));
     }
 
     /// Returns all hosted groups and components.
-    pub(crate) fn into_hosted(self) -> Vec<Box<dyn Administered>> {
+    pub fn into_hosted(self) -> Vec<Box<dyn Administered>> {
         self.hosted
     }
 }

@@ -22,11 +22,11 @@ use crate::traces::{Tracer, UnixNanos, stamp};
 const NO_LOG: &str = "only a node with a log hosts Raft groups";
 
 /// The resources shared by all groups of a node.
-pub(crate) struct Shared {
+pub struct Shared {
     /// The log and the snapshots. A worker has none.
     pub(crate) storage: Option<Storage<RealDisk>>,
     /// The connections to the other members.
-    pub(crate) members: members::Members,
+    pub members: members::Members,
     /// Storage events that the groups have yet to receive.
     pub(crate) storage_events: Vec<StorageEvent>,
     /// Counts the messages and replies that the groups have produced in this round.
@@ -34,11 +34,12 @@ pub(crate) struct Shared {
     /// Whether a group has done background work, meaning work that no client is waiting for.
     pub(crate) is_catching_up: bool,
     /// Whether cluster time has been corrected since the groups were last told it.
-    pub(crate) has_time_stepped: bool,
+    pub has_time_stepped: bool,
 }
 
 impl Shared {
-    pub(crate) fn new(storage: Option<Storage<RealDisk>>, members: members::Members) -> Self {
+    /// A worker has no `storage`.
+    pub fn new(storage: Option<Storage<RealDisk>>, members: members::Members) -> Self {
         let (storage_events, outputs) = Default::default();
         Self {
             storage,
@@ -121,7 +122,7 @@ impl OutputCounts {
 }
 
 /// Extends a hosted group with administrative operations.
-pub(crate) trait Administered: quorate_node::Hosted<Shared> {
+pub trait Administered: quorate_node::Hosted<Shared> {
     /// Adds the group's status to the node's status.
     fn report(&self, status: &mut NodeStatus);
 

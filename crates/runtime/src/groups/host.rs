@@ -38,14 +38,17 @@ const ROUNDS: usize = 4;
 const CROWD: usize = 4;
 
 /// The queues that wake the control thread.
-pub(crate) struct Inputs {
-    pub(crate) inbox: Inbox,
-    pub(crate) events: MemberEvents,
-    pub(crate) completions: Mailbox<Completion>,
+pub struct Inputs {
+    /// Requests from the node's own tasks and threads.
+    pub inbox: Inbox,
+    /// Messages from members, and lost connections.
+    pub events: MemberEvents,
+    /// Finished disk operations.
+    pub completions: Mailbox<Completion>,
 }
 
 /// Runs a node's groups.
-pub(crate) struct Host {
+pub struct Host {
     id: NodeId,
     node: Node<dyn Administered>,
     shared: Shared,
@@ -54,9 +57,9 @@ pub(crate) struct Host {
     catalog: Catalog,
     budgets: Budgets,
     /// Where the node serves clients.
-    pub(crate) ports: BTreeMap<String, ClientPort>,
+    pub ports: BTreeMap<String, ClientPort>,
     /// The values that the node has started with.
-    pub(crate) settings: SettingsStatus,
+    pub settings: SettingsStatus,
     uptime: Uptime,
     now: Time,
     second_at: Time,
@@ -136,7 +139,8 @@ impl Driver for Host {
 }
 
 impl Host {
-    pub(crate) fn new(
+    /// Takes over the node's groups. An event loop must then run the host.
+    pub fn new(
         id: NodeId,
         catalog: Catalog,
         budgets: Budgets,
@@ -166,7 +170,7 @@ impl Host {
 
     /// Transfers leadership and answers pending requests before a shutdown. Returns early if the
     /// disk fails. The caller must set a time limit.
-    pub(crate) async fn shut_down(&mut self, event_loop: &mut EventLoop) {
+    pub async fn shut_down(&mut self, event_loop: &mut EventLoop) {
         // First process the requests that have already arrived.
         event_loop.wake();
         let mut failure = event_loop.run_once(self).await;

@@ -10,10 +10,10 @@ use crate::groups::Inspect;
 use crate::status::NodeStatus;
 
 /// The id of the first idle group. It is well above the ids that services use.
-pub(crate) const FIRST_GROUP: u64 = 1_000;
+pub const FIRST_GROUP: u64 = 1_000;
 
 /// A service without clients.
-pub(crate) struct Idle;
+pub struct Idle;
 
 impl Service for Idle {
     type Machine = NoState;
@@ -36,7 +36,7 @@ impl Service for Idle {
 }
 
 /// A client adapter that never receives requests.
-pub(crate) struct Closed;
+pub struct Closed;
 
 impl ClientAdapter<Idle> for Closed {
     fn requests(&mut self, _: &mut Vec<()>) {}

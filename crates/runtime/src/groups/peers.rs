@@ -23,9 +23,14 @@ use crate::status::NodeStatus;
 const GRACE_PERIOD_S: u32 = 3;
 
 /// A request from this node to the system group.
-pub(crate) enum MembershipRequest {
+pub enum MembershipRequest {
     /// Change the member list.
-    Change { change: Change, answer: Option<oneshot::Sender<Result<Roster, NotChanged>>> },
+    Change {
+        /// The new list, or an edit of the old one.
+        change: Change,
+        /// Takes the outcome, if anybody waits for it.
+        answer: Option<oneshot::Sender<Result<Roster, NotChanged>>>,
+    },
     /// Confirm which member list is the newest.
     Confirm,
 }
@@ -52,7 +57,7 @@ struct Waiting {
 }
 
 /// Updates the node's connections when the member list changes.
-pub(crate) struct Peers {
+pub struct Peers {
     node: NodeId,
     /// This node's entry in the configured member list.
     own: MemberAddress,
@@ -70,7 +75,8 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(
+    /// `registry` takes the requests for the system group.
+    pub fn new(
         own: MemberAddress,
         catalog: Catalog,
         registry: RequestQueue<MembershipRequest>,
@@ -93,7 +99,7 @@ impl Peers {
     }
 
     /// Dials the members of the initial list.
-    pub(crate) fn begin(&self, roster: &Roster, members: &Members) {
+    pub fn begin(&self, roster: &Roster, members: &Members) {
         let addresses = addresses(roster);
         self.known.allow(addresses.keys().copied());
         members.dial(addresses);

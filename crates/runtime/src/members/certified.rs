@@ -12,7 +12,7 @@ use rustix::net::{Shutdown, shutdown};
 
 use super::KnownMembers;
 use super::handshake::Refused;
-use crate::authority::{node_name, revoked};
+use super::revocation::{is_revoked, issuer_of, node_name};
 use crate::net::Channel;
 use crate::tls::common_name;
 
@@ -24,18 +24,19 @@ struct Open {
 
 impl Open {
     fn is_revoked(&self, records: &Records) -> bool {
-        self.keys.iter().any(|key| revoked::contains(records, key))
+        self.keys.iter().any(|key| is_revoked(records, key))
     }
 }
 
 /// The incoming connections on all lanes.
-pub(crate) struct Certified {
+pub struct Certified {
     known: KnownMembers,
     open: RefCell<Vec<Open>>,
 }
 
 impl Certified {
-    pub(crate) fn start(known: &KnownMembers) -> Rc<Self> {
+    /// Starts watching for revocations.
+    pub fn start(known: &KnownMembers) -> Rc<Self> {
         let certified = Rc::new(Self { known: known.clone(), open: RefCell::default() });
         tokio::task::spawn_local(certified.clone().close_revoked());
         certified
@@ -44,7 +45,7 @@ impl Certified {
     pub(super) fn admit(&self, node: NodeId, channel: &Channel) -> Result<(), Refused> {
         let name = node_name(node);
         let own = channel.peer_certificate().filter(|it| common_name(it).as_ref() == Some(&name));
-        let issuer = own.and_then(|it| revoked::issuer_of(&it)).ok_or(Refused::Revoked(node))?;
+        let issuer = own.and_then(|it| issuer_of(&it)).ok_or(Refused::Revoked(node))?;
         let new = Open { keys: [name, issuer], socket: channel.share().map_err(Refused::Silent)? };
         if new.is_revoked(&self.known.records()) {
             return Err(Refused::Revoked(node));

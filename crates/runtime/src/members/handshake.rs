@@ -59,7 +59,7 @@ pub(crate) struct LocalMember {
 
 /// The members' shared secret.
 #[derive(Clone)]
-pub(crate) struct Secret(hmac::Key, Vec<u8>);
+pub struct Secret(hmac::Key, Vec<u8>);
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -76,7 +76,8 @@ enum Prover {
 }
 
 impl Secret {
-    pub(crate) fn new(secret: &[u8]) -> Self {
+    /// Makes a key of the secret's bytes.
+    pub fn new(secret: &[u8]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, secret), secret.to_vec())
     }
 

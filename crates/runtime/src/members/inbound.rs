@@ -30,9 +30,16 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
 
 /// What an incoming connection reports to an event loop.
-pub(crate) enum MemberEvent {
+pub enum MemberEvent {
     /// A member's encoded message, which its group will decode.
-    Message { inbound: Rc<Inbound>, group: GroupId, body: Bytes },
+    Message {
+        /// The connection.
+        inbound: Rc<Inbound>,
+        /// The group that it is for.
+        group: GroupId,
+        /// The message.
+        body: Bytes,
+    },
     /// A member's connection was lost.
     Lost(NodeId),
     /// A member has been silent for too long, although its connection is open.
@@ -43,7 +50,7 @@ pub(crate) type MemberEvents = Queue<MemberEvent>;
 
 /// The event loop's handle to an incoming connection.
 #[derive(Debug, Default)]
-pub(crate) struct Inbound {
+pub struct Inbound {
     member: NodeId,
     refused: Cell<Option<Malformed>>,
     over: Notify,
@@ -91,21 +98,28 @@ impl Inbound {
 type Refusals = Rc<RefCell<LogRateLimit<Discriminant<Refused>>>>;
 
 /// Accepts connections from other members.
-pub(crate) struct Acceptor {
-    pub(crate) data_dir: Rc<DataDir>,
-    pub(crate) members: KnownMembers,
-    pub(crate) auth: MemberAuth,
+pub struct Acceptor {
+    /// Has this node's identity, and remembers those of the members.
+    pub data_dir: Rc<DataDir>,
+    /// The nodes that may connect.
+    pub members: KnownMembers,
+    /// How they prove that they belong to the cluster.
+    pub auth: MemberAuth,
     /// Set if the cluster's own authority issues the certificates.
-    pub(crate) certified: Option<Rc<Certified>>,
-    pub(crate) events: MemberEvents,
-    pub(crate) lanes: Lanes,
+    pub certified: Option<Rc<Certified>>,
+    /// Takes what arrives on the control lane.
+    pub events: MemberEvents,
+    /// Takes the connections on all other lanes.
+    pub lanes: Lanes,
     /// A member is considered unreachable if it sends nothing for this long.
-    pub(crate) silence: Duration,
-    pub(crate) traffic: Traffic,
+    pub silence: Duration,
+    /// Counts what is received.
+    pub traffic: Traffic,
 }
 
 impl Acceptor {
-    pub(crate) async fn accept(self, port: Port) {
+    /// Serves the member port until the node stops.
+    pub async fn accept(self, port: Port) {
         let (acceptor, refusals) = (Rc::new(self), Refusals::default());
         port.accept(|accepted| {
             drop(tokio::task::spawn_local(acceptor.clone().serve(accepted, refusals.clone())))

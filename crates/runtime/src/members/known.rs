@@ -15,7 +15,7 @@ pub type PlacementWatch = watch::Receiver<Placement>;
 
 /// This node's current view of the members and workers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KnownMembers {
+pub struct KnownMembers {
     allowed: Rc<RefCell<BTreeSet<NodeId>>>,
     placement: watch::Sender<Placement>,
     records: watch::Sender<Arc<Records>>,
@@ -28,7 +28,7 @@ pub(crate) struct KnownMembers {
 impl KnownMembers {
     /// Sets the members that may connect. These are the current members and any that were removed
     /// recently.
-    pub(crate) fn allow(&self, members: impl IntoIterator<Item = NodeId>) {
+    pub fn allow(&self, members: impl IntoIterator<Item = NodeId>) {
         *self.allowed.borrow_mut() = members.into_iter().collect();
     }
 
@@ -51,7 +51,7 @@ impl KnownMembers {
     }
 
     /// The members whose messages arrive. A silent connection is closed after an election timeout.
-    pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
+    pub fn connected(&self) -> BTreeSet<NodeId> {
         self.inbound.borrow().keys().copied().collect()
     }
 
@@ -80,42 +80,45 @@ impl KnownMembers {
     }
 
     /// Replaces the member list.
-    pub(crate) fn list(&self, roster: &Roster) {
+    pub fn list(&self, roster: &Roster) {
         self.placement.send_modify(|placement| placement.roster.clone_from(roster));
     }
 
     /// Replaces the placement table.
-    pub(crate) fn place(&self, table: Arc<Table>) {
+    pub fn place(&self, table: Arc<Table>) {
         self.placement.send_modify(|placement| placement.table = table);
     }
 
     /// Takes records, unless they are older than the known ones. That happens while a restarted
     /// member replays its log. At the same version, a former worker gains the members' sections.
-    pub(crate) fn offer_records(&self, records: Arc<Records>) {
+    pub fn offer_records(&self, records: Arc<Records>) {
         if records.version() >= self.records().version() {
             self.records.send_replace(records);
         }
     }
 
-    pub(crate) fn records(&self) -> Arc<Records> {
+    /// The newest known records.
+    pub fn records(&self) -> Arc<Records> {
         self.records.borrow().clone()
     }
 
-    pub(crate) fn watch_records(&self) -> watch::Receiver<Arc<Records>> {
+    /// Reports changes of the records.
+    pub fn watch_records(&self) -> watch::Receiver<Arc<Records>> {
         self.records.subscribe()
     }
 
     /// The member list.
-    pub(crate) fn roster(&self) -> Roster {
+    pub fn roster(&self) -> Roster {
         self.placement.borrow().roster.clone()
     }
 
     /// The member list and the placement table.
-    pub(crate) fn placement(&self) -> Placement {
+    pub fn placement(&self) -> Placement {
         self.placement.borrow().clone()
     }
 
-    pub(crate) fn watch(&self) -> PlacementWatch {
+    /// Reports changes of the roster and of the placement table.
+    pub fn watch(&self) -> PlacementWatch {
         self.placement.subscribe()
     }
 }

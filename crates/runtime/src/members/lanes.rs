@@ -20,15 +20,16 @@ impl Lane {
     /// The connection that carries the Raft groups' messages.
     pub(crate) const CONTROL: Self = Self(0);
     /// The connection that a worker opens to a voter.
-    pub(crate) const LINK: Self = Self(u8::MAX);
+    pub const LINK: Self = Self(u8::MAX);
 }
 
 /// The handler for each lane's incoming connections.
 #[derive(Default)]
-pub(crate) struct Lanes(BTreeMap<Lane, Box<dyn Fn(NodeId, Detached)>>);
+pub struct Lanes(BTreeMap<Lane, Box<dyn Fn(NodeId, Detached)>>);
 
 impl Lanes {
-    pub(crate) fn open(&mut self, lane: Lane, receive: impl Fn(NodeId, Detached) + 'static) {
+    /// Passes each connection that a node opens on the lane to `receive`.
+    pub fn open(&mut self, lane: Lane, receive: impl Fn(NodeId, Detached) + 'static) {
         self.0.insert(lane, Box::new(receive));
     }
 

@@ -78,7 +78,7 @@ type Handler = Rc<dyn Fn(LinkEvent)>;
 
 /// All links of a node.
 #[derive(Clone)]
-pub(crate) struct Links(Rc<State>);
+pub struct Links(Rc<State>);
 
 struct State {
     connections: RefCell<BTreeMap<NodeId, Rc<Connection>>>,
@@ -87,33 +87,36 @@ struct State {
 }
 
 /// One connection. Services can use it once it has been passed to [`Links::admit`].
-pub(crate) struct Connection {
-    pub(crate) peer: NodeId,
+pub struct Connection {
+    /// The node at the other end.
+    pub peer: NodeId,
     channel: Rc<Channel>,
     outbox: Rc<Outbox>,
 }
 
 impl Connection {
-    pub(crate) fn new(peer: NodeId, channel: Channel) -> Rc<Self> {
+    /// Starts sending on an authenticated channel.
+    pub fn new(peer: NodeId, channel: Channel) -> Rc<Self> {
         let channel = Rc::new(channel);
         let outbox = Outbox::start(channel.clone(), BACKLOG_BYTES_MAX);
         Rc::new(Self { peer, channel, outbox })
     }
 
     /// Sends a message about the link itself.
-    pub(crate) fn send(&self, message: &impl WireFormat) {
+    pub fn send(&self, message: &impl WireFormat) {
         with_frame(GroupId::SYSTEM, |out| out.put(message), |frame| self.outbox.push(frame));
         self.outbox.flush();
     }
 
     /// Closes the connection once its messages are sent.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.outbox.close();
     }
 }
 
 impl Links {
-    pub(crate) fn new() -> Self {
+    /// Begins without connections.
+    pub fn new() -> Self {
         let unflushed = RequestQueue::with_handler(|outboxes| {
             outboxes.iter().for_each(|outbox: &Rc<Outbox>| outbox.flush());
         });
@@ -122,17 +125,18 @@ impl Links {
     }
 
     /// Passes the events of a group's service to `receive`.
-    pub(crate) fn open(&self, group: GroupId, receive: impl Fn(LinkEvent) + 'static) -> Link {
+    pub fn open(&self, group: GroupId, receive: impl Fn(LinkEvent) + 'static) -> Link {
         self.0.handlers.borrow_mut().insert(group, Rc::new(receive));
         Link { links: self.clone(), group }
     }
 
-    pub(crate) fn peers(&self) -> Vec<NodeId> {
+    /// The nodes whose connections are admitted.
+    pub fn peers(&self) -> Vec<NodeId> {
         self.0.connections.borrow().keys().copied().collect()
     }
 
     /// Offers a connection to the services, in place of any older one to the same peer.
-    pub(crate) fn admit(&self, connection: &Rc<Connection>) {
+    pub fn admit(&self, connection: &Rc<Connection>) {
         if self.is_admitted(connection) {
             return;
         }
@@ -143,7 +147,7 @@ impl Links {
     }
 
     /// Serves a connection until it ends. `control` gets the messages about the link itself.
-    pub(crate) async fn run(&self, connection: &Rc<Connection>, mut control: impl FnMut(Bytes)) {
+    pub async fn run(&self, connection: &Rc<Connection>, mut control: impl FnMut(Bytes)) {
         let _ending = Ending(self, connection);
         let (waker, traffic) = (Arc::new(Notify::new()), Traffic::default());
         let (events, inbound) = (Queue::new(waker.clone()), Rc::new(Inbound::new(connection.peer)));

@@ -36,6 +36,7 @@ mod known;
 mod lanes;
 mod links;
 mod rejection;
+pub mod revocation;
 mod traffic;
 
 use std::cell::{Cell, RefCell};
@@ -59,19 +60,24 @@ use handshake::LocalMember;
 use keepalive::Keepalive;
 use rejection::LastRejection;
 
-pub(crate) use certified::Certified;
+pub use certified::Certified;
 pub(crate) use credentials::Credentials;
-pub(crate) use handshake::Secret;
-pub(crate) use inbound::{Acceptor, Inbound, MemberEvent, MemberEvents};
-pub(crate) use known::KnownMembers;
+pub use handshake::Secret;
+pub use inbound::Acceptor;
+pub use inbound::Inbound;
+pub use inbound::MemberEvent;
+pub(crate) use inbound::MemberEvents;
+pub use known::KnownMembers;
 pub use known::PlacementWatch;
 pub use lanes::Lane;
-pub(crate) use lanes::{Lanes, listen_on_lane};
-pub(crate) use links::{Connection, Links};
+pub use lanes::Lanes;
+pub(crate) use lanes::listen_on_lane;
+pub use links::Connection;
+pub use links::Links;
 pub use links::{Link, LinkEvent};
-pub(crate) use rejection::Rejection;
+pub use rejection::Rejection;
 pub use traffic::MemberTraffic;
-pub(crate) use traffic::Traffic;
+pub use traffic::Traffic;
 
 /// The maximum number of bytes to queue for a slow member. Further large messages are dropped, which
 /// is safe because Raft tolerates message loss. Closing the connection would start an election.
@@ -98,23 +104,23 @@ const REFUSALS_MAX: u32 = 3;
 /// The credentials that members use to authenticate each other. They are checked in addition to the
 /// identity of the data directory (RPC-8).
 #[derive(Clone, Default)]
-pub(crate) struct MemberAuth {
+pub struct MemberAuth {
     /// A secret that all members know.
-    pub(crate) secret: Option<Secret>,
+    pub secret: Option<Secret>,
     /// The mutual TLS configurations for incoming and outgoing connections.
-    pub(crate) tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
+    pub tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
 }
 
 impl MemberAuth {
     /// Whether authentication is disabled, in which case anyone who knows the cluster and node ids
     /// can connect.
-    pub(crate) fn is_disabled(&self) -> bool {
+    pub fn is_disabled(&self) -> bool {
         self.secret.is_none() && self.tls.is_none()
     }
 }
 
 /// The outgoing connections to the other members.
-pub(crate) struct Members {
+pub struct Members {
     connector: Connector,
     seed: u64,
     backlog_bytes: usize,
@@ -143,7 +149,7 @@ struct Outbound {
 impl Members {
     /// Creates an empty set of connections. Other members consider this node unreachable if it
     /// sends nothing for `silence`.
-    pub(crate) fn new(
+    pub fn new(
         connector: Connector,
         silence: Duration,
         is_adaptive: bool,
@@ -172,7 +178,7 @@ impl Members {
     }
 
     /// Shortens the send queues on a node with little memory.
-    pub(crate) fn within(self, buffers: Buffers) -> Self {
+    pub fn within(self, buffers: Buffers) -> Self {
         Self { backlog_bytes: buffers.backlog_bytes(BACKLOG_BYTES_MAX), ..self }
     }
 
@@ -228,7 +234,7 @@ impl Members {
     }
 
     /// The members to which this node has an open connection.
-    pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
+    pub fn connected(&self) -> BTreeSet<NodeId> {
         let connections = self.connections.borrow();
         let open = connections.iter().filter(|(_, outbound)| outbound.outbox.borrow().is_some());
         open.map(|(to, _)| *to).collect()
@@ -246,7 +252,7 @@ impl Members {
 
     /// Adds a message to a member's batch. If the member is not connected, or its queue has no room
     /// for the message, drops the message and returns false.
-    pub(crate) fn push(&self, to: NodeId, group: GroupId, message: &impl WireFormat) -> bool {
+    pub fn push(&self, to: NodeId, group: GroupId, message: &impl WireFormat) -> bool {
         let connections = self.connections.borrow();
         let Some(outbound) = connections.get(&to) else { return false };
         if let Some(outbox) = &*outbound.outbox.borrow() {
@@ -409,12 +415,14 @@ pub struct Connector {
 }
 
 impl Connector {
-    pub(crate) fn new(data_dir: &DataDir, auth: MemberAuth) -> Self {
+    /// Connects on the control lane, with the directory's identity.
+    pub fn new(data_dir: &DataDir, auth: MemberAuth) -> Self {
         let (identity, joined) = (data_dir.identity(), data_dir.has_joined());
         Self { own: LocalMember { identity, joined, lane: Lane::CONTROL }, auth }
     }
 
-    pub(crate) fn on_lane(&self, lane: Lane) -> Self {
+    /// Returns a connector for another lane.
+    pub fn on_lane(&self, lane: Lane) -> Self {
         Self { own: LocalMember { lane, ..self.own }, auth: self.auth.clone() }
     }
 

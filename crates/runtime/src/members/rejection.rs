@@ -16,7 +16,8 @@ const EXPIRY: Duration = Duration::from_secs(5);
 /// The reason why a member rejects this node. The discriminant is the byte that is sent on the
 /// wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub(crate) enum Rejection {
+#[expect(missing_docs, reason = "the messages say it")]
+pub enum Rejection {
     #[error(
         "the two nodes belong to different clusters. Check the addresses in `members`, and format all nodes with the \
          same `--cluster`"
@@ -36,7 +37,8 @@ pub(crate) enum Rejection {
 }
 
 impl Rejection {
-    pub(crate) fn decode(byte: u8) -> Option<Self> {
+    /// Reads the byte that a member sends in the handshake.
+    pub fn decode(byte: u8) -> Option<Self> {
         [Self::OtherCluster, Self::OtherDirectory, Self::Revoked]
             .into_iter()
             .find(|known| *known as u8 == byte)

@@ -23,7 +23,7 @@ pub struct MemberTraffic {
 
 /// The counters, shared by the sending and receiving tasks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     counters: Rc<RefCell<BTreeMap<NodeId, MemberTraffic>>>,
     /// Each member's last keepalive timestamp, and the local time at which it arrived.
     timestamps: Rc<RefCell<BTreeMap<NodeId, (Time, Time)>>>,

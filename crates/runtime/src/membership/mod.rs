@@ -18,14 +18,15 @@ use quorate_roster::{
 use tokio::sync::oneshot;
 
 use crate::catalog::Catalog;
+use crate::config::MemberAddress;
 use crate::event_loop::RequestQueue;
 use crate::groups::{Inbox, Incoming, Inspect, MembershipRequest, Progress};
 use crate::members::KnownMembers;
 use crate::status::{GroupStatus, NodeStatus};
 use crate::threads::LocalFuture;
-use own_address::{Unknown, names_everywhere};
+use own_address::{OwnAddress, Unknown, names_everywhere};
 
-pub(crate) use own_address::OwnAddress;
+pub use own_address::AskAddress;
 
 /// How long a majority of the new voters may take to catch up.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -64,7 +65,8 @@ pub type RemovalGuard = Box<dyn Fn(Vec<NodeId>) -> LocalFuture<'static, Option<&
 /// The handle used to request membership changes.
 #[derive(Clone)]
 pub struct MembershipHandle {
-    pub(crate) queue: RequestQueue<MembershipRequest>,
+    /// The requests that wait for the system group.
+    pub queue: RequestQueue<MembershipRequest>,
     inbox: Inbox,
     /// The services that publish addresses in the member list.
     pub catalog: Catalog,
@@ -80,7 +82,8 @@ impl MembershipHandle {
     }
 
     /// Lets the handle ask the other members for this node's address.
-    pub(crate) fn with_own_address(self, own: OwnAddress) -> Self {
+    pub fn with_own_address(self, configured: &MemberAddress, ask: AskAddress) -> Self {
+        let own = OwnAddress { configured: configured.clone(), catalog: self.catalog, ask };
         Self { own: Some(own), ..self }
     }
 
@@ -134,12 +137,12 @@ impl MembershipHandle {
     }
 
     /// Changes records. Call this only on a member, at the level `level::USERS_AND_OBJECTS`.
-    pub(crate) async fn edit_records(&self, edits: Vec<RecordEdit>) -> Result<(), NotChanged> {
+    pub async fn edit_records(&self, edits: Vec<RecordEdit>) -> Result<(), NotChanged> {
         self.propose(Change { from: None, edit: Edit::Records(edits) }).await.map(drop)
     }
 
     /// Returns the roster's version, and whether this node has seen every group commit it.
-    pub(crate) async fn is_through(&self) -> Option<(RosterVersion, bool)> {
+    pub async fn is_through(&self) -> Option<(RosterVersion, bool)> {
         let (answer, is_through) = oneshot::channel();
         self.inbox.push(Incoming::IsThrough(answer));
         is_through.await.ok()
@@ -207,7 +210,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    pub(crate) fn new(membership: &MembershipHandle, known: KnownMembers) -> Self {
+    /// Serves the handle's requests, and passes the group's state to `known`.
+    pub fn new(membership: &MembershipHandle, known: KnownMembers) -> Self {
         let (queue, inbox) = (membership.queue.clone(), membership.inbox.clone());
         Self { queue, inbox, known, asked: BTreeMap::new(), next: 0 }
     }

@@ -6,29 +6,27 @@
 //! other members can connect to.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::rc::Rc;
 
 use quorate_contracts::NodeId;
 use quorate_roster::{Edit, List, Member, Roster};
 
-use crate::calls::{MemberClient, MemberRequest};
+use crate::catalog::Catalog;
 use crate::config::MemberAddress;
+use crate::threads::LocalFuture;
 
-/// How long to wait for another member to respond.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// Asks a member, at once, for the `host:port` at which it reaches this node.
+pub type AskAddress = Rc<dyn Fn(NodeId) -> LocalFuture<'static, Option<String>>>;
 
 /// This node's configured address, and a handle for querying the other members.
 #[derive(Clone)]
 pub(crate) struct OwnAddress {
-    configured: MemberAddress,
-    client: MemberClient,
+    pub(super) configured: MemberAddress,
+    pub(super) catalog: Catalog,
+    pub(super) ask: AskAddress,
 }
 
 impl OwnAddress {
-    pub(crate) fn new(configured: &MemberAddress, client: MemberClient) -> Self {
-        Self { configured: configured.clone(), client }
-    }
-
     /// Returns a copy of the member list in which this node's wildcard address is replaced by a
     /// reachable one. Returns `None` if the address is not a wildcard.
     pub(crate) async fn correct(&self, roster: &Roster) -> Option<Result<List, Unknown>> {
@@ -39,7 +37,7 @@ impl OwnAddress {
         let own =
             MemberAddress { member: address, observer: !listed.votes, ..self.configured.clone() };
         let mut members = roster.members.clone();
-        members.insert(id, self.client.catalog.member(&own));
+        members.insert(id, self.catalog.member(&own));
         Some(Ok(members))
     }
 
@@ -47,17 +45,15 @@ impl OwnAddress {
         if !is_everywhere(&self.configured.member) {
             return Some(self.configured.member.clone());
         }
-        let own = self.client.own;
+        let own = NodeId(self.configured.id);
         let asked: Vec<_> = roster
             .members
             .keys()
             .filter(|member| **member != own)
-            .map(|member| self.client.ask(*member, MemberRequest::AddressOf(own), TIMEOUT))
+            .map(|member| (self.ask)(*member))
             .collect();
         for answer in asked {
-            let reply = answer.await.ok().and_then(Result::ok);
-            let address = reply.and_then(|text| String::from_utf8(text.to_vec()).ok());
-            if let Some(address) = address.filter(|address| !is_everywhere(address)) {
+            if let Some(address) = answer.await.filter(|address| !is_everywhere(address)) {
                 return Some(address);
             }
         }

@@ -63,14 +63,14 @@ impl Transfers {
     }
 
     /// Begins the shutdown, and returns the number of registered connections.
-    pub(crate) fn stop(&self) -> usize {
+    pub fn stop(&self) -> usize {
         self.is_stopping.send_replace(true);
         self.open().connections.len()
     }
 
     /// Waits until each connection has closed or stalled, for at most `time_max`. Returns the number
     /// of those that are still open.
-    pub(crate) async fn finish(&self, time_max: Duration) -> usize {
+    pub async fn finish(&self, time_max: Duration) -> usize {
         self.finish_unless_stalled(time_max, STALL_MAX).await
     }
 

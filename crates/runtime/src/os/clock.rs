@@ -5,8 +5,12 @@ use std::ops::RangeInclusive;
 use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_clock::{Clocks, Reading, Timeline};
+use quorate_clock::{Clocks, Reading, Standing, Timeline};
 use quorate_contracts::Time;
+
+/// How long a request waits for the voters' clocks, and how often it looks.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+const WAIT_STEP: Duration = Duration::from_millis(10);
 
 /// It is `None` in commands, and in nodes whose cluster is below the level `SAFEGUARDS`.
 static CLUSTER_TIME: RwLock<Option<Reading>> = RwLock::new(None);
@@ -14,6 +18,17 @@ static CLUSTER_TIME: RwLock<Option<Reading>> = RwLock::new(None);
 /// The cluster time in Unix milliseconds. A process that has none reads the host's wall clock.
 pub fn unix_ms() -> u64 {
     cluster_time().map_or_else(wall_ms, |reading| read_ms(reading.time))
+}
+
+/// Waits briefly if the node has not heard a majority's clocks since its host booted. A request that
+/// needs a majority anyway calls this before it reads the time.
+pub async fn wait_for_voters() {
+    for _ in 0..WAIT_MAX.as_millis() / WAIT_STEP.as_millis() {
+        if cluster_time().is_none_or(|reading| reading.standing != Standing::Alone) {
+            return;
+        }
+        Box::pin(tokio::time::sleep(WAIT_STEP)).await;
+    }
 }
 
 /// The date for a file that is written at `unix_ms`. The two differ only after the clocks of a
@@ -36,17 +51,19 @@ pub fn file_expiry_ms() -> Option<i64> {
 }
 
 /// The Unix seconds that may turn out to be the present. While the time is certain, there is one.
-pub(crate) fn plausible_unix_s() -> RangeInclusive<u64> {
+pub fn plausible_unix_s() -> RangeInclusive<u64> {
     let Clocks { wall, .. } = read_clocks();
     let times = cluster_time().map_or(wall..=wall, |reading| reading.plausible(wall));
     read_ms(*times.start()) / 1_000..=read_ms(*times.end()) / 1_000
 }
 
-pub(crate) fn cluster_time() -> Option<Reading> {
+/// The cluster's time, if this process has one.
+pub fn cluster_time() -> Option<Reading> {
     *CLUSTER_TIME.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(crate) fn set_cluster_time(reading: Option<Reading>) {
+/// Sets the cluster's time for all threads of this process.
+pub fn set_cluster_time(reading: Option<Reading>) {
     *CLUSTER_TIME.write().unwrap_or_else(PoisonError::into_inner) = reading;
 }
 
@@ -56,7 +73,7 @@ pub(crate) fn read_ms(timeline: Timeline) -> u64 {
 }
 
 /// Reads both clocks of the host. It tries again if the thread was preempted between the two.
-pub(crate) fn read_clocks() -> Clocks {
+pub fn read_clocks() -> Clocks {
     const GAP_MAX: Duration = Duration::from_micros(20);
     let mut attempts = 0..8;
     loop {

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Sends a status notification if `NOTIFY_SOCKET` is set. Errors are logged and otherwise ignored.
-pub(crate) fn notify_service_manager(state: &str) {
+pub fn notify_service_manager(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&socket, state) {
         tracing::warn!(%error, ?socket, "cannot notify systemd");

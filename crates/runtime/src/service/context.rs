@@ -75,14 +75,17 @@ pub struct StartContext<'a> {
     /// Statistics for the disk that holds the log.
     pub disk: DiskGauge,
     /// Provides views and leases to services that replicate without Raft.
-    pub(crate) views: ViewService,
+    pub views: ViewService,
     /// The handles that a service offers to the services that start after it, found by their type.
     pub exports: hyper::http::Extensions,
     /// What the services add to this node's row in the placement table.
     pub published: std::collections::BTreeMap<String, String>,
-    pub(crate) lanes: Lanes,
-    pub(crate) links: Links,
-    pub(crate) connector: Connector,
+    /// The lanes that services have opened.
+    pub lanes: Lanes,
+    /// The links between workers and voters.
+    pub links: Links,
+    /// Connects to members on the control lane.
+    pub connector: Connector,
 }
 
 impl StartContext<'_> {

@@ -28,7 +28,7 @@ pub struct Services {
 
 impl Services {
     /// Starts the services whose ports are open.
-    pub(crate) fn start(
+    pub fn start(
         opened: Vec<(&'static str, Start)>,
         node: &mut StartContext<'_>,
     ) -> Result<Self, ServeError> {
@@ -48,7 +48,7 @@ impl Services {
 
     /// Stops accepting clients, and waits until all requests accepted by other threads have reached
     /// the control thread.
-    pub(crate) async fn close(&self) {
+    pub async fn close(&self) {
         self.running.iter().for_each(|service| service.close());
         for service in &*self.running {
             service.quiesce().await;
@@ -56,7 +56,7 @@ impl Services {
     }
 
     /// Waits briefly for the last replies to be sent.
-    pub(crate) async fn flush(&self) {
+    pub async fn flush(&self) {
         for service in &*self.running {
             service.flush().await;
         }

@@ -48,7 +48,8 @@ impl TimeSource {
 }
 
 impl ClockStatus {
-    pub(crate) fn new(reading: Option<Reading>, Clocks { now, wall }: Clocks) -> Self {
+    /// Compares the cluster's time with this host's wall clock.
+    pub fn new(reading: Option<Reading>, Clocks { now, wall }: Clocks) -> Self {
         let time = reading.map_or(wall, |reading| reading.time);
         Self {
             source: match reading.map(|reading| reading.standing) {

@@ -28,9 +28,9 @@ use time::{ClusterTime, MemberVerifier, Peer};
 
 pub(crate) use failures::HandshakeFailures;
 pub use inspect::{CertificateUse, Validity};
-pub(crate) use reload::Certificates;
+pub use reload::Certificates;
 pub use reload::{CertificateLoader, CertificateStatus, Reloadable};
-pub use subject::{common_name, subject};
+pub use subject::{common_name, fingerprint, subject};
 
 /// TLS for clients (`[client_tls]`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -199,7 +199,8 @@ fn with_certificate(
     Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
 }
 
-pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+/// The cryptography of all TLS connections.
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

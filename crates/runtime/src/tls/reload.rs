@@ -76,7 +76,7 @@ pub struct CertificateStatus {
 
 /// All certificates of a node.
 #[derive(Clone, Default)]
-pub(crate) struct Certificates {
+pub struct Certificates {
     statuses: Arc<Mutex<Vec<CertificateStatus>>>,
 }
 
@@ -203,12 +203,12 @@ impl CertificateLoader {
     }
 
     /// A handle to the certificates' status.
-    pub(crate) fn certificates(&self) -> Certificates {
+    pub fn certificates(&self) -> Certificates {
         self.certificates.clone()
     }
 
     /// Polls the files for changes forever. SIGHUP triggers an immediate reload.
-    pub(crate) async fn watch(mut self) {
+    pub async fn watch(mut self) {
         let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
         loop {
             tokio::select! {
@@ -270,7 +270,7 @@ impl Source {
 
 impl Certificates {
     /// The status of each certificate.
-    pub(crate) fn status(&self) -> Vec<CertificateStatus> {
+    pub fn status(&self) -> Vec<CertificateStatus> {
         lock(&self.statuses).clone()
     }
 }

@@ -109,6 +109,11 @@ fn escape(value: &str) -> String {
     out
 }
 
+/// The SHA-256 of a certificate, in hexadecimal.
+pub fn fingerprint(der: &[u8]) -> String {
+    quorate_contracts::hex(ring::digest::digest(&ring::digest::SHA256, der).as_ref())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

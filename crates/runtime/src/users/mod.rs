@@ -11,7 +11,7 @@ pub use quorate_users::*;
 
 use crate::config::NodeConfig;
 use crate::log_rate_limit::LogRateLimit;
-use crate::records::{ClusterRecords, RecordEdit, Records, Section};
+use crate::records::{ClusterRecords, Issued, RecordEdit, Records, Section};
 use crate::sync::lock;
 
 /// The current users. It works on every thread, and also without a quorum.
@@ -123,8 +123,8 @@ pub struct Secrets {
 
 impl Secrets {
     /// Completes a certificate with random secrets. Also returns what the user's record keeps.
-    pub fn generate(issued: crate::authority::Issued) -> std::io::Result<(Self, Credential)> {
-        let crate::authority::Issued { certificate, key, ca, fingerprint, expires_unix_s } = issued;
+    pub fn generate(issued: Issued) -> std::io::Result<(Self, Credential)> {
+        let Issued { certificate, key, ca, fingerprint, expires_unix_s } = issued;
         let (id, token, secret_key) = (random_hex(8)?, random_hex(32)?, random_hex(20)?);
         let access_key = format!("QK{}", random_hex(9)?.to_uppercase());
         let credential = Credential {

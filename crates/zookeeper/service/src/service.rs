@@ -17,7 +17,7 @@ use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::{Limit, Port, PortOptions};
-use quorate_runtime::offline::read_snapshot;
+use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };

@@ -12,7 +12,7 @@ use hyper::service::service_fn;
 use quorate_runtime::net::http::{self, HttpOptions};
 use quorate_runtime::net::{Accepted, Eviction, Port, Progress, Stream, TRANSFERS};
 use quorate_runtime::os::unix_ms;
-use quorate_runtime::timekeeping::wait_for_voters;
+use quorate_runtime::os::wait_for_voters;
 use quorate_runtime::tls::common_name;
 use quorate_webhdfs::{Context, Operation, Request, Response};
 use tokio::task::spawn_local;

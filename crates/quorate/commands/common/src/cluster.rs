@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_runtime::calls::ClusterStatus;
+use quorate_management::calls::ClusterStatus;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::status::{ClientsStatus, NodeStatus};
 use serde::de::DeserializeOwned;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_runtime::roles::Operation;
-pub use quorate_runtime::roles::{DrainProgress, REMOVED, RoleList};
+use quorate_management::roles::Operation;
+pub use quorate_management::roles::{DrainProgress, REMOVED, RoleList};
 use serde::de::IgnoredAny;
 
 use crate::admin::{self, Address, text_of};

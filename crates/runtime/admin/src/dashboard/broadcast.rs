@@ -14,7 +14,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body::Frame;
-use quorate_runtime::calls::ClusterQuery;
+use quorate_management::calls::ClusterQuery;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
 use serde_json::Value;

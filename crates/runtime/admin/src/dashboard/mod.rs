@@ -36,7 +36,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use quorate_contracts::GroupId;
-use quorate_runtime::calls::{ClusterAnswers, ClusterQuery};
+use quorate_management::calls::{ClusterAnswers, ClusterQuery};
 use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
 use quorate_runtime::edits::{Author, EditError};
 use quorate_runtime::query::{Query, Watched, is_of_one_node};

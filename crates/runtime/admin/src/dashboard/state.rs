@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_runtime::calls::{ClusterAnswers, Cursor, POINTS_MAX};
+use quorate_management::calls::{ClusterAnswers, Cursor, POINTS_MAX};
 use serde_json::{Value, json};
 
 /// The cluster's state, and the time series for the last few minutes.

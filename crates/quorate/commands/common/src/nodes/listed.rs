@@ -1,6 +1,6 @@
 //! Reconciles the nodes that the user specified with the cluster's current member list.
 
-use quorate_runtime::calls::{ClusterStatus, WorkerListed};
+use quorate_management::calls::{ClusterStatus, WorkerListed};
 use quorate_runtime::status::NodeStatus;
 use serde::de::DeserializeOwned;
 
@@ -66,7 +66,7 @@ pub fn worker_row<S>((id, worker): (u64, WorkerListed<NodeStatus<S>>)) -> Row<S>
 
 #[cfg(test)]
 mod tests {
-    use quorate_runtime::calls::MemberListed;
+    use quorate_management::calls::MemberListed;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorate_management::calls::ClusterStatus;
 use quorate_runtime::address::host_of;
-use quorate_runtime::calls::ClusterStatus;
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use serde::de::DeserializeOwned;
 

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use quorate_cli::failure::{Failure, Kind, say};
 use quorate_contracts::NodeId;
+use quorate_management::records::from_backup;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, RevisionGap};
-use quorate_runtime::offline::read_snapshot;
-use quorate_runtime::records::{Records, from_backup};
+use quorate_runtime::records::Records;
+use quorate_runtime::restore::read_snapshot;
 use quorate_s3::{Paused, pause_all};
 use quorate_server::{Bootstrap, BootstrapError, CATALOG};
 

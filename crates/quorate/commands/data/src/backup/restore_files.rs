@@ -12,8 +12,8 @@ use quorate_cli::failure::{Failure, Kind, say};
 use quorate_cli::terminal::Progress;
 use quorate_http1::{Connection, Head};
 use quorate_namespace::{CallId, Caller, Change, ChunkId, Edit, Extent, Namespace, RenameMode};
-use quorate_runtime::offline::read_snapshot;
 use quorate_runtime::os::unix_ms;
+use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::sync::lock;
 use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 

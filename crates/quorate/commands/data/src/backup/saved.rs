@@ -3,7 +3,7 @@
 use quorate_cli::failure::{Failure, Kind};
 use quorate_contracts::StateMachine;
 use quorate_namespace::Namespace;
-use quorate_runtime::offline::read_snapshot;
+use quorate_runtime::restore::read_snapshot;
 
 use super::FILES;
 use super::options::unreadable;

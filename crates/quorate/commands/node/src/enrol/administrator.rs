@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_cli::user_folder::{Ports, UserFolder};
-use quorate_runtime::authority::Authority;
+use quorate_management::authority::Authority;
 use quorate_runtime::records::Records;
 use quorate_runtime::users::{ADMIN, Secrets, Users, new_user, put_user};
 use quorate_server::NewNode;

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Failure, Kind};
+use quorate_management::enrolment::TlsFolder;
 use quorate_runtime::disk::write_atomically;
-use quorate_runtime::enrolment::TlsFolder;
 use quorate_server::{DataDir, LockError, NewNode, ServeConfig, lock_file};
 
 pub(super) const CONFIG: &str = "quorate.toml";

@@ -7,8 +7,8 @@ use std::process::Command;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, say};
-use quorate_runtime::authority::NodeKey;
-use quorate_runtime::enrolment::{Applicant, Welcome};
+use quorate_management::authority::NodeKey;
+use quorate_management::enrolment::{Applicant, Welcome};
 use quorate_server::{NewNode, OFFSET_MAX, absolute};
 
 use super::directory::{self, CONFIG, Unfinished};

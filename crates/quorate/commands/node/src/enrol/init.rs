@@ -10,8 +10,8 @@ use clap::builder::PossibleValuesParser;
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli_data::{BackupSource, FirstStates, Password, RevisionOptions};
-use quorate_runtime::authority::{Authority, Signer};
-use quorate_runtime::enrolment::{Founding, JoinRole, Shape, Terms, Token};
+use quorate_management::authority::{Authority, Signer};
+use quorate_management::enrolment::{Founding, JoinRole, Shape, Terms, Token};
 use quorate_server::CATALOG;
 
 use super::directory::{ADMIN, Unfinished, create_private};

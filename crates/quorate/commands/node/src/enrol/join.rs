@@ -7,8 +7,8 @@ use clap::{ArgGroup, Args};
 use quorate_cli::data_dir::{explain_data_dir, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_contracts::{ClusterId, NodeId};
-use quorate_runtime::authority::NodeKey;
-use quorate_runtime::enrolment::{self, Applicant, EnrolError, Replaces, Token, Welcome};
+use quorate_management::authority::NodeKey;
+use quorate_management::enrolment::{self, Applicant, EnrolError, Replaces, Token, Welcome};
 use quorate_server::DataDir;
 
 use super::directory::Unfinished;

@@ -89,7 +89,7 @@ fn token_id(text: &str) -> Result<String, &'static str> {
     if !text.is_empty() && text.chars().all(|it| it.is_ascii_hexdigit()) {
         return Ok(text.to_owned());
     }
-    Ok(text.parse::<quorate_runtime::enrolment::Token>()?.id())
+    Ok(text.parse::<quorate_management::enrolment::Token>()?.id())
 }
 
 impl Invite {

@@ -21,7 +21,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_cli::failure::{Failure, Kind};
-use quorate_runtime::enrolment::Token;
+use quorate_management::enrolment::Token;
 
 pub use init::Init;
 pub use join::Join;

@@ -1,0 +1,238 @@
+//! One CA: its certificate, its key, and the certificates that it signs.
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::time::{Duration, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use quorate_runtime::os::{plausible_unix_s, random_u64, unix_ms};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde::{Deserialize, Serialize};
+use x509_parser::der_parser::asn1_rs::Tag;
+use x509_parser::prelude::{ASN1Time, FromDer, ParsedExtension, X509Certificate};
+
+use super::fingerprint;
+
+const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
+/// Certificates are backdated by this much, to tolerate clock skew.
+const SLACK: Duration = Duration::from_secs(3_600);
+
+/// The Unix seconds from which a certificate must be valid, and from which its lifetime counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Term {
+    earliest_s: u64,
+    latest_s: u64,
+    lifetime: Duration,
+}
+
+impl Term {
+    /// A lifetime that begins at cluster time.
+    pub(super) fn from_now(lifetime: Duration) -> Self {
+        let now_s = unix_ms() / 1_000;
+        Self::covering(now_s..=now_s, lifetime)
+    }
+
+    /// A node's certificate is valid at every time that may be the present, so that the node can reach
+    /// its members and learn the time.
+    pub(crate) fn of_node(lifetime: Duration) -> Self {
+        Self::covering(plausible_unix_s(), lifetime)
+    }
+
+    pub(super) fn covering(times_s: RangeInclusive<u64>, lifetime: Duration) -> Self {
+        let (earliest_s, latest_s) = times_s.into_inner();
+        Self { earliest_s, latest_s, lifetime: lifetime.min(CA_LIFETIME) }
+    }
+
+    /// The seconds until a certificate must be renewed. That is halfway through its lifetime, and at
+    /// once if it was signed for other times.
+    pub(crate) fn fresh_for_s(self, certificate: &str) -> u64 {
+        let Some(valid) = validity_s(certificate) else { return 0 };
+        let lifetime_s = self.lifetime.as_secs();
+        let is_too_long = *valid.end() > self.latest_s + lifetime_s + SLACK.as_secs();
+        if is_too_long || self.earliest_s < *valid.start() {
+            return 0;
+        }
+        valid.end().saturating_sub(self.latest_s + lifetime_s / 2)
+    }
+}
+
+/// A CA with its private key. All fields are in PEM.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Signer {
+    pub(super) certificate: String,
+    key: String,
+    /// The CAs above it, up to the root.
+    pub(super) parents: String,
+    /// Its public key, certified by its predecessor.
+    pub(super) cross: String,
+}
+
+impl Signer {
+    pub(super) fn generate(purpose: &str) -> io::Result<Self> {
+        let name = format!("Quorate {purpose} CA {:016x}", random_u64()?);
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let signed = as_ca(params(&name, &[], Term::from_now(CA_LIFETIME))?).self_signed(&key);
+        let (certificate, key) = (signed.map_err(io::Error::other)?.pem(), key.serialize_pem());
+        Ok(Self { certificate, key, parents: String::new(), cross: String::new() })
+    }
+
+    /// Checks an operator's CA. `chain` holds its certificate, followed by those above it.
+    pub fn import(chain: &str, key: &str) -> io::Result<Self> {
+        let all: Vec<_> = CertificateDer::pem_slice_iter(chain.as_bytes()).flatten().collect();
+        let (own, parents) = all.split_first().ok_or_else(no_certificate)?;
+        let pair = KeyPair::from_pem(key).map_err(|_| {
+            io::Error::other("the key must be unencrypted PKCS #8; `openssl pkey` converts it")
+        })?;
+        let (certificate, parents) = (pem(own), parents.iter().map(|it| pem(it)).collect());
+        let signer = Self { certificate, key: pair.serialize_pem(), parents, cross: String::new() };
+        let probe = signer.sign("probe", &[], &[], &pair, Term::from_now(SLACK))?;
+        let now = ASN1Time::from_timestamp((unix_ms() / 1_000).cast_signed());
+        let now = now.map_err(io::Error::other)?;
+        let issuer = parse(&probe, |_, it| it.issuer().as_raw().to_vec())?;
+        let fault = parse(&signer.certificate, |_, it| match () {
+            () if !it.is_ca() => Some("the certificate is not a CA's"),
+            () if !it.validity().is_valid_at(now) => {
+                Some("the certificate is not valid at this time")
+            }
+            () if *it.public_key().subject_public_key.data != *pair.public_key_raw() => {
+                Some("the key does not belong to the certificate")
+            }
+            () if it.subject().as_raw() != issuer => {
+                Some("the CA's name repeats an attribute, which is not supported")
+            }
+            () => None,
+        })?;
+        fault.map_or(Ok(signer), |fault| Err(io::Error::other(fault)))
+    }
+
+    pub(super) fn fingerprint(&self) -> String {
+        parse(&self.certificate, |der, _| fingerprint(der)).unwrap_or_default()
+    }
+
+    /// Returns a certificate, followed by the intermediates that a peer may need.
+    pub(super) fn sign(
+        &self,
+        name: &str,
+        hosts: &[String],
+        purposes: &[ExtendedKeyUsagePurpose],
+        key: &impl PublicKeyData,
+        term: Term,
+    ) -> io::Result<String> {
+        let mut params = params(name, hosts, term)?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = purposes.to_vec();
+        Ok(self.issue(params, key)? + &self.cross)
+    }
+
+    /// Returns `next` with a cross-certificate from this CA.
+    pub(super) fn certify(&self, next: Self) -> io::Result<Self> {
+        let (old_name, is_last) = parse(&self.certificate, |_, it| {
+            let constraints = it.basic_constraints().ok().flatten();
+            let is_last = constraints.is_some_and(|it| it.value.path_len_constraint == Some(0));
+            (it.subject().as_raw().to_vec(), is_last)
+        })?;
+        if parse(&next.certificate, |_, it| it.subject().as_raw() == old_name)? {
+            return Err(io::Error::other("the new CA needs another name than the present one"));
+        }
+        if is_last && (self.parents.is_empty() || self.parents != next.parents) {
+            return Err(io::Error::other(
+                "the present CA may not certify another one (pathlen:0), so clients would be \
+                 locked out; bring a CA with the same parents",
+            ));
+        }
+        let mut params = as_ca(params("", &[], Term::from_now(CA_LIFETIME))?);
+        parse(&next.certificate, |_, it| copy_identity(it, &mut params))?;
+        let key = KeyPair::from_pem(&next.key).map_err(io::Error::other)?;
+        Ok(Self { cross: self.issue(params, &key)?, ..next })
+    }
+
+    fn issue(&self, mut params: CertificateParams, key: &impl PublicKeyData) -> io::Result<String> {
+        let own = KeyPair::from_pem(&self.key).map_err(io::Error::other)?;
+        let issuer = Issuer::from_ca_cert_pem(&self.certificate, own).map_err(io::Error::other)?;
+        params.use_authority_key_identifier_extension = true;
+        let signed = params.signed_by(key, &issuer).map_err(io::Error::other)?.pem();
+        Ok(if self.parents.is_empty() {
+            signed
+        } else {
+            signed + &self.certificate + &self.parents
+        })
+    }
+}
+
+fn params(name: &str, hosts: &[String], term: Term) -> io::Result<CertificateParams> {
+    let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, "Quorate");
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.serial_number = Some((random_u64()? | 1 << 62).into());
+    // Peers cannot parse a date before 1970, which a host without a battery would write.
+    params.not_before =
+        (UNIX_EPOCH + Duration::from_secs(term.earliest_s).saturating_sub(SLACK)).into();
+    params.not_after = (UNIX_EPOCH + Duration::from_secs(term.latest_s) + term.lifetime).into();
+    Ok(params)
+}
+
+fn as_ca(mut params: CertificateParams) -> CertificateParams {
+    // Without a limit on the path's length, it can certify its successor.
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+/// Copies a CA's name and key identifier, by which peers build a chain.
+fn copy_identity(ca: &X509Certificate<'_>, params: &mut CertificateParams) {
+    params.distinguished_name = DistinguishedName::new();
+    for attribute in ca.subject().iter_attributes() {
+        let oid: Vec<u64> = attribute.attr_type().iter().into_iter().flatten().collect();
+        let text = attribute.as_str().unwrap_or_default();
+        let value = match attribute.attr_value().tag() {
+            Tag::PrintableString => text.try_into().ok().map(DnValue::PrintableString),
+            Tag::Ia5String => text.try_into().ok().map(DnValue::Ia5String),
+            _ => None,
+        };
+        params.distinguished_name.push(DnType::from_oid(&oid), value.unwrap_or(text.into()));
+    }
+    for extension in ca.extensions() {
+        if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
+        }
+    }
+}
+
+/// The lifetime with which a certificate was signed.
+pub(crate) fn lifetime_of(certificate: &str) -> Duration {
+    let span_s = validity_s(certificate).map_or(0, |it| it.end().saturating_sub(*it.start()));
+    Duration::from_secs(span_s).saturating_sub(SLACK)
+}
+
+/// The Unix seconds during which a certificate is valid.
+fn validity_s(certificate: &str) -> Option<RangeInclusive<u64>> {
+    let times = parse(certificate, |_, it| [it.validity().not_before, it.validity().not_after]);
+    let [from, until] = times.ok()?.map(|time| time.timestamp().try_into().unwrap_or(0));
+    Some(from..=until)
+}
+
+/// Reads the first certificate of a PEM text.
+pub(super) fn parse<T>(
+    text: &str,
+    read: impl FnOnce(&[u8], &X509Certificate<'_>) -> T,
+) -> io::Result<T> {
+    let der = CertificateDer::from_pem_slice(text.as_bytes()).map_err(|_| no_certificate())?;
+    Ok(read(&der, &X509Certificate::from_der(&der).map_err(|_| no_certificate())?.1))
+}
+
+fn no_certificate() -> io::Error {
+    io::Error::other("it is not a certificate in PEM")
+}
+
+fn pem(der: &[u8]) -> String {
+    let lines: String = der.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
+    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+}

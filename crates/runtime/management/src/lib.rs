@@ -1,0 +1,29 @@
+//! Starts a node, and manages the cluster that it belongs to. No client's request passes through this
+//! crate, and no service depends on it. Like the runtime, it names no service.
+//!
+//! A module uses only modules in lower rows.
+//!
+//! | modules | what they do |
+//! | --- | --- |
+//! | `serve` | runs a node |
+//! | `enrolment` | invitations, joining, and the renewal of certificates |
+//! | `offline`, `parts` | create and repair the data directory of a stopped node; notice a log or a mount that is gone |
+//! | `roles`, `settings` | drains, removes and replaces nodes; the settings that are set once for the whole cluster |
+//! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; stores and changes users and settings |
+//! | `timekeeping`, `level` | learns the cluster's time; ends a rolling upgrade |
+//! | `calls`, `authority` | calls between members; the cluster's certificate authority |
+
+pub mod authority;
+pub mod calls;
+pub mod enrolment;
+mod level;
+pub mod offline;
+mod parts;
+pub mod records;
+pub mod roles;
+pub mod serve;
+pub mod settings;
+#[cfg(test)]
+mod test_support;
+pub mod timekeeping;
+mod workers;

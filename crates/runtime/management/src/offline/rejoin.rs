@@ -1,0 +1,88 @@
+//! Lets a stopped node join, as a worker, the cluster that a recovery has made of its own. The node
+//! keeps its chunks.
+//!
+//! A master deletes the chunks that it does not know, so a node must never join any other cluster.
+//! The lower half of a recovered cluster's id is a checksum over the old id, which tells them apart.
+
+use std::io;
+
+use quorate_contracts::{ClusterId, NodeId};
+use quorate_roster::RosterVersion;
+use quorate_runtime::catalog::Catalog;
+use quorate_runtime::chains::Directory;
+use quorate_runtime::config::NodeConfig;
+use quorate_runtime::disk::{DataDir, MemberState};
+use quorate_runtime::os::random_u64;
+
+use super::chain_log::distrust_entries;
+use super::{RecoverError, Recovery};
+
+/// Draws the id for a cluster that is recovered from `old`.
+pub(super) fn successor(old: ClusterId) -> io::Result<ClusterId> {
+    Ok(with_checksum(ClusterId(random_u64()?), old))
+}
+
+fn with_checksum(new: ClusterId, old: ClusterId) -> ClusterId {
+    let upper = new.0 >> 32 << 32;
+    let checksum = crc32c::crc32c([old.0.to_be_bytes(), upper.to_be_bytes()].as_flattened());
+    ClusterId(upper | u64::from(checksum))
+}
+
+/// Makes a worker or a given-up member a worker of the recovered cluster.
+pub fn rejoin(
+    config: &NodeConfig,
+    catalog: Catalog,
+    cluster: ClusterId,
+) -> Result<Recovery, RecoverError> {
+    let data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
+    let old = data_dir.identity().cluster;
+    if old == cluster {
+        return Ok(Recovery { cluster, old_files: Vec::new() });
+    }
+    if with_checksum(cluster, old) != cluster {
+        return Err(RecoverError::Unrelated { old: old.0, new: cluster.0 });
+    }
+    // A recovery starts the epochs of chains again, so equal ids no longer mean equal entries.
+    for service in catalog.services() {
+        distrust_entries(
+            &Directory::of_service(data_dir.path(), service.name),
+            data_dir.identity(),
+        )?;
+    }
+    // Any former member may be the survivor, and its roster may have a lower version.
+    let mut roster = catalog.roster(&config.members);
+    roster.members.extend(data_dir.roster()?.into_iter().flat_map(|stored| stored.members));
+    roster.members.remove(&NodeId(config.node));
+    roster.members.values_mut().for_each(|member| member.votes = true);
+    roster.version = RosterVersion(0);
+
+    let io = |error| RecoverError::Io { path: config.data_dir.clone(), error };
+    let (generation, old_files) =
+        (data_dir.next_generation(cluster).map_err(io)?, data_dir.files());
+    data_dir.turn_to(&generation, &roster, MemberState::worker().map_err(io)?)?;
+    Ok(Recovery { cluster, old_files })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_joins_only_a_cluster_that_was_recovered_from_its_own() {
+        let data_dir = std::env::temp_dir().join(format!("quorate-rejoin-{}", std::process::id()));
+        DataDir::format(&data_dir, ClusterId(7), NodeId(4)).unwrap();
+        let config = NodeConfig { node: 4, data_dir: data_dir.clone(), ..NodeConfig::default() };
+        let recovered = successor(ClusterId(7)).unwrap();
+        for (cluster, belongs_to) in [
+            (ClusterId(8), ClusterId(7)),
+            (successor(ClusterId(8)).unwrap(), ClusterId(7)),
+            (recovered, recovered),
+            (recovered, recovered),
+        ] {
+            assert_eq!(rejoin(&config, Catalog(&[]), cluster).is_ok(), cluster == belongs_to);
+            assert_eq!(DataDir::identity_of(&data_dir).unwrap().cluster, belongs_to);
+        }
+        assert_eq!(DataDir::is_worker_at(&data_dir), Some(true));
+        std::fs::remove_dir_all(&data_dir).unwrap();
+    }
+}

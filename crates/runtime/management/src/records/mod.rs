@@ -1,0 +1,15 @@
+//! Keeps the records that services read and change through `ClusterRecords`.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `keeper` | carries out changes on a member, or passes them from a worker to a voter |
+//! | `backup` | the records in a backup |
+//! | `stored` | the copy in the data directory, which serves until the node has caught up |
+
+mod backup;
+mod keeper;
+mod stored;
+
+pub use backup::{for_backup, from_backup};
+pub(crate) use keeper::Keeper;
+pub(crate) use stored::{keep_stored, load, store};

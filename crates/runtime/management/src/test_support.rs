@@ -1,0 +1,14 @@
+//! What the tests of several modules need.
+
+use quorate_runtime::status::ServiceStatus;
+use serde_json::{Value, json};
+
+/// The status of a service that reports nothing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NoStatus;
+
+impl ServiceStatus for NoStatus {
+    fn to_json(&self) -> Value {
+        json!({})
+    }
+}

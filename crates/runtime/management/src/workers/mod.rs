@@ -1,0 +1,85 @@
+//! Workers: nodes that hold no Raft state. A worker opens a link to each voter, registers in the
+//! placement table, and receives the table's changes. Its services reach their groups through those
+//! links (`members::Link`).
+//!
+//! ```text
+//! worker ── Register: its row, the version of its table ──▶ voter ── proposes the row, if it is new
+//!        ◀─ Update: the roster, the rows that it lacks ───          and admits the link once it is applied
+//! ```
+//!
+//! | file | node | what it does |
+//! | --- | --- | --- |
+//! | here | all | the messages, and what a node says about itself |
+//! | `uplinks` | worker | keeps a link to each voter, and follows the table |
+//! | `admission` | voter | admits workers, and sends them the table's changes |
+//! | `registering` | voter, learner | keeps the member's own row up to date |
+//! | `switch` | all | finds out that the node's role has changed |
+
+mod admission;
+mod registering;
+mod switch;
+mod uplinks;
+
+use quorate_contracts::{Incarnation, LogIndex, wire_format};
+use quorate_roster::{RecordsUpdate, Registration, Roster, TableUpdate};
+use quorate_runtime::budget::Plan;
+use quorate_runtime::catalog::Catalog;
+use quorate_runtime::config::{MemberAddress, NodeConfig};
+use quorate_runtime::disk::DataDir;
+use quorate_runtime::status::BUILD_LEVEL;
+
+pub(crate) use admission::Admission;
+pub(crate) use registering::keep_registered;
+pub(crate) use switch::Switch;
+pub(crate) use uplinks::Uplinks;
+
+/// A message about a link itself.
+enum Control {
+    /// The worker's first message.
+    Register { registration: Box<Registration>, version: LogIndex },
+    /// The voter's roster, and the changes of its table. The first one admits the link.
+    Update { roster: Roster, table: Box<TableUpdate> },
+    /// Why the voter does not admit the worker.
+    Refused(String),
+    /// A member's only message: may the node with this data directory become a worker?
+    AskRelease(Incarnation),
+    /// It may, by this roster. Otherwise the connection just closes.
+    Released(Roster),
+    /// The changes of the records.
+    Records(RecordsUpdate),
+}
+
+wire_format!(enum Control {
+    1 => Register { registration, version },
+    2 => Update { roster, table },
+    3 => Refused(reason),
+    4 => AskRelease(directory),
+    5 => Released(roster),
+    6 => Records(update),
+});
+
+/// The level of the build that has made a registration.
+fn level_of(registration: &Registration) -> u32 {
+    registration.build.rsplit(' ').next().and_then(|level| level.parse().ok()).unwrap_or(0)
+}
+
+/// Describes this node for the placement table.
+pub(crate) fn registration(
+    config: &NodeConfig,
+    own: &MemberAddress,
+    catalog: Catalog,
+    plan: &Plan,
+    data_dir: &DataDir,
+) -> Registration {
+    Registration {
+        incarnation: data_dir.identity().incarnation,
+        address: own.member.clone(),
+        rack: config.rack.clone().unwrap_or_default(),
+        services: plan.shares().map(|(service, _)| service.to_owned()).collect(),
+        published: catalog.member(own).published,
+        is_eligible: config.may_become_voter,
+        memory_bytes: plan.resources.memory_bytes,
+        disk_bytes: plan.resources.disk_bytes.unwrap_or(0),
+        build: format!("{}, level {BUILD_LEVEL}", env!("CARGO_PKG_VERSION")),
+    }
+}

@@ -1,0 +1,42 @@
+//! Keeps a member's own row in the placement table, and the rows of its groups. So a cluster that is
+//! older than the table gets one that describes it, as soon as all members can read it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::{GroupId, NodeId};
+use quorate_roster::{GroupRow, Placement, Registration, RosterVersion, TableEdit};
+use quorate_runtime::level::{ClusterLevel, WORKERS};
+use quorate_runtime::members::PlacementWatch;
+use quorate_runtime::membership::MembershipHandle;
+
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Registers a member, and does so again whenever its row is missing or wrong.
+pub(crate) async fn keep_registered(
+    (node, mut registration): (NodeId, Registration),
+    groups: BTreeMap<GroupId, GroupRow>,
+    mut placement: PlacementWatch,
+    (level, has_joined): (ClusterLevel, bool),
+    membership: MembershipHandle,
+) {
+    level.reached(WORKERS).await;
+    // A node that has joined gets a roster from the log. One that has lost its data directory never
+    // does, and must not replace the row by which the others notice that.
+    _ = placement.wait_for(|it| !has_joined || it.roster.version > RosterVersion(0)).await;
+    loop {
+        let is_due = |Placement { roster, table }: &Placement| {
+            let Some(member) = roster.members.get(&node) else { return false };
+            // The roster may know a better address than this node's configuration.
+            registration.address.clone_from(&member.address);
+            table.nodes.get(&node).is_none_or(|row| row.registration != registration)
+                || groups.keys().any(|group| !table.groups.contains_key(group))
+        };
+        if placement.wait_for(is_due).await.is_err() {
+            return;
+        }
+        let (registration, groups) = (Box::new(registration.clone()), groups.clone());
+        _ = membership.edit_table(TableEdit::RegisterMember { node, registration, groups }).await;
+        tokio::time::sleep(RETRY).await;
+    }
+}
