@@ -3,13 +3,15 @@
     distance.py --quorate target/release/quorate [--megabytes 100]
 
 A follower that was down needs the leader's snapshot. It must catch up with that one snapshot while clients keep writing, and
-the transfer must cause no election. Prints the share of the link that the transfer used.
+the transfer must cause no election. A Redis replica that has lost its files needs a copy. Prints the share of the link that each
+transfer used.
 """
 
 import argparse
 import contextlib
 import queue
 import random
+import shutil
 import socket
 import sys
 import threading
@@ -21,7 +23,8 @@ from typing import Any
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from cluster import Record, wait_until
 from kazoo.client import KazooClient
-from nodes import MEMBER, Nodes
+from nodes import MEMBER, REDIS, Nodes
+from redis import Redis
 
 LINK_BYTES_PER_S = 100e6 / 8
 DELAY_S = 0.04
@@ -81,6 +84,14 @@ def coordination(nodes: Nodes, i: int) -> Any:
     return next(group for group in nodes.status(i)["groups"] if group["name"] == "coordination")
 
 
+def receive_snapshot(log: Path) -> float:
+    """Waits until a snapshot has arrived in this folder, and returns the share of the link that it used."""
+    wait_until("the first chunk", lambda: list(log.glob("*.unfinished")), 30, 0.01)
+    began = time.monotonic()
+    [snapshot] = wait_until("the last chunk", lambda: list(log.glob("*.snap")), 120, 0.01)
+    return float(snapshot.stat().st_size / (time.monotonic() - began) / LINK_BYTES_PER_S)
+
+
 def a_distant_follower_catches_up(nodes: Nodes, megabytes: int) -> str:
     leader = nodes.leader()
     follower = leader % 3 + 1
@@ -107,12 +118,8 @@ def a_distant_follower_catches_up(nodes: Nodes, megabytes: int) -> str:
     log = Path(nodes.directory(leader), "log")
     wait_until("a snapshot of all znodes", lambda: any(it.stat().st_size > megabytes * 10**6 for it in log.glob("*.snap")), 120, 0.5)
 
-    log = Path(nodes.directory(follower), "log")
     nodes.start(follower)
-    wait_until("the first chunk", lambda: list(log.glob("*.unfinished")), 30, 0.01)
-    began = time.monotonic()
-    [snapshot] = wait_until("the last chunk", lambda: list(log.glob("*.snap")), 120, 0.01)
-    share = snapshot.stat().st_size / (time.monotonic() - began) / LINK_BYTES_PER_S
+    share = receive_snapshot(Path(nodes.directory(follower), "log"))
 
     def has_caught_up() -> bool:
         assert writer.is_alive(), "a write has failed"
@@ -129,19 +136,40 @@ def a_distant_follower_catches_up(nodes: Nodes, megabytes: int) -> str:
     return f"the snapshot used {share:.0%} of the link"
 
 
+def a_distant_replica_gets_a_copy(nodes: Nodes, megabytes: int) -> str:
+    def serving() -> set[int]:
+        return {i for view in nodes.status(1)["views"] for i in view["serving"]}
+
+    client = Redis.from_url(f"redis://{nodes.address(REDIS, 1)}", socket_timeout=60)
+    client.set("first", 1)
+    wait_until("three replicas", lambda: serving() == {1, 2, 3}, 60, 0.3)
+    nodes.kill(3)
+    wait_until("two replicas", lambda: serving() == {1, 2}, 60, 0.3)
+    directory = Path(nodes.directory(3), "redis")
+    shutil.rmtree(directory)
+    for megabyte in range(megabytes):
+        client.mset({f"{megabyte}:{n}": random.randbytes(10_000) for n in range(100)})
+    nodes.start(3)
+    share = receive_snapshot(directory / "log")
+    wait_until("three replicas again", lambda: serving() == {1, 2, 3}, 60, 0.3)
+    assert Redis.from_url(f"redis://{nodes.address(REDIS, 3)}", socket_timeout=60).dbsize() == 100 * megabytes + 1
+    return f"the copy used {share:.0%} of the link"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True)
-    parser.add_argument("--megabytes", type=int, default=100, help="the size of all znodes")
+    parser.add_argument("--megabytes", type=int, default=100, help="the size of all znodes, and of all Redis keys")
     args = parser.parse_args()
     record = Record()
-    nodes = Nodes(args.quorate, most=3 + BEHIND_RELAY, keys="snapshot_log_bytes = 8388608")
+    nodes = Nodes(args.quorate, most=3 + BEHIND_RELAY, keys='snapshot_log_bytes = 8388608\n[redis]\nlisten = "{redis}"')
     nodes.per_member = lambda i: f'member_listen = "{nodes.address(MEMBER, i + BEHIND_RELAY)}"\n'
     with nodes:
         for i in nodes.ids:
             port = MEMBER + nodes.offset + i - 1
             spawn(relay, socket.create_server(("127.0.0.1", port)), port + BEHIND_RELAY)
         nodes.start_all()
+        record.case("a distant Redis replica gets a copy", a_distant_replica_gets_a_copy, nodes, args.megabytes)
         record.case("a distant follower catches up under load", a_distant_follower_catches_up, nodes, args.megabytes)
     return int(record.close())
 

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 
-from cluster import METRICS_BASE as METRICS, PORT_BASES, alive, free_offset, ruok, srvr_mode, wait_until
+from cluster import METRICS_BASE as METRICS, PORT_BASES, REDIS_BASE as REDIS, alive, free_offset, ruok, srvr_mode, wait_until
 
 ZOOKEEPER, ZOOKEEPER_TLS, ETCD, ADMIN, MEMBER = PORT_BASES
 
@@ -19,7 +19,7 @@ class Nodes:
     """Processes by id; whatever was started is stopped by its process id, also when a test fails."""
 
     def __init__(self, binary, ids=(1, 2, 3), most=None, keys="", per_member=None):
-        """`keys` go into every configuration, with {i} for the node's id and {metrics} for an address of its own; `per_member(i)` gives further keys of member i's entry."""
+        """`keys` go into every configuration, with {i} for the node's id and {metrics} and {redis} for addresses of its own; `per_member(i)` gives further keys of member i's entry."""
         self.binary = os.path.abspath(binary)
         self.dir = tempfile.mkdtemp(prefix="quorate-e2e-")
         self.offset = free_offset(most or max(ids))
@@ -79,7 +79,8 @@ class Nodes:
 
     def write_config(self, i, members, join=False):
         text = "node = %d\ndata_dir = %s\njoin = %s\n%s\n" % (
-            i, json.dumps(self.directory(i)), json.dumps(join), self.keys.replace("{i}", str(i)).replace("{metrics}", self.address(METRICS, i)))
+            i, json.dumps(self.directory(i)), json.dumps(join),
+            self.keys.replace("{i}", str(i)).replace("{metrics}", self.address(METRICS, i)).replace("{redis}", self.address(REDIS, i)))
         for member in members:
             text += '\n[[members]]\nid = %d\nmember = "%s"\nzookeeper = "%s"\netcd = "%s"\nadmin = "%s"\n%s' % (
                 member, self.address(MEMBER, member), self.host(member), self.etcd(member), self.admin(member),

@@ -1,15 +1,29 @@
-//! The tail's side of a copy. The tail freezes its state (copy-on-write), and encodes one piece
-//! whenever the newcomer asks for it. The copy never touches the tail's disk.
+//! The tail's side of a copy. The tail freezes its state (copy-on-write), and encodes a piece whenever
+//! the [`SnapshotWindow`] has room for one. The copy never touches the tail's disk.
 //!
-//! Only the current piece is kept, so that it can be sent again. A newcomer never goes back within an
-//! epoch, so a request for an earlier piece is a delayed duplicate.
+//! The newcomer's request names the offset that it has written. Only the pieces from there on are
+//! kept. A newcomer never goes back within an epoch, so a request for an earlier piece is a delayed
+//! duplicate. It also repeats its request on every tick, which says nothing about a loss: on a slow
+//! link, the piece is still on its way. The tail resends only after a timeout that adapts to the link.
 
-use bytes::{Buf, Bytes};
-use quorate_contracts::{EntryId, LogIndex, NodeId, Output, Progress, Service, StateMachine};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{
+    EntryId, LogIndex, NodeId, Output, Progress, Service, SnapshotWindow, StateMachine, Time,
+    Window,
+};
 
 use crate::reason::{CopyCause, Transfer};
 use crate::replica::now_reply;
 use crate::{Body, ChainReply, Replica};
+
+/// The most pieces in flight. Both sides keep as many in memory.
+pub(crate) const PIECES_MAX: usize = 4;
+/// The shortest and the longest timeout, in retry intervals.
+const TIMEOUT_MIN: u32 = 2;
+const TIMEOUT_MAX: u32 = 256;
 
 /// The copy for the newcomer of this epoch.
 #[derive(Debug, Default)]
@@ -18,32 +32,91 @@ pub(crate) enum CopyStream {
     None,
     /// The state must first reach this index, and must not be in use by a snapshot.
     Wanted(LogIndex),
-    Sending(Position),
+    Sending(Box<Position>),
 }
 
 #[derive(Debug)]
 pub(crate) struct Position {
     /// The last entry in the frozen state.
     copy: EntryId,
-    /// The offset of `unconfirmed` in the copy.
+    /// The offset that the newcomer has confirmed.
     offset: u64,
-    /// The encoded bytes that the newcomer has not confirmed.
-    unconfirmed: Bytes,
+    /// The encoded pieces from that offset on.
+    unconfirmed: VecDeque<Bytes>,
     progress: Progress,
+    window: SnapshotWindow,
+    timeout: Duration,
+    /// Whether a piece was resent since the last confirmation. The time until the next one then says
+    /// nothing about the link (Karn's rule).
+    has_resent: bool,
 }
 
 impl CopyStream {
     /// Whether the state machine's snapshot is in use.
     pub(crate) fn is_frozen(&self) -> bool {
-        matches!(self, Self::Sending(Position { progress: Progress::More, .. }))
+        matches!(self, Self::Sending(position) if position.progress == Progress::More)
     }
 }
 
 impl Position {
-    /// The length of the current piece. A slice is usually a little longer than was asked for, and
-    /// then still makes one piece.
-    fn piece_bytes(&self, slice_bytes: usize) -> usize {
-        self.unconfirmed.len().min(2 * slice_bytes)
+    fn new(now: Time, copy: EntryId, retry_interval: Duration) -> Self {
+        Self {
+            copy,
+            offset: 0,
+            unconfirmed: VecDeque::new(),
+            progress: Progress::More,
+            window: SnapshotWindow::new(now),
+            timeout: retry_interval * TIMEOUT_MIN,
+            has_resent: false,
+        }
+    }
+
+    /// The number of unconfirmed pieces before `offset`, if one of them begins or ends there.
+    fn pieces_before(&self, offset: u64) -> Option<usize> {
+        let ends = self.unconfirmed.iter().scan(self.offset, |end, piece| {
+            *end += piece.len() as u64;
+            Some(*end)
+        });
+        std::iter::once(self.offset).chain(ends).position(|end| end == offset)
+    }
+
+    /// Handles a request of the newcomer, which has written the copy up to `offset`.
+    fn confirm(&mut self, now: Time, offset: u64, retry_interval: Duration) {
+        let (shortest, longest) = (retry_interval * TIMEOUT_MIN, retry_interval * TIMEOUT_MAX);
+        if let Some(written @ 1..) = self.pieces_before(offset) {
+            if !std::mem::take(&mut self.has_resent) {
+                self.timeout = (3 * now.since(self.window.advanced_at())).clamp(shortest, longest);
+            }
+            self.window.record_reply(now, offset, shortest);
+            self.unconfirmed.drain(..written);
+            self.offset = offset;
+        } else if self.window.check_timeout(now, self.timeout) {
+            self.timeout = (2 * self.timeout).min(longest);
+            self.has_resent = true;
+        }
+    }
+
+    /// If the window has room, returns the next piece with its offset, and whether it is the last one.
+    fn next_piece(
+        &mut self,
+        now: Time,
+        slice_bytes: usize,
+        mut encode: impl FnMut(&mut Vec<u8>) -> Progress,
+    ) -> Option<(u64, Bytes, bool)> {
+        let limit = Window { messages: PIECES_MAX, bytes: PIECES_MAX * slice_bytes };
+        let offset = self.window.begin_read(limit)?;
+        let index = self.pieces_before(offset).expect("the window knows only the ends of pieces");
+        while index == self.unconfirmed.len() && self.progress == Progress::More {
+            let mut slice = Vec::new();
+            self.progress = encode(&mut slice);
+            let slice = Bytes::from(slice);
+            // A slice is usually a little longer than was asked for, and then still makes one piece.
+            self.unconfirmed.extend(slice.chunks(2 * slice_bytes).map(|it| slice.slice_ref(it)));
+        }
+        let is_last = self.progress == Progress::Done && index + 1 >= self.unconfirmed.len();
+        let bytes = self.unconfirmed.get(index).cloned().unwrap_or_default();
+        self.window.record_read(now, self.copy, offset..offset + bytes.len() as u64, is_last);
+        Some((offset, bytes, is_last))
     }
 }
 
@@ -51,6 +124,7 @@ impl<S: Service> Replica<S> {
     /// Handles the newcomer's request for a piece.
     pub(crate) fn give_copy(
         &mut self,
+        now: Time,
         to: NodeId,
         (at_least, cause): (LogIndex, CopyCause),
         (copy, offset): (Option<EntryId>, u64),
@@ -72,14 +146,8 @@ impl<S: Service> Replica<S> {
             CopyStream::Wanted(_) => {}
             CopyStream::Sending(position) => {
                 let offset = if copy == Some(position.copy) { offset } else { 0 };
-                let piece_bytes = position.piece_bytes(self.config.piece_bytes);
-                if offset == position.offset + piece_bytes as u64 {
-                    position.offset = offset;
-                    position.unconfirmed.advance(piece_bytes);
-                }
-                if offset == position.offset {
-                    self.send_piece(to, out);
-                }
+                position.confirm(now, offset, self.config.retry_interval);
+                self.send_pieces(now, to, out);
             }
         }
     }
@@ -92,40 +160,106 @@ impl<S: Service> Replica<S> {
     }
 
     /// Freezes the state and sends the first piece, if a copy is due.
-    pub(crate) fn begin_copy(&mut self, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn begin_copy(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         if self.is_copy_due()
             && self.is_state_committed()
             && let Some(to) = self.newcomer()
         {
             self.machine.begin_snapshot();
-            let (copy, unconfirmed, progress) = (self.applied, Bytes::new(), Progress::More);
-            self.copy_stream =
-                CopyStream::Sending(Position { copy, offset: 0, unconfirmed, progress });
-            self.send_piece(to, out);
+            let position = Position::new(now, self.applied, self.config.retry_interval);
+            self.copy_stream = CopyStream::Sending(Box::new(position));
+            self.send_pieces(now, to, out);
         }
     }
 
-    fn send_piece(&mut self, to: NodeId, out: &mut Vec<Output<Self>>) {
+    /// Sends the pieces for which the window has room.
+    fn send_pieces(&mut self, now: Time, to: NodeId, out: &mut Vec<Output<Self>>) {
         // Otherwise two contradicted replicas could rebuild each other forever.
         if self.must_leave() {
             return;
         }
-        let CopyStream::Sending(position) = &mut self.copy_stream else { return };
-        while position.unconfirmed.is_empty() && position.progress == Progress::More {
-            let mut slice = Vec::new();
-            position.progress = self.machine.snapshot_slice(self.config.piece_bytes, &mut slice);
-            position.unconfirmed = slice.into();
+        let slice_bytes = self.config.piece_bytes;
+        while let CopyStream::Sending(position) = &mut self.copy_stream
+            && let Some((offset, bytes, last)) = position
+                .next_piece(now, slice_bytes, |it| self.machine.snapshot_slice(slice_bytes, it))
+        {
+            let copy = position.copy;
+            self.send(to, Body::Piece { copy, offset, bytes, last }, out);
         }
-        let bytes = position.unconfirmed.slice(..position.piece_bytes(self.config.piece_bytes));
-        let last = position.progress == Progress::Done && bytes.len() == position.unconfirmed.len();
-        let piece = Body::Piece { copy: position.copy, offset: position.offset, bytes, last };
-        self.send(to, piece, out);
     }
 
     /// Forgets the copy, and frees the old values that its frozen state holds.
     pub(crate) fn end_copy(&mut self) {
         if std::mem::take(&mut self.copy_stream).is_frozen() {
             self.machine.cancel_snapshot();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PIECE_BYTES: usize = 1 << 20;
+    const PIECES: u32 = 100;
+    const TICK: Duration = Duration::from_millis(50);
+
+    /// Copies 100 MiB over a link with one queue, to a newcomer that also asks on every tick. Returns
+    /// the number of pieces sent, and the percentage of the link that the copy used.
+    fn copy(megabits: u64, round_trip_ms: u64, lost: Option<u32>) -> (u32, u128) {
+        let on_link = Duration::from_micros(PIECE_BYTES as u64 * 8 / megabits);
+        let mut now = Time::ZERO;
+        let mut tail = Position::new(now, EntryId::ZERO, TICK);
+        let mut link_free_at = now;
+        let mut arrivals = VecDeque::new();
+        let mut encoded = 0;
+        let mut encode = |slice: &mut Vec<u8>| {
+            *slice = vec![0; PIECE_BYTES];
+            encoded += 1;
+            if encoded < PIECES { Progress::More } else { Progress::Done }
+        };
+        let mut sent = 0;
+        let mut written = 0;
+        loop {
+            while let Some(piece) = tail.next_piece(now, PIECE_BYTES, &mut encode) {
+                sent += 1;
+                link_free_at = link_free_at.max(now) + on_link;
+                if Some(sent) != lost {
+                    arrivals
+                        .push_back((link_free_at + Duration::from_millis(round_trip_ms), piece));
+                }
+            }
+            now = now + TICK;
+            if let Some((at, (offset, bytes, last))) = arrivals.pop_front_if(|(at, _)| *at <= now) {
+                now = at;
+                if offset == written && last {
+                    let busy = on_link * PIECES;
+                    return (sent, 100 * busy.as_micros() / now.since(Time::ZERO).as_micros());
+                } else if offset == written {
+                    written += bytes.len() as u64;
+                }
+            }
+            tail.confirm(now, written, TICK);
+        }
+    }
+
+    #[test]
+    fn a_copy_fills_a_slow_or_distant_link_without_duplicates() {
+        for (megabits, round_trip_ms) in
+            [(2, 80), (10, 1), (10, 80), (100, 1), (100, 80), (100, 150)]
+        {
+            let (sent, percent) = copy(megabits, round_trip_ms, None);
+            let link = format!("{megabits} Mbit/s, {round_trip_ms} ms");
+            assert!(percent >= 70, "{link}: {percent} % of the link");
+            assert!(sent <= PIECES + 8, "{link}: {sent} pieces");
+        }
+    }
+
+    #[test]
+    fn a_lost_piece_is_sent_again() {
+        for lost in [1, 2, 50, PIECES] {
+            let (sent, _) = copy(100, 80, Some(lost));
+            assert!(sent > PIECES && sent <= PIECES + 8, "piece {lost}: {sent} pieces");
         }
     }
 }

@@ -64,6 +64,7 @@ impl<S: Service> Replica<S> {
     /// Tells the newcomer how much of its log it can keep, or sends it a copy.
     pub(crate) fn give_entries(
         &mut self,
+        now: Time,
         to: NodeId,
         log: &Outline,
         (executed, offline): (LogIndex, LogIndex),
@@ -83,7 +84,7 @@ impl<S: Service> Replica<S> {
             }
             Some(last) => return self.send(to, Body::Resume { last, commit: self.commit }, out),
         };
-        self.give_copy(to, (log.base.index, cause), (None, 0), out);
+        self.give_copy(now, to, (log.base.index, cause), (None, 0), out);
     }
 
     /// Keeps the log up to `last`, which the tail has too. The newcomer repeats its request until

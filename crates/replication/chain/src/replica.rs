@@ -318,10 +318,10 @@ impl<S: Service> Replica<S> {
                 _ = self.roll.insert(from, Answer { serving, last, at: now })
             }
             Body::WantCopy { at_least, copy, offset } => {
-                self.give_copy(from, (at_least, CopyCause::Asked), (copy, offset), out);
+                self.give_copy(now, from, (at_least, CopyCause::Asked), (copy, offset), out);
             }
             Body::WantEntries { log, executed, offline } => {
-                self.give_entries(from, &log, (executed, offline), out);
+                self.give_entries(now, from, &log, (executed, offline), out);
             }
             Body::Resume { last, commit } => self.resume(now, (last, commit), out),
             Body::Piece { copy, offset, bytes, last } => {

@@ -103,7 +103,7 @@ impl<S: Service> Replica<S> {
     pub(crate) fn maintain_files(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.files.paused_until.take_if(|until| *until <= now);
         self.follow_when_ready(out);
-        self.begin_copy(out);
+        self.begin_copy(now, out);
         self.take_snapshot(out);
         self.compact_log(now, out);
         self.release_entries();

@@ -2,9 +2,12 @@
 //! that file, and then receives the log entries that follow. The chain keeps accepting writes during
 //! the transfer.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use quorate_contracts::{EntryId, LogIndex, Output, Service, SnapshotMeta, SnapshotOutput, Time};
 
+use crate::copy_stream::PIECES_MAX;
 use crate::reason::{Reason, Transfer};
 use crate::replica::now_reply;
 use crate::view_change::ReplicaState;
@@ -21,6 +24,8 @@ pub(crate) struct Copying {
     written: u64,
     /// The end offset of the piece being written, and whether it is the last piece.
     writing: Option<(u64, bool)>,
+    /// The pieces that follow it, and wait for the disk.
+    queued: VecDeque<(Bytes, bool)>,
     /// Whether the whole file has been received and is now being synced or loaded.
     is_whole: bool,
     /// Whether the log is known to be a prefix of the tail's log.
@@ -30,6 +35,15 @@ pub(crate) struct Copying {
 impl Copying {
     pub(crate) fn has_begun(&self) -> bool {
         self.copy.is_some()
+    }
+
+    /// Queues a piece that arrives during a write, if it is the next one.
+    fn queue(&mut self, copy: EntryId, (offset, bytes, last): (u64, Bytes, bool)) {
+        let Some((end, false)) = self.writing else { return };
+        let next = end + self.queued.iter().map(|(it, _)| it.len() as u64).sum::<u64>();
+        if (self.copy, next) == (Some(copy), offset) && self.queued.len() < PIECES_MAX {
+            self.queued.push_back((bytes, last));
+        }
     }
 }
 
@@ -64,9 +78,10 @@ impl<S: Service> Replica<S> {
         out: &mut Vec<Output<Self>>,
     ) {
         let is_busy = !self.files.may_receive();
-        let Some(copying) = self.copying().filter(|copying| copying.writing.is_none()) else {
-            return;
-        };
+        let Some(copying) = self.copying() else { return };
+        if copying.writing.is_some() {
+            return copying.queue(from, (offset, bytes, last));
+        }
         let begins = copying.copy != Some(from) && offset == 0;
         if is_busy
             || copying.is_whole
@@ -93,11 +108,15 @@ impl<S: Service> Replica<S> {
         };
         copying.written = end;
         copying.is_whole = last;
+        let next = copying.copy.zip(copying.queued.pop_front());
         if last {
             self.files.receiving = true;
             out.push(Output::Snapshot(SnapshotOutput::Finish));
         }
         self.want_copy(out);
+        if let Some((copy, (bytes, last))) = next {
+            self.take_piece(copy, (end, bytes, last), out);
+        }
     }
 
     /// Replaces the log once a received snapshot is durable.

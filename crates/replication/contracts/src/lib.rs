@@ -23,6 +23,7 @@ mod process;
 mod random;
 mod retry;
 mod service;
+mod snapshot_window;
 mod time;
 mod wire;
 
@@ -44,5 +45,6 @@ pub use service::{
     Execution, ExecutionTurn, Object, PROPOSAL_HEADER_BYTES, Proposal, ReadOptions, Refusal,
     Service, ServiceInput, ServiceOutput,
 };
+pub use snapshot_window::{SnapshotWindow, Window};
 pub use time::Time;
 pub use wire::{Malformed, WireReader, WireWriter};

@@ -20,7 +20,7 @@
 //! | thesis 3.10: leadership transfer | `transfer` |
 //! | the log, its terms and its in-memory tail | `log` |
 //! | "persisted before responding to RPCs" | `durability` |
-//! | 7: snapshots, taken and sent | `snapshot_create`, `snapshot_send`, `snapshot_window` |
+//! | 7: snapshots, taken and sent | `snapshot_create`, `snapshot_send` |
 //! | not in the paper: hibernation of idle groups | `hibernate` |
 //! | not in the paper: adding a group to an existing cluster | `bootstrap` |
 //! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `log_repair` |
@@ -84,7 +84,6 @@ mod replication;
 mod rounds;
 mod snapshot_create;
 mod snapshot_send;
-mod snapshot_window;
 mod transfer;
 mod wire;
 pub use change::{ChangeOutcome, Members};

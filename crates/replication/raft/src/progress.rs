@@ -3,9 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_contracts::{DiskSpace, Incarnation, LogIndex, NodeId, Time};
-
-use crate::snapshot_window::SnapshotWindow;
+use quorate_contracts::{DiskSpace, Incarnation, LogIndex, NodeId, SnapshotWindow, Time, Window};
 
 /// A leader's view of another server.
 #[derive(Debug)]
@@ -77,13 +75,6 @@ pub(crate) enum Feed {
     /// The follower is being sent a snapshot, because the entries that it needs have been
     /// compacted.
     Snapshot(SnapshotWindow),
-}
-
-/// Limits the number and total size of unacknowledged appends to one server (RAFT-13).
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Window {
-    pub(crate) messages: usize,
-    pub(crate) bytes: usize,
 }
 
 impl Progress {

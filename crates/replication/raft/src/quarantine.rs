@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{
-    EntryId, LogIndex, NodeId, Output, Service, ServiceInput, SnapshotMeta, SnapshotOutput, Time,
-    When,
+    EntryId, LogIndex, NodeId, Output, Service, ServiceInput, SnapshotMeta, SnapshotOutput,
+    SnapshotWindow, Time, When,
 };
 use quorate_digests::{Comparison, Findings, ReplicaSet};
 
@@ -29,7 +29,6 @@ use crate::context::Context;
 use crate::leader::Leader;
 use crate::node::{Outputs, Raft};
 use crate::progress::Feed;
-use crate::snapshot_window::SnapshotWindow;
 use crate::{Replica, ReplicaMessage};
 
 /// A leader turns to the next replica if the one that it rebuilds has been silent for this long.

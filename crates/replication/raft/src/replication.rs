@@ -4,13 +4,13 @@
 //! entries, limited by a flow control window. An unresponsive follower gets only heartbeats,
 //! regardless of the write load.
 
-use quorate_contracts::{DiskSpace, Entry, EntryId, LogIndex, NodeId, Output, Time};
+use quorate_contracts::{DiskSpace, Entry, EntryId, LogIndex, NodeId, Output, Time, Window};
 
 use crate::context::Context;
 use crate::leader::Leader;
 use crate::log::{Slice, cost};
 use crate::node::Outputs;
-use crate::progress::{Feed, Window};
+use crate::progress::Feed;
 use crate::{Body, Limits};
 
 impl Leader {

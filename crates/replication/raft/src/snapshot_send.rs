@@ -2,14 +2,16 @@
 //! follower needs afterwards.
 //!
 //! The leader keeps serving clients during a transfer. It reads one chunk at a time, as long as
-//! `snapshot_window` has room for it.
+//! [`SnapshotWindow`] has room for it.
 //!
 //! Snapshots are created in `snapshot_create` and received in `follower`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{EntryId, LogIndex, NodeId, Output, SnapshotMeta, SnapshotOutput, Time};
+use quorate_contracts::{
+    EntryId, LogIndex, NodeId, Output, SnapshotMeta, SnapshotOutput, SnapshotWindow, Time,
+};
 
 use crate::Body;
 use crate::config::Config;
@@ -17,7 +19,6 @@ use crate::context::Context;
 use crate::leader::Leader;
 use crate::node::Outputs;
 use crate::progress::{Feed, Progress};
-use crate::snapshot_window::SnapshotWindow;
 
 /// A transfer is considered stuck if it makes no progress for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(60);

@@ -9,9 +9,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, Time};
-
-use crate::progress::Window;
+use crate::{EntryId, Time};
 
 /// After a loss, the window stays at one chunk for this many acknowledgements. A receiver of an older
 /// build drops the chunks that arrive while it writes, so a larger window would only waste the link.
@@ -19,6 +17,15 @@ const HOLD_AFTER_LOSS: u32 = 16;
 /// If a chunk takes longer than this, the link is so slow that a second one would delay heartbeats
 /// for too long.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+
+/// Limits the number and total size of unacknowledged messages to one server (RAFT-13).
+#[derive(Clone, Copy, Debug)]
+pub struct Window {
+    /// The most messages in flight.
+    pub messages: usize,
+    /// No further message is sent while this many bytes are in flight.
+    pub bytes: usize,
+}
 
 /// An unacknowledged chunk.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,7 +38,7 @@ struct Chunk {
 
 /// The sender's state of a transfer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct SnapshotWindow {
+pub struct SnapshotWindow {
     /// The snapshot's last entry. `None` until the first chunk has been read.
     last: Option<EntryId>,
     /// The offset that the receiver expects, as far as the sender knows.
@@ -56,7 +63,8 @@ pub(crate) struct SnapshotWindow {
 }
 
 impl SnapshotWindow {
-    pub(crate) fn new(now: Time) -> Self {
+    /// Begins a transfer at offset 0.
+    pub fn new(now: Time) -> Self {
         Self {
             last: None,
             acknowledged: 0,
@@ -74,17 +82,17 @@ impl SnapshotWindow {
     }
 
     /// The last entry of the snapshot that is being sent.
-    pub(crate) fn last(&self) -> Option<EntryId> {
+    pub fn last(&self) -> Option<EntryId> {
         self.last
     }
 
     /// When the transfer last made progress.
-    pub(crate) fn advanced_at(&self) -> Time {
+    pub fn advanced_at(&self) -> Time {
         self.advanced_at
     }
 
     /// Returns the offset of the chunk to read, if there is room for one and no read is pending.
-    pub(crate) fn begin_read(&mut self, limit: Window) -> Option<u64> {
+    pub fn begin_read(&mut self, limit: Window) -> Option<u64> {
         self.chunks_max = self.chunks_max.min(limit.messages).max(1);
         let next = self.next?;
         let has_room = self.in_flight.len() < self.chunks_max
@@ -98,13 +106,7 @@ impl SnapshotWindow {
 
     /// Records a chunk that was read, and returns whether to send it. If a newer snapshot has replaced
     /// the file, the transfer starts over.
-    pub(crate) fn record_read(
-        &mut self,
-        now: Time,
-        last: EntryId,
-        chunk: Range<u64>,
-        done: bool,
-    ) -> bool {
+    pub fn record_read(&mut self, now: Time, last: EntryId, chunk: Range<u64>, done: bool) -> bool {
         if self.last.is_some_and(|sending| sending != last) {
             *self = Self::new(now);
         }
@@ -121,7 +123,7 @@ impl SnapshotWindow {
     }
 
     /// Records that the receiver expects `offset`. Chunks may queue for up to `delay_max`.
-    pub(crate) fn record_reply(&mut self, now: Time, offset: u64, delay_max: Duration) {
+    pub fn record_reply(&mut self, now: Time, offset: u64, delay_max: Duration) {
         if offset <= self.acknowledged {
             if !self.has_gone_back {
                 self.go_back(now, offset);
@@ -142,13 +144,16 @@ impl SnapshotWindow {
         }
     }
 
-    /// Goes back to the first unacknowledged chunk if nothing has happened for `timeout`.
-    pub(crate) fn check_timeout(&mut self, now: Time, timeout: Duration) {
-        if now >= self.active_at + timeout {
+    /// Goes back to the first unacknowledged chunk if nothing has happened for `timeout`, and returns
+    /// whether it did.
+    pub fn check_timeout(&mut self, now: Time, timeout: Duration) -> bool {
+        let is_overdue = now >= self.active_at + timeout;
+        if is_overdue {
             self.go_back(now, self.acknowledged);
             self.has_gone_back = false;
             self.is_reading = false;
         }
+        is_overdue
     }
 
     /// Adapts the window to the round trip of a chunk that was one of `window` in flight.
