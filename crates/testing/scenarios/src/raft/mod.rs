@@ -63,15 +63,6 @@ mod tests {
         must_pass(1..=100);
     }
 
-    /// Runs seeds that exposed bugs in the past. With seed 3718, retries piled up behind a small
-    /// replication window, and the backlog outlasted the recovery phase. With seed 7978, entries
-    /// were read from disk just after the preceding entry was compacted, so they were sent without
-    /// a predecessor.
-    #[test]
-    fn regression_seeds_pass() {
-        must_pass([3718, 7978]);
-    }
-
     #[test]
     fn the_same_seed_gives_the_same_trace() {
         for seed in [7, 8, 9] {

@@ -13,7 +13,8 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 use quorate_etcd::messages::mvccpb::Event;
 use quorate_etcd::server::{
-    CallId, ClientReply, ClientRequest, Context, Request, Response, Server, ServerConfig, StreamId,
+    CallId, ClientReply, ClientRequest, Context, Request, Response, Server, ServerConfig,
+    ServerMessage, StreamId,
 };
 use quorate_etcd::store::{EagerArchive, Store};
 
@@ -32,6 +33,8 @@ pub(crate) struct Fixture {
     /// If set, barriers are collected here instead of completing immediately.
     pub(crate) barriers: Option<Vec<RequestId>>,
     pub(crate) replies: Vec<ClientReply>,
+    /// The messages to other servers.
+    pub(crate) told: Vec<ServerMessage>,
 }
 
 impl Fixture {
@@ -52,6 +55,7 @@ impl Fixture {
             loses_probes: false,
             barriers: None,
             replies: Vec::new(),
+            told: Vec::new(),
         };
         fixture.elect(Some(ME), 1);
         fixture
@@ -81,7 +85,7 @@ impl Fixture {
                 ServiceOutput::Tell { to, message } if to == ME => {
                     self.step(ServiceInput::Received { from: ME, message });
                 }
-                ServiceOutput::Tell { .. } => {}
+                ServiceOutput::Tell { message, .. } => self.told.push(message),
                 ServiceOutput::Reply(reply) => self.replies.push(reply),
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, ServiceInput};
+use quorate_contracts::{NodeId, RequestId, ServiceInput};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{
@@ -176,4 +176,29 @@ fn granted_leases_get_positive_ids_and_are_listed() {
     };
     assert_eq!(reply.leases.len(), 2);
     assert!(ids.iter().all(|id| *id > 0 && reply.leases.iter().any(|lease| lease.id == *id)));
+}
+
+/// KV-1: the leader's answer about one lease may arrive after the server that asked has restarted.
+#[test]
+fn an_answer_from_before_a_restart_confirms_no_other_lease() {
+    let leader = NodeId(2);
+    let start_and_ask = |first_request, id| {
+        let mut fixture = Fixture::with(|config| config.first_request = RequestId(first_request));
+        fixture.elect(Some(leader), 2);
+        let (context, request) = (Context::default(), pb::LeaseKeepAliveRequest { id });
+        let keep_alive = ClientRequest::KeepAlive { stream: StreamId(5), context, request };
+        fixture.step(ServiceInput::Requested(keep_alive));
+        let Some(ServerMessage::Ask { ticket, .. }) = fixture.told.pop() else {
+            panic!("no query")
+        };
+        (fixture, ticket)
+    };
+    let (_, earlier) = start_and_ask(1 << 32, 7);
+    let (mut fixture, own) = start_and_ask(2 << 32, 8);
+    for (ticket, is_confirmed) in [(earlier, false), (own, true)] {
+        let message = ServerMessage::Answer { ticket, ttl: 10, granted: 10 };
+        fixture.step(ServiceInput::Received { from: leader, message });
+        let is_reply = |reply: &ClientReply| matches!(reply, ClientReply::KeepAlive { .. });
+        assert_eq!(fixture.replies.iter().any(is_reply), is_confirmed);
+    }
 }

@@ -61,6 +61,8 @@ pub(crate) struct Node {
     pub(crate) incarnation: Incarnation,
     /// Pending disk completions.
     disk_news: VecDeque<Input<Raft>>,
+    /// If set, completions stay pending.
+    pub(crate) is_disk_stalled: bool,
 }
 
 /// A message that has been sent but not yet delivered.
@@ -113,6 +115,7 @@ impl Cluster {
             starts: 0,
             incarnation: Incarnation::FOUNDER,
             disk_news: VecDeque::new(),
+            is_disk_stalled: false,
         };
         self.nodes.insert(id, node);
         self.restart(id);
@@ -311,9 +314,8 @@ impl Cluster {
     }
 
     fn disk_answers(&mut self, id: NodeId) -> bool {
-        let Some(news) = self.nodes.get_mut(&id).and_then(|node| node.disk_news.pop_front()) else {
-            return false;
-        };
+        let node = self.nodes.get_mut(&id).filter(|node| !node.is_disk_stalled);
+        let Some(news) = node.and_then(|node| node.disk_news.pop_front()) else { return false };
         self.step(id, news);
         true
     }

@@ -25,6 +25,7 @@
 //! double                      duplicate all in-flight messages
 //! lose nI nJ                  nI sees its connection to nJ close
 //! hold nI / release nI        stall / resume the syncs of nI's disk
+//! stall nI / resume nI        stall / resume the reads and snapshot writes of nI's disk
 //! room nI enough|little|reserve  set nI's disk space level
 //! crash nI / restart nI       crash nI without notifying the others / restart it from its disk
 //! rot nI FIRST [LAST]         corrupt these entries' payloads (nI must be down for this and the next four)
@@ -120,6 +121,9 @@ impl Runner {
             "double" => double(cluster),
             "lose" => lose(cluster, node(rest, 0)?, node(rest, 1)?),
             "hold" | "release" => hold(cluster, node(rest, 0)?, verb == "hold"),
+            "stall" | "resume" => {
+                cluster.node_mut(node(rest, 0)?).map(|it| it.is_disk_stalled = verb == "stall")
+            }
             "room" => room(cluster, node(rest, 0)?, rest.get(1).copied()),
             "crash" => cluster.crash(node(rest, 0)?),
             "restart" => restart(cluster, node(rest, 0)?),
