@@ -261,12 +261,16 @@ def a_wiped_voter_is_replaced(hosts):
     assert "hello" in hosts.kv(3, "get", "greeting").stdout
 
 
+def retire(hosts):
+    return hosts.run("authority", "retire", "--admin", hosts.admin(1))
+
+
 def a_new_authority_locks_nobody_out(hosts):
     """Host 2 is down during the change, and the administrator's folder knows only the old CA."""
     hosts.kill(2)
     wait_until("a leader", lambda: hosts.run("invite", "--admin", hosts.admin(1)).returncode == 0, PATIENCE)
     hosts.manage("authority", "rotate")
-    refused(hosts.run("authority", "retire", "--admin", hosts.admin(1)), "have not renewed")
+    wait_until("a refusal that names only node 2", lambda: "have not renewed yet: [2]" in retire(hosts).stderr, PATIENCE, 0.5)
     hosts.start(2)
     Path("/run/new.pem").write_text(hosts.manage("authority", "show").partition("-----END CERTIFICATE-----")[0] + "-----END CERTIFICATE-----\n")
 
@@ -286,7 +290,9 @@ def the_old_authority_is_retired(hosts):
     assert link(hosts, *old, node)[1] == b"\0"
     a_new_authority_locks_nobody_out(hosts)
     hosts.manage("backup", "--to", "/run/backup", "--unencrypted-secrets")
-    hosts.manage("authority", "retire", "--force")
+    wait_until("a refusal that names only the user", lambda: "`quorate user rotate`: admin" in retire(hosts).stderr, PATIENCE, 0.5)
+    hosts.ask("user", "rotate", "admin", "--cluster", str(ADMIN))
+    hosts.manage("authority", "retire")
     wait_until("the refusal of the old certificate", lambda: link(hosts, *old, node)[1] != b"\0", PATIENCE)
     for i in (1, 2, 3):
         wait_until(f"host {i} without the old CA", lambda i=i: Path(f"/run/{i}/tls/generation").read_text() == "3\n", PATIENCE)

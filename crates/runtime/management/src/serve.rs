@@ -295,10 +295,11 @@ fn start(
         catalog,
         members: known.clone(),
         inbox: inbox.clone(),
+        certificates: opened.certificates,
         calls: calls.clone(),
         relay: Rc::default(),
     };
-    let reporter = Reporter::start(client.clone(), opened.certificates, incarnation);
+    let reporter = Reporter::start(client.clone(), incarnation);
     let level = crate::level::start(data_dir, client.clone())?;
     compare_digests(config, level.clone(), inbox.clone());
     spawn_local(parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone()));

@@ -15,7 +15,8 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::members::KnownMembers;
 use quorate_runtime::membership::AskAddress;
-use quorate_runtime::status::GroupStatus;
+use quorate_runtime::status::{GroupStatus, NodeStatus};
+use quorate_runtime::tls::Certificates;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -81,12 +82,19 @@ pub struct MemberClient {
     pub(crate) members: KnownMembers,
     /// This node's own groups.
     pub inbox: Inbox,
+    pub(crate) certificates: Certificates,
     pub(crate) calls: RequestQueue<calls::CallInput>,
     /// A connected voter, unless this node is one.
     pub(crate) relay: Rc<Cell<Option<NodeId>>>,
 }
 
 impl MemberClient {
+    /// This node's status with its certificates, or `None` if the node is shutting down.
+    pub(super) async fn status(&self) -> Option<NodeStatus> {
+        let status = self.inbox.status().await?;
+        Some(NodeStatus { certificates: self.certificates.status(), ..status })
+    }
+
     /// Fetches every member's status in parallel. It leaves out the workers.
     pub async fn cluster(&self) -> ClusterStatus {
         let (began, roster) = (std::time::Instant::now(), self.members.roster());
@@ -101,7 +109,7 @@ impl MemberClient {
             .iter()
             .map(|(id, member)| (id.0, MemberListed::new(member, self.catalog)));
         let mut cluster = ClusterStatus { members: listed.collect(), ..ClusterStatus::default() };
-        let own = self.inbox.status().await.filter(|status| !status.is_worker());
+        let own = self.status().await.filter(|status| !status.is_worker());
         cluster.nodes.extend(own.map(|status| serde_json::json!(status)));
         for (member, answer) in asked {
             let status = answer.await.ok().and_then(Result::ok);

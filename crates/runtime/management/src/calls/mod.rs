@@ -120,7 +120,7 @@ impl MemberRequest {
     pub(crate) async fn run(self, reporter: &Reporter) -> Outcome {
         let inbox = &reporter.client().inbox;
         match self {
-            Self::Status => in_json(inbox.status().await),
+            Self::Status => in_json(reporter.status().await),
             Self::Lead { group, to } => match lead(inbox, group, to).await {
                 Ok(text) => Outcome::Done(text.into()),
                 Err(text) => Outcome::Failed(text),

@@ -15,7 +15,6 @@ use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::query::{Query, Watched, is_of_one_node, merge};
 use quorate_runtime::status::{NodeStatus, Stats};
-use quorate_runtime::tls::Certificates;
 use serde_json::{Value, json};
 
 use super::client::STATUS_TIMEOUT;
@@ -114,7 +113,6 @@ pub struct Reporter(Rc<Samples>);
 
 struct Samples {
     client: MemberClient,
-    certificates: Certificates,
     incarnation: u64,
     points: RefCell<VecDeque<Point>>,
     /// The round-trip time to each member, in microseconds.
@@ -126,14 +124,9 @@ struct Samples {
 
 impl Reporter {
     /// Starts sampling. `incarnation` must be different each time the process starts.
-    pub(crate) fn start(
-        client: MemberClient,
-        certificates: Certificates,
-        incarnation: u64,
-    ) -> Self {
+    pub(crate) fn start(client: MemberClient, incarnation: u64) -> Self {
         let reporter = Self(Rc::new(Samples {
             client,
-            certificates,
             incarnation,
             points: RefCell::default(),
             trips_us: RefCell::default(),
@@ -151,8 +144,7 @@ impl Reporter {
 
     /// This node's status with its certificates, or `None` if the node is shutting down.
     pub async fn status(&self) -> Option<NodeStatus> {
-        let status = self.0.client.inbox.status().await?;
-        Some(NodeStatus { certificates: self.0.certificates.status(), ..status })
+        self.0.client.status().await
     }
 
     async fn sample(self) {

@@ -59,7 +59,7 @@ impl MemberClient {
             }
         }
         if let Some(own) = workers.get_mut(&self.own.0) {
-            own.status = self.inbox.status().await.map(|status| serde_json::json!(status));
+            own.status = self.status().await.map(|status| serde_json::json!(status));
         }
         workers
     }
