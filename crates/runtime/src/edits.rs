@@ -47,7 +47,7 @@ pub enum EditError {
 pub type EditResult = Result<Option<i64>, EditError>;
 
 /// An edit that is being applied.
-pub type PendingEdit = crate::threads::LocalFuture<'static, EditResult>;
+pub type PendingEdit = crate::tasks::LocalFuture<'static, EditResult>;
 
 /// The timeout for an edit.
 const TIMEOUT: Duration = Duration::from_secs(8);

@@ -20,7 +20,7 @@
 //! | `restore`, `set_up` | reads a service's state from a backup; how a service configures a new node |
 //! | `threads`, `event_loop` | the event loop, and queues between tasks and threads |
 //! | `tls`, `disk` | certificates; the data directory, and file I/O on dedicated threads |
-//! | `os`, `address`, `sync`, `permits`, `log_rate_limit` | clocks, limits and small tools |
+//! | `os`, `address`, `sync`, `tasks`, `permits`, `log_rate_limit` | clocks, limits and small tools |
 
 pub mod address;
 pub mod budget;
@@ -47,6 +47,7 @@ pub mod service;
 pub mod set_up;
 pub mod status;
 pub mod sync;
+pub mod tasks;
 pub mod threads;
 pub mod tls;
 pub mod traces;

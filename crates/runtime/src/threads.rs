@@ -10,19 +10,16 @@ use std::io;
 use std::rc::Rc;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_local;
 
 use crate::event_loop::{RequestQueue, spawn_thread};
 use crate::permits::Permits;
+use crate::tasks::spawn_local;
 
 /// A connection thread blocks once it has queued this many batches for the control thread.
 const BATCHES_MAX: usize = 8;
 /// The upper limit on the default number of threads. The control thread could not keep more threads
 /// busy.
 const DEFAULT_THREADS_MAX: usize = 8;
-
-/// A future that stays on its thread.
-pub type LocalFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + 'a>>;
 
 type Job<T> = Box<dyn FnOnce(&Rc<T>) + Send>;
 

@@ -18,6 +18,7 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{Incoming, Inspect};
 use quorate_runtime::query::{LISTED_MAX, PendingQuery, Query};
 use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::ask_all;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
@@ -128,7 +129,7 @@ impl EtcdAdapter {
     /// combined list attached.
     fn collect_clients(&self, mut pending: PendingQuery) {
         let control = self.control.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let threads: Vec<_> =
                 ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
             let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();

@@ -15,6 +15,7 @@ use quorate_etcd::grpc::only_message;
 use quorate_etcd::methods::{decode_request, decoding_bytes};
 use quorate_etcd::server::{Context, Request};
 use quorate_http2::{ErrorCode, Event, Field, Fields, StreamId};
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::Notify;
 
 use super::api::{Api, kib};
@@ -225,12 +226,12 @@ impl Calls {
             let counted = self.api.counts.begin(method).attach_to(&self.client);
             let out = Outgoing::new(self.wire.clone(), stream, counted);
             let (context, api) = (self.identify_caller(&fields), self.api.clone());
-            tokio::task::spawn_local(grpc::answer(api, context, fields, body, out, held));
+            spawn_local(grpc::answer(api, context, fields, body, out, held));
         } else {
             let (api, client) = (self.api.clone(), self.client.clone());
             let page = serve_page(api, client, self.wire.clone(), stream, fields, body);
             let under_way = self.client.begin_call("HTTP", false);
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 page.await;
                 drop((under_way, held));
             });

@@ -13,6 +13,7 @@ use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use quorate_etcd::grpc::{Status, only_message, unescape};
 use quorate_etcd::server::Context;
 use quorate_etcd::{Buffers, Code, Refusal};
+use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use serde_json::json;
 
 use super::api::Api;
@@ -118,7 +119,7 @@ async fn to_json(api: &Api, kind: MessageDescriptor, message: Bytes) -> Result<B
         return Ok(held.attach(write(&kind, message)?.into()));
     }
     let permit = api.conversions.clone().acquire_owned().await;
-    let converted = tokio::task::spawn_blocking(move || {
+    let converted = spawn_blocking(move || {
         let text = write(&kind, message);
         drop(permit);
         Ok(held.attach(text?.into()))
@@ -148,7 +149,7 @@ async fn stream(
     });
     let (out, messages) = lines();
     let requests = Requests::Json(requests);
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         let served =
             streams::serve(api.clone(), kind, context, requests, Sender::JsonLines(out.clone()));
         if let Err(stopped) = api.stopping.unless_stopped(served).await {

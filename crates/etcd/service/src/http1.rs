@@ -271,8 +271,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_runtime::tasks::spawn_local;
     use tokio::io::AsyncReadExt;
-    use tokio::task::{LocalSet, spawn_local, yield_now};
+    use tokio::task::{LocalSet, yield_now};
 
     use super::super::reply_limit::tests::api;
     use super::*;

@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use quorate_http2::PREFACE;
 use quorate_runtime::budget::Meter;
 use quorate_runtime::net::{Accepted, Limit, Port, PortOptions, Progress};
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::{CertificateLoader, TlsError, common_name};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -55,9 +56,7 @@ pub(crate) async fn accept(apis: Vec<Remote<Api>>, port: Port, names_users: bool
     let mut apis = apis.iter().cycle();
     port.accept(|accepted| {
         let Some(api) = apis.next() else { return };
-        api.run(move |api| {
-            drop(tokio::task::spawn_local(set_up(api.clone(), accepted, names_users)))
-        });
+        api.run(move |api| drop(spawn_local(set_up(api.clone(), accepted, names_users))));
     })
     .await;
 }
@@ -74,8 +73,7 @@ async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool) {
     let certificate = stream.peer_certificate().map(|der| &der[..]);
     let Some((rights, revoked)) = users::admit(users, certificate, peer) else { return };
     // In a task of its own, the connection does not poll for the revocation with each request.
-    let mut served =
-        tokio::task::spawn_local(serve(api, stream, progress, peer, name, Some(rights)));
+    let mut served = spawn_local(serve(api, stream, progress, peer, name, Some(rights)));
     tokio::select! {
         _ = &mut served => {}
         () = revoked => served.abort(),

@@ -15,6 +15,7 @@ use quorate_etcd::command::Caller;
 use quorate_etcd::server::{CallId, ClientRequest, NewToken};
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::os::random_u64;
+use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use tokio::sync::Semaphore;
 
@@ -43,12 +44,12 @@ async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
         Semaphore::new(std::thread::available_parallelism().map_or(1, Into::into))
     });
     let _turn = tokio::time::timeout(WAIT_MAX, TURNS.acquire()).await.ok()?;
-    tokio::task::spawn_blocking(work).await.ok()
+    spawn_blocking(work).await.ok()
 }
 
 /// Hashes a password and sends the result to the group.
 pub(super) fn hash(queue: RequestQueue<GroupMessage>, call: CallId, password: String) {
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         let Some(hash) = in_turn(move || hashed(&password, &salt())).await else { return };
         queue.push(GroupMessage::Asked(ClientRequest::PasswordHashed { call, hash }));
     });
@@ -63,7 +64,7 @@ pub(super) fn check(
     caller: Caller,
     signer: Option<Signer>,
 ) {
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         let work = move || match (matches(&password, &hash), signer) {
             (false, _) => Err(Refusal::AuthFailed),
             (true, Some(signer)) => signer.sign(&caller),

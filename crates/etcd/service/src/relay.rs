@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use quorate_etcd::server::{ClientRequest, StreamId};
 use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::{Jobs, Remote};
 use rustc_hash::FxHashMap;
 
@@ -54,7 +55,7 @@ impl Relay {
     /// connections submit their requests.
     pub(super) fn attach(self) -> RequestQueue<GroupMessage> {
         let destinations = Rc::new(RefCell::default());
-        tokio::task::spawn_local(self.answers.serve(destinations.clone()));
+        spawn_local(self.answers.serve(destinations.clone()));
         let send =
             self.entrance.request_sender(|entrance, group_message| entrance.admit(group_message));
         RequestQueue::with_handler(move |batch: VecDeque<GroupMessage>| {

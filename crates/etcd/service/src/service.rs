@@ -30,6 +30,7 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::ClientPort;
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use serde_json::Value;
@@ -193,7 +194,7 @@ fn start(
         (Rc::new(Notify::new()), start_apis(node, config, budget, shared, &queue));
     let adapter = EtcdAdapter::new(queue.clone(), serving.clone(), signed, control.clone(), meters);
     let (level, requests) = (node.level.clone(), queue.clone());
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         level.reached(BOUNDED_WORK).await;
         requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
         level.reached(WORKERS).await;
@@ -210,7 +211,7 @@ fn start(
         config.tls.as_ref().is_some_and(|tls| tls.client_certificate == ClientCertificate::Need);
     let acceptor = port.map(|port| {
         let apis = apis.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             serving.notified().await;
             listen::accept(apis, port, names_users).await;
         })
@@ -240,7 +241,7 @@ fn start_apis(
     }
     let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
     let control = Rc::new(Control { inbox, membership, apis, connections });
-    tokio::task::spawn_local(jobs.serve(control.clone()));
+    spawn_local(jobs.serve(control.clone()));
     control
 }
 

@@ -22,6 +22,7 @@ use quorate_etcd::{Code, Refusal};
 use quorate_runtime::disk::create_unlinked;
 use quorate_runtime::disk::open_pinned;
 use quorate_runtime::groups::Incoming;
+use quorate_runtime::tasks::spawn_blocking;
 use quorate_storage::{SnapshotContent, finished_name};
 use ring::digest;
 use serde::Serialize;
@@ -52,7 +53,7 @@ pub(super) async fn send(
     let (taken, last) = take(api).await?;
     let origin = Origin { applied: last, members: members(&api.members().await?) };
     let log = api.info.log.clone();
-    let made = tokio::task::spawn_blocking(move || make(taken, &origin, &log));
+    let made = spawn_blocking(move || make(taken, &origin, &log));
     let made = made.await.map_err(io::Error::other).and_then(|made| made);
     let (mut file, bytes) = made.map_err(|error| failed(&error))?;
     let mut left = bytes + digest::SHA256_OUTPUT_LEN as u64;
@@ -121,7 +122,7 @@ async fn read(mut file: File, wanted: usize) -> io::Result<(File, Vec<u8>)> {
         file.read_exact(&mut piece)?;
         Ok((file, piece))
     };
-    tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?
+    spawn_blocking(read).await.map_err(io::Error::other)?
 }
 
 async fn give(out: &Sender, blob: Bytes, remaining_bytes: u64) -> bool {

@@ -22,6 +22,7 @@ use quorate_runtime::os::file_expiry_ms;
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::mpsc;
 
 use super::data_path::{Command, FromDataThread, Shared, ToControl};
@@ -154,7 +155,7 @@ impl MasterAdapter {
         if config.redirect_to_workers {
             let (mut placement, shared) = (node.placement.clone(), shared.clone());
             placement.mark_changed();
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 while placement.changed().await.is_ok() {
                     shared.redirects().follow(&placement.borrow_and_update());
                 }
@@ -162,7 +163,7 @@ impl MasterAdapter {
         }
         let link = open_link(node, shared.clone(), queue.clone());
         let (producer, workers) = (queue.clone(), link.clone());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             while let Some(message) = requests.recv().await {
                 match message {
                     ToControl::Master(batch) => producer.push(batch),
@@ -175,7 +176,7 @@ impl MasterAdapter {
             }
         });
         let (level, producer, limit) = (node.level.clone(), queue.clone(), meter.limit());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             level.reached(BOUNDED_WORK).await;
             producer.push(vec![Request::Limit(limit)]);
         });

@@ -7,7 +7,7 @@ use quorate_files::{DiskDone, DiskJob, Input};
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
-use tokio::task::{spawn_blocking, spawn_local};
+use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 
 use super::buffers::Buffers;
 use super::chunk_directory::ChunkDirectory;

@@ -11,8 +11,9 @@ use quorate_contracts::NodeId;
 use quorate_files::{Input, Message};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::{Channel, Detached};
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::Notify;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 
 use super::data_path::DataPath;
 use super::frames::{Frame, FrameReader, SendQueue};

@@ -11,8 +11,8 @@ use quorate_namespace::ChunkId;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::sync::lock;
+use quorate_runtime::tasks::spawn_blocking;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 
 use super::config::service_dir;
 use super::data_path::Shared;

@@ -25,6 +25,7 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use quorate_runtime::users::{BACKUP, User};
 use quorate_webhdfs::FileAccess;
@@ -189,7 +190,7 @@ fn start(
         for_lane.send(Command::Connection(member, Box::new(channel)));
         for_lane.needed.notify_one();
     });
-    tokio::task::spawn_local(start_on_first_use(Setup {
+    spawn_local(start_on_first_use(Setup {
         config: config.clone(),
         access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
         disks,

@@ -13,8 +13,8 @@ use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::Uptime;
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::mpsc;
-use tokio::task::spawn_local;
 
 use super::budget::Budget;
 use super::config::Config;

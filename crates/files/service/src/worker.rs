@@ -9,6 +9,7 @@ use quorate_runtime::members::LinkEvent;
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
+use quorate_runtime::tasks::spawn_local;
 
 use super::adapter::{GROUP, HandleRequest};
 use super::data_path::{Command, FromDataThread, Shared, ToControl};
@@ -43,7 +44,7 @@ pub(super) fn start(
         },
     });
     let (for_task, waker) = (shared.clone(), node.inbox.requests(GROUP));
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         while let Some(message) = outgoing.recv().await {
             match message {
                 ToControl::Started => {

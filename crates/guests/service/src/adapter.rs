@@ -20,9 +20,9 @@ use quorate_runtime::level::USERS_AND_OBJECTS;
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
+use quorate_runtime::tasks::spawn_local;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 
 use super::api::{Call, Transfer, refusal, respond, take_call};
 use super::local_guests::{Guest, LocalGuests};

@@ -10,9 +10,9 @@ use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{Export, Greeting, Order, Record};
 use quorate_runtime::child::descriptor;
 use quorate_runtime::net::Channel;
+use quorate_runtime::tasks::spawn_local;
 use serde_json::Value;
 use tokio::sync::mpsc;
-use tokio::task::spawn_local;
 
 use super::adapter::Shared;
 use super::api::refusal;

@@ -11,7 +11,7 @@ use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, Order, Peer};
 use quorate_runtime::child::descriptor;
 use quorate_runtime::net::{Accepted, Channel, Limit, Port};
-use tokio::task::spawn_local;
+use quorate_runtime::tasks::spawn_local;
 use tokio::time::timeout;
 
 use super::local_guests::LocalGuests;

@@ -12,8 +12,8 @@ use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, Hash};
 use quorate_runtime::net::Channel;
 use quorate_runtime::os::random_u64;
+use quorate_runtime::tasks::spawn_blocking;
 use ring::digest::{Context, SHA256};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::budget::check_disk;

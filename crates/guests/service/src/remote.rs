@@ -10,8 +10,8 @@ use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
 
 use super::api::{Call, refusal, take_call};
 use super::local_guests::{GROUP, LocalGuests};

@@ -22,9 +22,10 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::ClientPort;
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::views::shorten_election_timeout;
 use tokio::sync::Notify;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 
 use super::adapter::GuestsAdapter;
 use super::budget::Budget;

@@ -9,9 +9,10 @@ use axum::body::Body;
 use bytes::Bytes;
 use quorate_admin::BodyReader;
 use quorate_runtime::net::Channel;
+use quorate_runtime::tasks::spawn_blocking;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::timeout;
 
 const PIECE_BYTES: u64 = 256 << 10;

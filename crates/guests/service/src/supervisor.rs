@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate_guests::{CONTROL_BYTES_MAX, Order, Record, Report};
 use quorate_runtime::address::reachable;
+use quorate_runtime::tasks::spawn_local;
 use tokio::process::{Child, Command};
-use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::local_guests::{Guest, LocalGuests};

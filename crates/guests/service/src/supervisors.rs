@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use quorate_guests::{Guests, Hosted};
-use tokio::task::{JoinHandle, spawn_local};
+use quorate_runtime::tasks::spawn_local;
+use tokio::task::JoinHandle;
 
 use super::local_guests::{Guest, LocalGuests};
 use super::modules;

@@ -13,8 +13,8 @@ use quorate_runtime::os::Uptime;
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
 use tokio::time::timeout_at;
 
 use crate::Status;

@@ -20,8 +20,8 @@ use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 
 use super::adapter::{GROUP, JobsAdapter, JobsQuery};
 use super::budget::{Limits, Meters, TASK_MEMORY_BYTES_MIN};

@@ -8,9 +8,9 @@ use quorate_redis::{Accounts, Config, Request, Response, Server};
 use quorate_runtime::chains::{ChainAdapter, Operation};
 use quorate_runtime::level::{BOUNDED_WORK, USERS_AND_OBJECTS};
 use quorate_runtime::net::Channel;
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::users::{Credential, Users};
 use tokio::sync::oneshot;
-use tokio::task::spawn_local;
 
 use super::connections::Connections;
 use super::replica::to_position;

@@ -17,9 +17,10 @@ use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::StartContext;
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::Reloadable;
 use tokio::sync::{Notify, watch};
-use tokio::task::{JoinHandle, JoinSet, spawn_local};
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep_until, timeout};
 
 use super::CHAIN;

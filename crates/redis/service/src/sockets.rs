@@ -10,9 +10,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_redis::{ConnectionId, Peer, Port as PortKind, Request};
 use quorate_runtime::net::{Accepted, Channel, Outbox, Port, Slot};
+use quorate_runtime::tasks::spawn_local;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 
 /// The minimum free buffer space for each read.
 const READ_BYTES: usize = 16 << 10;

@@ -16,6 +16,7 @@ use hyper::{Method, Request};
 use hyper_util::service::TowerToHyperService;
 use quorate_runtime::net::http::{self, HttpOptions};
 use quorate_runtime::net::{Accepted, Busy, Port, Progress, TRANSFERS};
+use quorate_runtime::tasks::spawn_blocking;
 use quorate_runtime::tls::subject;
 use tokio::sync::Notify;
 
@@ -49,7 +50,7 @@ impl Origin {
     pub(crate) async fn is_owner(&self) -> bool {
         let (client, server) = (self.client, self.server);
         let search = async || {
-            let found = tokio::task::spawn_blocking(move || crate::owner::is_owner(client, server));
+            let found = spawn_blocking(move || crate::owner::is_owner(client, server));
             found.await.unwrap_or(false)
         };
         *self.is_owner.get_or_init(search).await

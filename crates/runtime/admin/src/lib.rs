@@ -59,6 +59,7 @@ use quorate_runtime::query::Query;
 use quorate_runtime::records::ClusterRecords;
 use quorate_runtime::service::OpenContext;
 use quorate_runtime::status::NodeStatus;
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::ClientTls;
 
@@ -147,13 +148,10 @@ pub fn open(
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router =
                 Router::new().route("/metrics", get(give_metrics)).with_state(admin.clone());
-            tokio::task::spawn_local(serve_router(
-                port.with(options(OwnPort::Metrics, metrics_tls)),
-                router,
-            ));
+            spawn_local(serve_router(port.with(options(OwnPort::Metrics, metrics_tls)), router));
         }
         let router = router(admin, &config, web, access, may_back_up);
-        tokio::task::spawn_local(serve_router(port.with(options(OwnPort::Admin, tls)), router));
+        spawn_local(serve_router(port.with(options(OwnPort::Admin, tls)), router));
     }))
 }
 

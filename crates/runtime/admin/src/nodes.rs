@@ -12,6 +12,7 @@ use axum::routing::{get, post};
 use quorate_contracts::NodeId;
 use quorate_management::roles::{Operation, OperationError};
 use quorate_management::serve::NodeHandle;
+use quorate_runtime::tasks::spawn_local;
 
 use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
 
@@ -51,7 +52,7 @@ async fn restart(State(admin): State<AdminHandle>, Path(id): Path<u64>) -> Answe
     }
     let schedule = async |node: Rc<NodeHandle>| {
         tracing::info!("restarting at an operator's request");
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             tokio::time::sleep(RESTART_DELAY).await;
             node.restart.notify_one();
         });

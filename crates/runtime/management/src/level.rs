@@ -11,6 +11,7 @@ use quorate_runtime::disk::{DataDir, write_atomically};
 use quorate_runtime::groups::{Inbox, Incoming};
 use quorate_runtime::level::{ClusterLevel, FIRST, SAFEGUARDS};
 use quorate_runtime::status::BUILD_LEVEL;
+use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -36,7 +37,7 @@ pub(crate) fn start(data_dir: &DataDir, client: MemberClient) -> io::Result<Clus
         )));
     }
     let (sender, receiver) = watch::channel(stored);
-    tokio::task::spawn_local(raise(sender, client, file));
+    spawn_local(raise(sender, client, file));
     Ok(ClusterLevel::new(receiver))
 }
 
@@ -53,7 +54,7 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
         if found > *level.borrow() {
             let (file, text) = (file.clone(), format!("{found}\n"));
             let write = move || write_atomically(&file, text.as_bytes());
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+            if let Ok(Err(error)) = spawn_blocking(write).await {
                 tracing::warn!(%error, "cannot store the cluster's level; it is asked for again at the next start");
             }
             announce(found, &client.inbox);

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use quorate_runtime::disk::{DataDir, DataDirError, write_atomically};
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::tasks::spawn_blocking;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 
 const FILE: &str = "parts.json";
 const FORMAT: u32 = 1;

@@ -32,14 +32,14 @@ use quorate_runtime::os::{fit_allocator_to_limits, notify_service_manager, rando
 use quorate_runtime::records::{ClusterRecords, Requests};
 use quorate_runtime::service::{NodeService, OpenContext, Services, Start, StartContext};
 use quorate_runtime::status::ClientPort;
-use quorate_runtime::threads::{ConnectionThread, LocalFuture};
+use quorate_runtime::tasks::{LocalFuture, spawn_local};
+use quorate_runtime::threads::ConnectionThread;
 use quorate_runtime::tls::{CertificateLoader, Certificates};
 use quorate_runtime::users::UserWatch;
 use quorate_runtime::views::ViewService;
 use quorate_storage::{Completion, Damage, Storage, StorageOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
-use tokio::task::spawn_local;
 
 use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
 use crate::enrolment::Enrolment;
@@ -416,7 +416,7 @@ fn start(
         silence,
         traffic,
     };
-    spawn_local(acceptor.accept(opened.member_port));
+    acceptor.start(opened.member_port);
     (opened.admin)(NodeHandle {
         reporter,
         services: services.clone(),
@@ -516,22 +516,13 @@ async fn shut_down(services: &Services, host: &mut Host, mut event_loop: EventLo
 }
 
 /// Runs the event loop until `stop` completes or the disk fails.
-///
-/// The loop runs as a spawned task, because waking the runtime's main future would cost two system
-/// calls per packet.
 async fn run_host(
-    mut host: Host,
-    mut event_loop: EventLoop,
+    host: Host,
+    event_loop: EventLoop,
     stop: LocalFuture<'_, Stop>,
 ) -> Result<(Host, Stop), ServeError> {
     let (halt, halted) = oneshot::channel::<()>();
-    let mut running = spawn_local(async move {
-        let failure = tokio::select! {
-            reason = event_loop.run(&mut host) => Some(reason),
-            _ = halted => None,
-        };
-        (host, failure)
-    });
+    let mut running = host.spawn(event_loop, halted);
     let (stop, ended) = tokio::select! {
         ended = &mut running => (Stop::AtOnce, ended),
         stop = stop => {

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use crate::os::{open_files, release_free_memory, resident_bytes};
 use crate::sync::{Mutex, lock};
+use crate::tasks::spawn_blocking;
 
 pub use buffers::Buffers;
 use meter::Pool;
@@ -115,7 +116,7 @@ impl Budgets {
             files.set(open_files::count());
             let held = self.status().into_iter().filter(|it| it.unit == Unit::Bytes);
             if trimming.is_due(held.filter(|it| it.service != NODE).map(|it| it.used).sum()) {
-                tokio::task::spawn_blocking(release_free_memory);
+                spawn_blocking(release_free_memory);
             }
             tokio::time::sleep(SAMPLE_EVERY).await;
         }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::timeout;
 
 use super::Chain;
@@ -22,6 +21,7 @@ use crate::members::{Connector, Lane};
 use crate::net::Channel;
 use crate::service::StartContext;
 use crate::status::NodeStatus;
+use crate::tasks::{spawn_blocking, spawn_local};
 
 const PIECE_BYTES: u64 = 256 << 10;
 const ERROR_BYTES_MAX: u64 = 4 << 10;

@@ -18,7 +18,6 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, setrlimit};
 use rustls::ServerConfig;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::task::spawn_local;
 
 use super::certificates::Configurations;
 use super::environment::Environment;
@@ -35,6 +34,7 @@ use crate::net::Channel;
 use crate::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
 };
+use crate::tasks::spawn_local;
 use crate::tls::Reloadable;
 
 /// A round is considered busy if it sends at least this many replies.

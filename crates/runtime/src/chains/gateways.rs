@@ -4,13 +4,12 @@
 
 use std::rc::Rc;
 
-use tokio::task::spawn_local;
-
 use super::Chain;
 use super::protocol::NodeMessage;
 use crate::child::descriptor;
 use crate::members::{Connector, Lane};
 use crate::service::StartContext;
+use crate::tasks::spawn_local;
 
 impl Chain {
     /// Passes the connections that gateways open on `lane` to [`ChainAdapter::serve_gateway`]. They

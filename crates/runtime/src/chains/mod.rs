@@ -55,13 +55,13 @@ use quorate_contracts::{GroupId, Service, Time};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::task::spawn_local;
 
 use crate::child::descriptor;
 use crate::members::{Connector, Lane};
 use crate::net::{Channel, Port};
 use crate::service::StartContext;
 use crate::status::NodeStatus;
+use crate::tasks::spawn_local;
 use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
 use placing::Placing;

@@ -12,7 +12,6 @@ use quorate_chain::{Assignment, Planner};
 use quorate_contracts::{NodeId, Time};
 use quorate_roster::{Placement, Replicas, Role, TableEdit};
 use quorate_views::View;
-use tokio::task::spawn_local;
 
 use super::ChainRoute;
 use super::supervisor::Supervisor;
@@ -20,6 +19,7 @@ use crate::level::WORKERS;
 use crate::members::PlacementWatch;
 use crate::membership::MembershipHandle;
 use crate::service::StartContext;
+use crate::tasks::spawn_local;
 
 /// The first clients wait this long for the chain's row, which says who must accept them.
 const ROW_WAIT: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use tokio::process::{Child, Command};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 
 use super::certificates::Peers;
 use super::marker::{MarkerFile, Operation};
@@ -31,6 +31,7 @@ use crate::members::LinkEvent;
 use crate::net::Port;
 use crate::os::{MemoryUse, cluster_time, cpu_ms_of};
 use crate::status::NodeStatus;
+use crate::tasks::spawn_blocking;
 use crate::views::ViewService;
 
 /// A process that has served and lived this long is restarted without delay.

@@ -19,6 +19,8 @@ use tokio::time::{Sleep, sleep_until};
 
 use pace::Pace;
 
+use crate::tasks::spawn_local;
+
 pub use queues::{KEPT, Mailbox, Queue, RequestQueue};
 
 /// How late the timer may fire. Tokio's timers have a resolution of one millisecond anyway.
@@ -169,7 +171,7 @@ pub fn spawn_thread<F: Future<Output = ()> + 'static>(
         };
         _ = report.send(Ok(()));
         // The panic hook has already logged a panic.
-        _ = runtime.block_on(async { tokio::task::spawn_local(main()).await });
+        _ = runtime.block_on(async { spawn_local(main()).await });
     })?;
     started.recv().map_err(io::Error::other)?.map(|()| thread)
 }

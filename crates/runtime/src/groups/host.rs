@@ -16,6 +16,8 @@ use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::{Event, Node};
 use quorate_roster::Roster;
 use quorate_storage::{Completion, Storage, StorageEvent};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use super::group::SendOrder;
 use crate::budget::Budgets;
@@ -26,6 +28,7 @@ use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{Uptime, cpu_ms, resident_bytes, unix_ms, wall_ms};
 use crate::status::{ClientPort, DiskState, NodeStatus, SettingsStatus};
+use crate::tasks::spawn_local;
 
 /// The maximum number of times that one round checks for expired timers. The limit prevents timers
 /// from starving the sockets.
@@ -166,6 +169,24 @@ impl Host {
             cluster_level: 0,
             failure: None,
         }
+    }
+
+    /// Runs the event loop until `halted` completes or the disk fails, and returns the failure.
+    ///
+    /// The loop is a task of its own, because waking the runtime's main future would cost two system
+    /// calls per packet.
+    pub fn spawn(
+        mut self,
+        mut event_loop: EventLoop,
+        halted: oneshot::Receiver<()>,
+    ) -> JoinHandle<(Self, Option<<Self as Driver>::End>)> {
+        spawn_local(async move {
+            let failure = tokio::select! {
+                reason = event_loop.run(&mut self) => Some(reason),
+                _ = halted => None,
+            };
+            (self, failure)
+        })
     }
 
     /// Transfers leadership and answers pending requests before a shutdown. Returns early if the

@@ -14,6 +14,7 @@ use super::KnownMembers;
 use super::handshake::Refused;
 use super::revocation::{is_revoked, issuer_of, node_name};
 use crate::net::Channel;
+use crate::tasks::spawn_local;
 use crate::tls::common_name;
 
 /// A connection, and the keys that would revoke its certificate.
@@ -38,7 +39,7 @@ impl Certified {
     /// Starts watching for revocations.
     pub fn start(known: &KnownMembers) -> Rc<Self> {
         let certified = Rc::new(Self { known: known.clone(), open: RefCell::default() });
-        tokio::task::spawn_local(certified.clone().close_revoked());
+        spawn_local(certified.clone().close_revoked());
         certified
     }
 

@@ -22,6 +22,7 @@ use crate::disk::DataDir;
 use crate::event_loop::Queue;
 use crate::log_rate_limit::LogRateLimit;
 use crate::net::{Accepted, Channel, Port, Slot};
+use crate::tasks::spawn_local;
 
 const FRAME_HEADER_BYTES: usize = 16;
 /// The maximum size of a frame. It is large enough for any append message, even one that contains
@@ -119,12 +120,11 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// Serves the member port until the node stops.
-    pub async fn accept(self, port: Port) {
+    pub fn start(self, port: Port) {
         let (acceptor, refusals) = (Rc::new(self), Refusals::default());
-        port.accept(|accepted| {
-            drop(tokio::task::spawn_local(acceptor.clone().serve(accepted, refusals.clone())))
-        })
-        .await;
+        spawn_local(port.accept(move |accepted| {
+            drop(spawn_local(acceptor.clone().serve(accepted, refusals.clone())))
+        }));
     }
 
     async fn serve(self: Rc<Self>, accepted: Accepted, refusals: Refusals) {
@@ -192,8 +192,7 @@ pub(super) async fn listen(
     silence: Duration,
 ) -> Result<(), Refused> {
     // Run the detector in a separate task, so that its timer is not polled for every packet.
-    let detector =
-        tokio::task::spawn_local(report_suspicions(inbound.clone(), events.clone(), silence));
+    let detector = spawn_local(report_suspicions(inbound.clone(), events.clone(), silence));
     let result = tokio::select! {
         result = read_frames(channel, &inbound, events, traffic) => result,
         () = inbound.over.notified() => Ok(()),

@@ -19,6 +19,7 @@ use super::inbound::listen;
 use super::{Inbound, KEEPALIVE_GROUP, KEEPALIVES, MemberEvent, Traffic, with_frame};
 use crate::event_loop::{Queue, RequestQueue};
 use crate::net::{Channel, Outbox};
+use crate::tasks::LocalFuture;
 
 /// A link is closed if nothing arrives for this long.
 const SILENCE: Duration = Duration::from_secs(4);
@@ -147,11 +148,19 @@ impl Links {
     }
 
     /// Serves a connection until it ends. `control` gets the messages about the link itself.
-    pub async fn run(&self, connection: &Rc<Connection>, mut control: impl FnMut(Bytes)) {
+    pub fn run<'a>(
+        &'a self,
+        connection: &'a Rc<Connection>,
+        control: &'a dyn Fn(Bytes),
+    ) -> LocalFuture<'a, ()> {
+        Box::pin(self.receive(connection, control))
+    }
+
+    async fn receive(&self, connection: &Rc<Connection>, control: &dyn Fn(Bytes)) {
         let _ending = Ending(self, connection);
         let (waker, traffic) = (Arc::new(Notify::new()), Traffic::default());
         let (events, inbound) = (Queue::new(waker.clone()), Rc::new(Inbound::new(connection.peer)));
-        let mut dispatch = || {
+        let dispatch = || {
             for event in events.take() {
                 match event {
                     MemberEvent::Message { group: GroupId::SYSTEM, body, .. } => control(body),

@@ -55,6 +55,7 @@ use tokio::sync::Notify;
 use crate::budget::Buffers;
 use crate::disk::DataDir;
 use crate::net::{Channel, Outbox};
+use crate::tasks::spawn_local;
 use crate::tls::Reloadable;
 use handshake::LocalMember;
 use keepalive::Keepalive;
@@ -162,7 +163,7 @@ impl Members {
         let has_dialled = Rc::new(Notify::new());
         let (dialled, keepalives) =
             (has_dialled.clone(), send_keepalives(connections.clone(), every, is_adaptive, counts));
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             dialled.notified().await;
             keepalives.await;
         });
@@ -207,7 +208,7 @@ impl Members {
         });
         let dialler = Dialler { connector: self.connector.clone(), to, address };
         let (random, dialled) = (Random::new(self.seed ^ to.0), outbound.clone());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             tokio::select! {
                 () = dialler.keep_dialling(&dialled, random) => {}
                 () = dialled.closed.notified() => {}

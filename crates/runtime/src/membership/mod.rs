@@ -23,7 +23,7 @@ use crate::event_loop::RequestQueue;
 use crate::groups::{Inbox, Incoming, Inspect, MembershipRequest, Progress};
 use crate::members::KnownMembers;
 use crate::status::{GroupStatus, NodeStatus};
-use crate::threads::LocalFuture;
+use crate::tasks::LocalFuture;
 use own_address::{OwnAddress, Unknown, names_everywhere};
 
 pub use own_address::AskAddress;

@@ -13,7 +13,7 @@ use quorate_roster::{Edit, List, Member, Roster};
 
 use crate::catalog::Catalog;
 use crate::config::MemberAddress;
-use crate::threads::LocalFuture;
+use crate::tasks::LocalFuture;
 
 /// Asks a member, at once, for the `host:port` at which it reaches this node.
 pub type AskAddress = Rc<dyn Fn(NodeId) -> LocalFuture<'static, Option<String>>>;

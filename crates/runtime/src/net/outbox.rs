@@ -9,6 +9,7 @@ use bytes::{Buf, BytesMut};
 use tokio::sync::Notify;
 
 use crate::net::{Channel, Progress};
+use crate::tasks::spawn_local;
 
 /// A queue gives up a buffer that has grown beyond this size once it is empty. Otherwise, every
 /// connection would keep the memory of its largest reply.
@@ -75,7 +76,7 @@ impl Outbox {
     pub fn start(channel: Rc<Channel>, limit: usize) -> Rc<Self> {
         let outbox = Self::start_alone(channel, limit);
         let late = outbox.clone();
-        tokio::task::spawn_local(async move { late.write_late().await });
+        spawn_local(async move { late.write_late().await });
         outbox
     }
 

@@ -305,6 +305,7 @@ mod tests {
     use super::*;
     use crate::budget::{Meter, Unit};
     use crate::os::raise_open_files;
+    use crate::tasks::spawn_blocking;
 
     /// ZK-11: the listen backlog is large enough for all the clients that reconnect when a leader
     /// fails.
@@ -375,7 +376,7 @@ mod tests {
         let limit = Limit::metered(meter.clone(), "full".to_owned());
         let (mut second, _first, accepted) = connect_twice(limit).await;
         second.write_all(b"a request that is never read").unwrap();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let mut text = String::new();
             second.read_to_string(&mut text).map(|_| text)
         });

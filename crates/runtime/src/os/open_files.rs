@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::tasks::spawn_blocking;
+
 const DIRECTORY: &str = "/proc/self/fd";
 /// The initial size of the descriptor table. Each entry takes eight bytes of kernel memory.
 const TABLE_ENTRIES: u64 = 32 << 10;
@@ -47,7 +49,7 @@ fn count_by_listing() -> u64 {
     if LISTED.load(Relaxed) <= LISTED_INLINE_MAX {
         list();
     } else {
-        tokio::task::spawn_blocking(list);
+        spawn_blocking(list);
     }
     LISTED.load(Relaxed)
 }

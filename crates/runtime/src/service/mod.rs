@@ -13,7 +13,7 @@ use crate::edits::{Author, EditError, EditResult};
 use crate::error::ServeError;
 use crate::status::{Metrics, NodeStatus};
 
-pub use crate::threads::LocalFuture;
+pub use crate::tasks::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
 pub use traits::{Holding, NodeService, Running};
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::os::unix_ms;
 use crate::sync::lock;
+use crate::tasks::spawn_blocking;
 
 const FILE: &str = "audit.log";
 /// A file of this size becomes `audit.log.1`, which replaces the older one.
@@ -63,7 +64,7 @@ impl Audit {
             );
             let mut line = serde_json::json!(entry);
             line["unix_ms"] = unix_ms().into();
-            tokio::task::spawn_blocking(move || {
+            spawn_blocking(move || {
                 if let Err(error) = append(&lock(&path), &format!("{line}\n")) {
                     tracing::error!(%error, "cannot write to {FILE} in the data directory");
                 }

@@ -16,6 +16,7 @@ use quorate_runtime::groups::Inspect;
 use quorate_runtime::membership::{Goal, MembershipHandle};
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
+use quorate_runtime::tasks::spawn_local;
 use quorate_zk::command::ErrorCode;
 use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_text};
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
@@ -152,7 +153,7 @@ impl ZooKeeperAdapter {
     /// Asks the node to change the member list, and reports the outcome to the service.
     fn reconfigure(&self, id: RequestId, wanted: Reconfiguration) {
         let (queue, membership) = (self.queue.clone(), self.membership.clone());
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let changed = membership.change(change(wanted), Goal::InForce).await;
             let outcome = changed.map(|roster| roster.version.0 as i64).map_err(error_code);
             queue.push(GroupMessage::Request(ClientRequest::Reconfigured { id, outcome }));

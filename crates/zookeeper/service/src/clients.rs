@@ -13,6 +13,7 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::{
     Accepted, Channel, ClientMemory, Eviction, Outbox, Reserved, STALL_MAX, StallDetector, time_for,
 };
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::subject;
 use quorate_runtime::users::{AuditEntry, Login, MEMBERS, UserWatch};
@@ -89,7 +90,7 @@ impl Client {
         let large = self.outbox.backlog().saturating_sub(READ_BYTES) as u64;
         match self.lingering.try_take(large.min(self.lingering.limit())) {
             _ if self.outbox.is_broken() => {}
-            Some(taken) => drop(tokio::task::spawn_local(async move {
+            Some(taken) => drop(spawn_local(async move {
                 tokio::select! {
                     () = self.outbox.ended() => {}
                     () = StallDetector::new(self.outbox.progress(), STALL_MAX).wait_for_stall() => {}
@@ -154,7 +155,7 @@ impl Dispatcher {
         let users = self.users.clone();
         self.queues[thread_of(connection, self.queues.len())].run(move |queue| {
             let mut new = NewConnection { connection, limits, queue: queue.clone(), user: None };
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 let peer = accepted.peer;
                 let Some((channel, _slot)) = accepted.into_channel().await else { return };
                 if let Some(users) = users {

@@ -23,6 +23,7 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::ClientTls;
 use quorate_runtime::users::{GrantKind, Scope};
@@ -198,7 +199,7 @@ fn start(
         // has caught up. The service decides which clients to admit.
         serving.notify_one();
     }
-    let acceptor = tokio::task::spawn_local(accept(dispatcher, serving, ports));
+    let acceptor = spawn_local(accept(dispatcher, serving, ports));
     let dashboard_client = DashboardClient::new(queue.clone());
     Ok(Box::new(RunningZooKeeper { queue, acceptor, dashboard_client, relays }))
 }
@@ -216,9 +217,7 @@ fn start_relays(
     let start = |thread: &ConnectionThread| {
         let (adapter, (queue, jobs)) = (adapter.clone(), Remote::channel());
         let relay = thread.create(|| Relay::new(adapter));
-        relay.run(|relay| {
-            drop(tokio::task::spawn_local(jobs.serve(Rc::new(relay.requests.clone()))))
-        });
+        relay.run(|relay| drop(spawn_local(jobs.serve(Rc::new(relay.requests.clone())))));
         (relay, queue)
     };
     node.threads.iter().map(start).unzip()

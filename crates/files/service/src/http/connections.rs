@@ -13,9 +13,9 @@ use quorate_runtime::net::http::{self, HttpOptions};
 use quorate_runtime::net::{Accepted, Eviction, Port, Progress, Stream, TRANSFERS};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::os::wait_for_voters;
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::common_name;
 use quorate_webhdfs::{Context, Operation, Request, Response};
-use tokio::task::spawn_local;
 
 use super::access::Peer;
 use super::api::Api;

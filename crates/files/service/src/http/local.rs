@@ -10,9 +10,9 @@ use bytes::Bytes;
 use http_body::Body;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
+use quorate_runtime::tasks::spawn_local;
 use quorate_webhdfs::{Context, Grant, Request};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_local;
 
 use super::api::Api;
 use super::connections::{Protocol, accept};

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Assignment, Segment, TaskOrder};
 use quorate_jobs::{Action, AttemptId, Ending, Event, Request};
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::task::JoinHandle;
 
 use super::process::Process;
 use super::setup::Setup;

@@ -21,6 +21,7 @@ use quorate_jobs::{AttemptId, JobId};
 use quorate_runtime::budget::Meter;
 use quorate_runtime::disk::absolute;
 use quorate_runtime::sync::{Mutex, lock};
+use quorate_runtime::tasks::spawn_blocking;
 use rustix::fs::{Mode, OFlags};
 
 use crate::budget::{Limits, Meters};
@@ -76,7 +77,7 @@ impl Folders {
     /// Deletes a folder in the background.
     pub(super) fn discard(&self, folder: PathBuf) {
         let open_files = self.open_files.clone();
-        tokio::task::spawn_blocking(move || remove(&folder, &open_files));
+        spawn_blocking(move || remove(&folder, &open_files));
     }
 
     pub(super) fn job(&self, job: JobId) -> PathBuf {
@@ -151,7 +152,7 @@ impl Folders {
             .filter(|it| it.file_name().to_string_lossy().parse().is_ok_and(is_old));
         old.for_each(|entry| self.discard(entry.path()));
         let (logs, bytes_max) = (self.logs.clone(), self.log_bytes_max);
-        tokio::task::spawn_blocking(move || trim_logs(&logs, job, bytes_max));
+        spawn_blocking(move || trim_logs(&logs, job, bytes_max));
     }
 }
 

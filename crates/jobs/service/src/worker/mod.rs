@@ -26,8 +26,8 @@ use std::sync::Arc;
 use quorate_jobs::{Action, AttemptId, Request};
 use quorate_runtime::event_loop::{RequestQueue, spawn_thread};
 use quorate_runtime::net::Detached;
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::task::spawn_local;
 
 use attempts::Attempts;
 

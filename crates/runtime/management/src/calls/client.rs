@@ -16,6 +16,7 @@ use quorate_runtime::groups::Inbox;
 use quorate_runtime::members::KnownMembers;
 use quorate_runtime::membership::AskAddress;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
+use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::Certificates;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -146,7 +147,7 @@ impl MemberClient {
             .map(|GroupStatus { id, name, leader, .. }| {
                 let client = self.clone();
                 let handed = async move { client.hand_over(GroupId(id), leader, to).await };
-                (name, tokio::task::spawn_local(handed))
+                (name, spawn_local(handed))
             })
             .collect();
         if asked.is_empty() {

@@ -26,7 +26,7 @@ use quorate_runtime::groups::{Administered, Inbox, Incoming, Shared};
 use quorate_runtime::members::{Link, LinkEvent, Links};
 use quorate_runtime::query::Watched;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::threads::LocalFuture;
+use quorate_runtime::tasks::{LocalFuture, spawn_local};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -269,7 +269,7 @@ impl Calls {
         let (ask, reporter, queue) =
             (MemberRequest::from_bytes(body), self.reporter.clone(), self.queue.clone());
         let Handlers { roles, records } = self.handlers.clone();
-        tokio::task::spawn_local(async move {
+        spawn_local(async move {
             let outcome = match ask {
                 Ok(MemberRequest::Roles(request)) => in_time(timeout_ms, roles(request)).await,
                 Ok(MemberRequest::Records(request)) => in_time(timeout_ms, records(request)).await,

@@ -15,6 +15,7 @@ use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::query::{Query, Watched, is_of_one_node, merge};
 use quorate_runtime::status::{NodeStatus, Stats};
+use quorate_runtime::tasks::spawn_local;
 use serde_json::{Value, json};
 
 use super::client::STATUS_TIMEOUT;
@@ -133,7 +134,7 @@ impl Reporter {
             measured: Cell::default(),
             workers: RefCell::default(),
         }));
-        tokio::task::spawn_local(reporter.clone().sample());
+        spawn_local(reporter.clone().sample());
         reporter
     }
 
@@ -215,7 +216,7 @@ impl Reporter {
         self.0.measured.set(Some(Instant::now()));
         let MemberClient { own, members, .. } = &self.0.client;
         for member in members.roster().members.into_keys().filter(|member| member != own) {
-            tokio::task::spawn_local(self.clone().ping(member));
+            spawn_local(self.clone().ping(member));
         }
     }
 

@@ -42,9 +42,9 @@ use quorate_runtime::catalog::ADMIN;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::records::{ClusterRecords, RecordError, Records, Section};
+use quorate_runtime::tasks::spawn_local;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::task::spawn_local;
 
 use crate::authority::{Authority, NodeCertificates, read};
 use crate::calls::Reporter;

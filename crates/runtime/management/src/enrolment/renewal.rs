@@ -9,9 +9,9 @@ use std::time::Duration;
 use quorate_clock::Standing;
 use quorate_runtime::disk::write_privately;
 use quorate_runtime::os::cluster_time;
+use quorate_runtime::tasks::spawn_blocking;
 use quorate_runtime::tls::dialler;
 use serde_json::{Value, json};
-use tokio::task::spawn_blocking;
 
 use super::EnrolError::Unavailable;
 use super::{EnrolError, Enrolment, client};

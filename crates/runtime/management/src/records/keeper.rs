@@ -11,8 +11,8 @@ use quorate_runtime::members::Links;
 use quorate_runtime::membership::MembershipHandle;
 use quorate_runtime::records::RecordError::{Refused, Unknown};
 use quorate_runtime::records::{QUEUE_MAX, Reply, Request, Requests};
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_local;
 
 use crate::authority::Authority;
 use crate::calls::{Handler, MemberClient, MemberRequest};

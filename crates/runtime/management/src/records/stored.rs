@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_contracts::WireFormat;
 use quorate_runtime::disk::write_privately;
 use quorate_runtime::records::Records;
+use quorate_runtime::tasks::spawn_blocking;
 use tokio::sync::watch;
 
 const VERSION: u8 = 1;
@@ -54,7 +55,7 @@ pub(crate) async fn keep_stored(file: PathBuf, mut records: watch::Receiver<Arc<
     let mut has_failed = false;
     while has_failed || records.changed().await.is_ok() {
         let (file, newest) = (file.clone(), records.borrow_and_update().clone());
-        let stored = tokio::task::spawn_blocking(move || store(&file, &newest)).await;
+        let stored = spawn_blocking(move || store(&file, &newest)).await;
         let error = stored.ok().and_then(Result::err);
         if let Some(error) = error.as_ref().filter(|_| !has_failed) {
             tracing::warn!(%error, "cannot store the cluster's records; a restart begins with older ones");

@@ -29,6 +29,7 @@ use quorate_runtime::level::{ClusterLevel, WORKERS};
 use quorate_runtime::members::Links;
 use quorate_runtime::membership::MembershipHandle;
 use quorate_runtime::service::Services;
+use quorate_runtime::tasks::spawn_local;
 use serde::Serialize;
 
 use crate::calls::{Handler, MemberClient, MemberRequest};
@@ -97,7 +98,7 @@ impl Roles {
             silences: RefCell::default(),
         });
         if !roles.is_worker {
-            tokio::task::spawn_local(roles.clone().run());
+            spawn_local(roles.clone().run());
         }
         roles
     }

@@ -20,9 +20,9 @@ use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::{KnownMembers, Link, LinkEvent, Links};
 use quorate_runtime::os::{boot_clock, cluster_time, random_u64, read_clocks, set_cluster_time};
 use quorate_runtime::status::{ClockStatus, NodeStatus};
+use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use thiserror::Error;
 use tokio::sync::Mutex;
-use tokio::task::{spawn_blocking, spawn_local};
 
 /// The group id reserved for the time's heartbeats.
 const CLOCK: GroupId = GroupId(u64::MAX - 2);

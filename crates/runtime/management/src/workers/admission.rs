@@ -13,8 +13,8 @@ use quorate_runtime::level::{ClusterLevel, USERS_AND_OBJECTS, WORKERS};
 use quorate_runtime::members::{Connection, KnownMembers, Links};
 use quorate_runtime::membership::MembershipHandle;
 use quorate_runtime::net::Channel;
+use quorate_runtime::tasks::spawn_local;
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
 
 use super::{Control, level_of};
 
@@ -70,7 +70,7 @@ impl Admission {
     pub(crate) async fn serve(self: Rc<Self>, worker: NodeId, channel: Channel) {
         _ = tokio::time::timeout(LEVEL_TIMEOUT, self.level.reached(WORKERS)).await;
         let connection = Connection::new(worker, channel);
-        self.links.run(&connection, |body| self.receive(&connection, &body)).await;
+        self.links.run(&connection, &|body| self.receive(&connection, &body)).await;
         let is_other = |worker: &Worker| !Rc::ptr_eq(&worker.connection, &connection);
         self.waiting.borrow_mut().retain(is_other);
         self.admitted.borrow_mut().retain(|_, worker| is_other(worker));

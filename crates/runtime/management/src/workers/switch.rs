@@ -5,6 +5,7 @@
 //! each member that it does not hear whether it may go, on the lane that is open to workers.
 
 use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, WireFormat};
@@ -79,13 +80,14 @@ impl Switch {
 async fn ask(connector: Connector, member: NodeId, address: String) -> Option<Roster> {
     let (channel, mut rejection) = (connector.connect(member, &address).await.ok()?, [0]);
     channel.read_exact(&mut rejection).await.ok().filter(|()| rejection == [0])?;
-    let (connection, mut released) = (Connection::new(member, channel), None);
+    let connection = Connection::new(member, channel);
+    let released = Cell::new(None);
     connection.send(&Control::AskRelease(connector.identity().incarnation));
     let receive = |body| {
         if let Ok(Control::Released(roster)) = Control::from_bytes(&body) {
-            released = Some(roster);
+            released.set(Some(roster));
         }
     };
-    Links::new().run(&connection, receive).await;
-    released
+    Links::new().run(&connection, &receive).await;
+    released.take()
 }

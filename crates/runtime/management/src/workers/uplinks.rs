@@ -12,7 +12,8 @@ use quorate_contracts::{NodeId, Random, WireFormat};
 use quorate_roster::{Placement, Registration, Roster, RosterVersion};
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::members::{Connection, Connector, KnownMembers, Links, Rejection};
-use tokio::task::{JoinHandle, spawn_local};
+use quorate_runtime::tasks::spawn_local;
+use tokio::task::JoinHandle;
 
 use super::Control;
 
@@ -65,7 +66,7 @@ impl Uplinks {
                 let registration = Box::new(self.registration.clone());
                 let version = self.known.placement().table.version;
                 connection.send(&Control::Register { registration, version });
-                self.links.run(&connection, |body| self.receive(&connection, &body)).await;
+                self.links.run(&connection, &|body| self.receive(&connection, &body)).await;
                 if !self.refusals.borrow().contains_key(&voter) {
                     tracing::info!(%voter, "lost the connection to a voter");
                     pause_ms = REDIAL_MS;

@@ -11,6 +11,7 @@ use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
 use quorate_runtime::level::USERS_AND_OBJECTS;
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::unix_ms;
+use quorate_runtime::tasks::spawn_blocking;
 use quorate_s3::{
     AccessKey, Code, Digests, Download, Error, Exchange, ObjectStore, Result, Settings,
 };
@@ -119,11 +120,7 @@ async fn hash(mut digests: Box<Digests>, bytes: Bytes) -> Box<Digests> {
         digests.update(&bytes);
         digests
     };
-    if is_small {
-        work()
-    } else {
-        tokio::task::spawn_blocking(work).await.expect("hashing cannot fail")
-    }
+    if is_small { work() } else { spawn_blocking(work).await.expect("hashing cannot fail") }
 }
 
 impl<'a> Connected<'a> {
