@@ -36,7 +36,7 @@ mod timeline;
 use std::time::Duration;
 
 pub use message::{Answer, Message};
-pub use reading::{Reading, Standing};
+pub use reading::{Reading, Source};
 pub use timekeeper::{BootId, Clocks, NotConfirmed, Stored, Timekeeper};
 pub use timeline::Timeline;
 

@@ -8,7 +8,7 @@ use crate::{JUMP_MAX, Timeline};
 
 /// Where a node's time comes from, from the weakest source to the strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Standing {
+pub enum Source {
     /// The time is provisional, and most voters have not answered.
     Alone,
     /// The time is provisional, because the voters disagree.
@@ -19,13 +19,13 @@ pub enum Standing {
     Agreed,
 }
 
-wire_format!(enum Standing { 1 => Alone, 2 => Disputed, 3 => Carried, 4 => Agreed });
+wire_format!(enum Source { 1 => Alone, 2 => Disputed, 3 => Carried, 4 => Agreed });
 
 /// A node's cluster time. It is valid in every process on the node's machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reading {
     /// Where the time comes from.
-    pub standing: Standing,
+    pub source: Source,
     /// The cluster time.
     pub time: Timeline,
     /// The time without any jump that is not confirmed. While the time is provisional, this is the
@@ -33,12 +33,12 @@ pub struct Reading {
     pub trusted: Option<Timeline>,
 }
 
-wire_format!(struct Reading { standing, time, trusted });
+wire_format!(struct Reading { source, time, trusted });
 
 impl Reading {
     /// Whether the time is a guess (rule 3).
     pub fn is_provisional(&self) -> bool {
-        self.standing < Standing::Carried
+        self.source < Source::Carried
     }
 
     /// The timeline that the cluster has left by a jump that is not confirmed (rule 4).
@@ -49,7 +49,7 @@ impl Reading {
 
     /// Whether a majority vouches for the time, and it has not jumped.
     pub fn is_certain(&self) -> bool {
-        self.standing == Standing::Agreed && self.before_jump().is_none()
+        self.source == Source::Agreed && self.before_jump().is_none()
     }
 
     /// The time by which files expire, unless their expiry is paused.
@@ -66,7 +66,7 @@ impl Reading {
     /// of them.
     pub fn plausible(&self, wall: Timeline) -> RangeInclusive<Timeline> {
         let trusted = self.trusted.unwrap_or(self.time);
-        let wall = if self.standing == Standing::Agreed { self.time } else { wall };
+        let wall = if self.source == Source::Agreed { self.time } else { wall };
         self.time.min(trusted).min(wall)..=self.time.max(trusted).max(wall)
     }
 }

@@ -96,7 +96,7 @@ impl Cluster {
         let days = |line: Timeline| line.lead_ms(truth) / 1_000 / DAY_S;
         let expiry = if reading.file_expiry().is_some() { "expire" } else { "stay" };
         let time = days(reading.time);
-        format!("{:?} {time:+}, files {:+} {expiry}", reading.standing, days(reading.file_date()))
+        format!("{:?} {time:+}, files {:+} {expiry}", reading.source, days(reading.file_date()))
     }
 }
 

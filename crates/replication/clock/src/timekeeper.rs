@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Time};
 
 use crate::majority::{self, Bounds};
-use crate::{Answer, JUMP_MAX, Message, Reading, Standing, TOLERANCE, Timeline};
+use crate::{Answer, JUMP_MAX, Message, Reading, Source, TOLERANCE, Timeline};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Without agreement, the pause between two questions grows from this to [`ASK_EVERY`].
@@ -119,7 +119,7 @@ impl Timekeeper {
     pub fn wake(&mut self, clocks: Clocks, voters: BTreeSet<NodeId>) -> Vec<(NodeId, Message)> {
         self.voters = voters;
         self.update(clocks);
-        let is_agreed = self.reading.standing == Standing::Agreed;
+        let is_agreed = self.reading.source == Source::Agreed;
         self.pause = if is_agreed { ASK_EVERY } else { (self.pause * 5 / 4).min(ASK_EVERY) };
         self.asked_at = clocks.now;
         self.ask_at = clocks.now + self.pause;
@@ -148,7 +148,7 @@ impl Timekeeper {
         if !self.voters.contains(&self.node) {
             return Err(NotConfirmed::NotAVoter);
         }
-        if self.reading.standing != Standing::Agreed {
+        if self.reading.source != Source::Agreed {
             return Err(NotConfirmed::NotAgreed);
         }
         if !claimed.is_within(JUMP_MAX, self.reading.time) {
@@ -161,8 +161,7 @@ impl Timekeeper {
 
     /// Returns what must be written to the disk, if anything.
     pub fn take_unstored(&mut self, now: Time) -> Option<Stored> {
-        let Reading { standing: Standing::Agreed, time, trusted: Some(trusted) } = self.reading
-        else {
+        let Reading { source: Source::Agreed, time, trusted: Some(trusted) } = self.reading else {
             return None;
         };
         let is_current = |stored: Stored| {
@@ -225,7 +224,7 @@ impl Timekeeper {
         match majority::agreed(&heard, self.voters.len()) {
             Some(agreed) => self.agree(agreed, wall),
             None if self.reading.is_provisional() => return self.guess(&heard, wall),
-            None => self.reading.standing = Standing::Carried,
+            None => self.reading.source = Source::Carried,
         }
         self.judge_jump();
     }
@@ -236,7 +235,7 @@ impl Timekeeper {
         if let Some(&Sample { time: Some(time), trusted, .. }) =
             samples.find(|sample| sample.time.is_some())
         {
-            self.reading = Reading { standing: Standing::Carried, time, trusted };
+            self.reading = Reading { source: Source::Carried, time, trusted };
         } else if self.reading.trusted.is_none() {
             self.reading.trusted = self.samples.values().filter_map(|it| it.trusted).max();
         }
@@ -251,14 +250,14 @@ impl Timekeeper {
         if !time.is_within(CORRECTION_MIN, self.reading.time) {
             self.reading.time = time;
         }
-        self.reading.standing = Standing::Agreed;
+        self.reading.source = Source::Agreed;
     }
 
     /// Chooses a provisional time (rule 3). A clock before the stored time is wrong. Of the others, the
     /// earliest expires the fewest keys.
     fn guess(&mut self, heard: &[Bounds], wall: Timeline) {
         let is_alone = heard.len() <= self.voters.len() / 2;
-        self.reading.standing = if is_alone { Standing::Alone } else { Standing::Disputed };
+        self.reading.source = if is_alone { Source::Alone } else { Source::Disputed };
         self.reading.time = self.reading.trusted.map_or(wall, |stored| {
             let own = Bounds { earliest: wall, latest: wall };
             let possible = heard.iter().chain([&own]).filter(|it| it.latest + TOLERANCE >= stored);
@@ -283,9 +282,9 @@ impl Timekeeper {
 fn recover(stored: Option<Stored>, boot: Option<BootId>, clocks: Clocks) -> Reading {
     let is_same_boot = |it: &Stored| boot.is_some() && it.boot == boot && it.at <= clocks.now;
     if let Some(Stored { time, trusted, .. }) = stored.filter(is_same_boot) {
-        return Reading { standing: Standing::Carried, time, trusted: Some(trusted) };
+        return Reading { source: Source::Carried, time, trusted: Some(trusted) };
     }
     let trusted = stored.map(|it| Timeline::through(clocks.now, it.trusted.unix_us(it.at)));
     let time = trusted.map_or(clocks.wall, |trusted| trusted.max(clocks.wall));
-    Reading { standing: Standing::Alone, time, trusted }
+    Reading { source: Source::Alone, time, trusted }
 }

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_chain::Assignment;
-use quorate_clock::{Reading, Standing};
+use quorate_clock::{Reading, Source};
 use quorate_contracts::NodeId;
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
@@ -163,7 +163,7 @@ impl Supervisor {
         if std::mem::replace(&mut self.state.borrow_mut().time, time) != time {
             time.into_iter().for_each(|time| self.send(&NodeMessage::Time(time)));
         }
-        if time.is_none_or(|time| time.standing != Standing::Alone) {
+        if time.is_none_or(|time| time.source != Source::Alone) {
             self.offer(&NodeMessage::Update(update));
         }
     }

@@ -322,17 +322,17 @@ impl Host {
 
     fn second(&mut self) {
         self.second_at = self.now + SECOND;
-        self.tell_time();
+        self.announce_time();
         self.peers.second(self.node.tracker(), &self.shared.members);
     }
 
     fn pass_on_time_step(&mut self) {
         if std::mem::take(&mut self.shared.has_time_stepped) {
-            self.tell_time();
+            self.announce_time();
         }
     }
 
-    fn tell_time(&mut self) {
+    fn announce_time(&mut self) {
         // The groups advance the time from `now`, so both must be read at the same moment.
         self.now = self.uptime.read();
         let unix_ms = unix_ms().cast_signed();

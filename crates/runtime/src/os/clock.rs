@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_clock::{Clocks, Reading, Standing, Timeline};
+use quorate_clock::{Clocks, Reading, Source, Timeline};
 use quorate_contracts::Time;
 
 /// How long a request waits for the voters' clocks, and how often it looks.
@@ -24,7 +24,7 @@ pub fn unix_ms() -> u64 {
 /// needs a majority anyway calls this before it reads the time.
 pub async fn wait_for_voters() {
     for _ in 0..WAIT_MAX.as_millis() / WAIT_STEP.as_millis() {
-        if cluster_time().is_none_or(|reading| reading.standing != Standing::Alone) {
+        if cluster_time().is_none_or(|reading| reading.source != Source::Alone) {
             return;
         }
         Box::pin(tokio::time::sleep(WAIT_STEP)).await;

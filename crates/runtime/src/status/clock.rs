@@ -1,6 +1,6 @@
 //! How a node's host clock and its cluster time relate.
 
-use quorate_clock::{Clocks, Reading, Standing, TOLERANCE};
+use quorate_clock::{Clocks, Reading, Source, TOLERANCE};
 use serde::{Deserialize, Serialize};
 
 use super::Metrics;
@@ -52,11 +52,11 @@ impl ClockStatus {
     pub fn new(reading: Option<Reading>, Clocks { now, wall }: Clocks) -> Self {
         let time = reading.map_or(wall, |reading| reading.time);
         Self {
-            source: match reading.map(|reading| reading.standing) {
+            source: match reading.map(|reading| reading.source) {
                 None => TimeSource::Host,
-                Some(Standing::Alone | Standing::Disputed) => TimeSource::Provisional,
-                Some(Standing::Carried) => TimeSource::Carried,
-                Some(Standing::Agreed) => TimeSource::Agreed,
+                Some(Source::Alone | Source::Disputed) => TimeSource::Provisional,
+                Some(Source::Carried) => TimeSource::Carried,
+                Some(Source::Agreed) => TimeSource::Agreed,
             },
             unix_ms: time.unix_ms(now).try_into().unwrap_or(0),
             host_ahead_ms: wall.lead_ms(time),

@@ -103,7 +103,7 @@ impl ServerCertVerifier for MemberVerifier {
 
 #[cfg(test)]
 mod tests {
-    use quorate_clock::{Standing, Timeline};
+    use quorate_clock::{Source, Timeline};
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;
@@ -125,7 +125,7 @@ mod tests {
             (2040, Some(2033), false),
         ] {
             let reading =
-                Reading { standing: Standing::Alone, time: line(time), trusted: trusted.map(line) };
+                Reading { source: Source::Alone, time: line(time), trusted: trusted.map(line) };
             let at = first_possible(reading, [certificate.der()].into_iter()).as_secs();
             let is_valid = (start_s(2030)..=start_s(2032)).contains(&at.cast_signed());
             assert_eq!(is_valid, is_accepted, "{time} {trusted:?}");

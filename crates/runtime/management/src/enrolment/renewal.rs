@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_clock::Standing;
+use quorate_clock::Source;
 use quorate_runtime::disk::write_privately;
 use quorate_runtime::os::cluster_time;
 use quorate_runtime::tasks::spawn_blocking;
@@ -90,7 +90,7 @@ impl TlsFolder {
 
 /// Waits a while for the voters to agree on the time. Returns whether they have begun to.
 async fn wait_for_agreement() -> bool {
-    let is_agreed = || cluster_time().is_none_or(|it| it.standing == Standing::Agreed);
+    let is_agreed = || cluster_time().is_none_or(|it| it.source == Source::Agreed);
     if is_agreed() {
         return false;
     }

@@ -4,8 +4,8 @@
 //! others stop sending it once the member has left, and refuse its control connection. So it asks
 //! each member that it does not hear whether it may go, on the lane that is open to workers.
 
-use std::collections::BTreeMap;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, WireFormat};

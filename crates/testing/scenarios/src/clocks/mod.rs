@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_clock::{BootId, Reading, Standing, Stored, TOLERANCE, Timeline};
+use quorate_clock::{BootId, Reading, Source, Stored, TOLERANCE, Timeline};
 use quorate_contracts::{NodeId, Random, WriteMark};
 use quorate_sim::{
     Clock, Coverage, LinkProfile, NetworkOptions, Peers, TraceEvent, TraceEventKind, TraceHash,
@@ -262,7 +262,7 @@ impl Run {
         let error_ms = self.error_ms(node, reading.time);
         self.hash.mix(error_ms.cast_unsigned());
         let violated = |property| {
-            let what = format!("{node} is {error_ms} ms ahead, and {:?}", reading.standing);
+            let what = format!("{node} is {error_ms} ms ahead, and {:?}", reading.source);
             Err(Failure::safety(property, what))
         };
         if reading.file_expiry().is_some_and(|time| self.error_ms(node, time) > ERROR_MS_MAX) {
@@ -274,7 +274,7 @@ impl Run {
             return violated("no file is dated early");
         }
         let is_moved = error_ms.abs() > ERROR_MS_MAX || reading.before_jump().is_some();
-        if self.wrong == Wrong::Minority && reading.standing != Standing::Alone && is_moved {
+        if self.wrong == Wrong::Minority && reading.source != Source::Alone && is_moved {
             return violated("a minority does not move the time");
         }
         Ok(())
