@@ -160,7 +160,11 @@ impl Cluster {
 
     /// Like `start_on`, for several nodes.
     pub(crate) fn start_nodes_on(directory: Directory, size: u64) -> Self {
-        let offset = free_offset(size);
+        Self::start_at(directory, size, free_offset(size))
+    }
+
+    /// Starts a cluster at an offset from [`free_offset`].
+    pub(crate) fn start_at(directory: Directory, size: u64, offset: u16) -> Self {
         let up = directory.up(size, offset);
         let mut cluster = Self { up, directory, offset, size };
         assert!(cluster.comes_up(), "{}", cluster.stderr());
@@ -171,10 +175,7 @@ impl Cluster {
     pub(crate) fn start_again(self) -> Self {
         let Self { up, directory, offset, size } = self;
         drop(up);
-        let up = directory.up(size, offset);
-        let mut cluster = Self { up, directory, offset, size };
-        assert!(cluster.comes_up(), "{}", cluster.stderr());
-        cluster
+        Self::start_at(directory, size, offset)
     }
 
     fn comes_up(&mut self) -> bool {

@@ -177,7 +177,8 @@ fn a_port_in_use_is_an_error_with_an_explicit_offset() {
 
 #[test]
 fn a_redis_port_in_use_moves_even_with_an_explicit_offset() {
-    let mut cluster = Cluster::start(1);
+    // The port moves by 10, so this test also reserves the ports of an eleventh node.
+    let mut cluster = Cluster::start_at(Directory::new(), 1, cluster::free_offset(11));
     assert_eq!(cluster.interrupt(), Some(0));
     let _taken =
         std::net::TcpListener::bind(cluster.nodes()[0]["redis"].as_str().unwrap()).unwrap();
