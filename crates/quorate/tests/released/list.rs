@@ -1,24 +1,31 @@
 //! Lists of the names that users' scripts, configurations and dashboards depend on, one per line. A
-//! listed name must never be removed. Before a release,
-//! `UPDATE_GOLDENFILES=1 cargo test -p quorate released` adds any new names to the lists.
+//! listed name must never be removed, and every name must be listed, so that its removal is noticed.
+//! `UPDATE_GOLDENFILES=1 cargo test --workspace released` adds new names to the lists.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Checks that every name in a list still exists.
+/// Checks that exactly the names in a list exist.
 pub(crate) fn check(file: &str, found: BTreeSet<String>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(file);
-    let text = std::fs::read_to_string(&path).unwrap_or_default();
+    let place = path.display();
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{place}: {error}"));
     let released: BTreeSet<String> = text.lines().map(str::to_owned).collect();
-    let gone: Vec<&str> = released.difference(&found).map(String::as_str).collect();
+    let gone = lines(released.difference(&found));
     assert!(
         gone.is_empty(),
-        "users depend on the names in {}; restore these, as aliases if necessary:\n{}",
-        path.display(),
-        gone.join("\n")
+        "users depend on the names in {place}; restore these, as aliases if necessary:\n{gone}"
     );
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        let lines: String = found.iter().map(|name| format!("{name}\n")).collect();
-        std::fs::write(path, lines).unwrap();
+        return std::fs::write(&path, lines(found.iter())).unwrap();
     }
+    let new = lines(found.difference(&released));
+    assert!(
+        new.is_empty(),
+        "these names are not in {place}; to keep them for good, run this test with UPDATE_GOLDENFILES=1:\n{new}"
+    );
+}
+
+fn lines<'a>(names: impl Iterator<Item = &'a String>) -> String {
+    names.map(|name| format!("{name}\n")).collect()
 }
