@@ -1,5 +1,5 @@
-//! Embeds the git commit hash in the binary, for the failure reports of `quorate sim`. The hash is
-//! omitted if the sources are not in a git checkout.
+//! Embeds the profile and the git commit hash in the binary, for `--version` and the reports of
+//! `quorate sim`. The hash is omitted if the sources are not in a git checkout.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +8,7 @@ fn main() {
     let sources = sources();
     // Rerun only when a source file changes, so that unrelated commits do not change the binary.
     sources.iter().for_each(|path| println!("cargo::rerun-if-changed={path}"));
+    println!("cargo::rustc-env=QUORATE_PROFILE={}", std::env::var("PROFILE").unwrap_or_default());
     if let Some(commit) = commit(&sources) {
         println!("cargo::rustc-env=QUORATE_COMMIT={commit}");
     }

@@ -114,7 +114,7 @@ def main() -> int:
     args, record = parser.parse_args(), Record()
     has_all_users = Path("/proc/self/uid_map").read_text().split()[2] != "1"
     if os.geteuid() != 0 or not has_all_users or not shutil.which("systemd-analyze"):
-        record.skip("the packaged unit", "root and systemd-analyze")
+        record.skip("the packaged unit", "systemd-analyze")
         return int(record.close())
     namespaces.enter()
     unit = install(args.quorate.absolute(), args.unit)

@@ -7,6 +7,7 @@ mod docs_tests;
 mod shell;
 
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
 use quorate_cli::failure::{self, Done, Failure, Kind};
@@ -20,11 +21,12 @@ use quorate_cli_node as node;
 use quorate_cli_sim as sim;
 use quorate_cli_status as status;
 use quorate_cli_verify as verify;
+use quorate_server::BUILD_LEVEL;
 
 /// Replicated coordination, key-value storage, files and MapReduce for ZooKeeper, etcd, Redis and
 /// Hadoop clients.
 #[derive(Parser)]
-#[command(name = "quorate", version, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
+#[command(name = "quorate", version = &**VERSION, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
 struct Arguments {
     #[command(subcommand)]
     verb: Verb,
@@ -57,6 +59,12 @@ impl LogFormat {
         }
     }
 }
+
+/// The commit is unknown if the sources were not in a git checkout.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let commit = option_env!("QUORATE_COMMIT").map_or(String::new(), |it| format!("commit {it}, "));
+    format!("{} ({commit}format level {BUILD_LEVEL})", env!("CARGO_PKG_VERSION"))
+});
 
 const EXAMPLES: &str = "Examples:
   quorate up                 start three nodes on this machine
@@ -232,7 +240,7 @@ fn main() -> ExitCode {
         return Failure::new(Kind::Usage, "use --cluster", cause, "leave it out").report();
     }
     let done: Result<Done, Failure> = match arguments.verb {
-        Verb::Up(up) => up.run(),
+        Verb::Up(up) => up.run(slow_build_note()),
         Verb::Serve(serve) => serve.run(arguments.log_format.arguments()),
         Verb::Init(init) => init.run(arguments.log_format.arguments()),
         Verb::Join(join) => join.run(arguments.log_format.arguments()),
@@ -263,7 +271,9 @@ fn main() -> ExitCode {
         Verb::Recover(recover) => recover.run(),
         Verb::Import(import) => import.run(),
         Verb::Export(export) => export.run(),
-        Verb::Bench(bench) => bench.run(),
+        Verb::Bench(bench) => {
+            bench.run().inspect(|_| slow_build_note().into_iter().for_each(failure::say))
+        }
         Verb::Sim(sim) => sim.run(option_env!("QUORATE_COMMIT")),
         Verb::Trace(trace) => trace.run(),
         Verb::Check(check) => check.run(),
@@ -283,6 +293,13 @@ fn main() -> ExitCode {
     }
 }
 
+/// What to tell users of the dev profile, who might take its speed for the product's.
+fn slow_build_note() -> Option<&'static str> {
+    let note =
+        "This build compiles quickly but runs slowly. For full speed, use `cargo run --release`.";
+    (env!("QUORATE_PROFILE") == "debug").then_some(note)
+}
+
 /// Sets up logging. `QUORATE_LOG` selects the level.
 fn start_log<W>(format: LogFormat, to: fn() -> W)
 where
@@ -298,10 +315,12 @@ where
         // same full disk.
         .log_internal_errors(false)
         .with_ansi(terminal::shows_colours(&to()));
-    match format {
-        LogFormat::Text => events.init(),
-        LogFormat::Json => events.json().flatten_event(true).init(),
-    }
+    // `init` would also print what other libraries tell the crate `log`.
+    let subscriber = match format {
+        LogFormat::Text => tracing::Dispatch::new(events.finish()),
+        LogFormat::Json => tracing::Dispatch::new(events.json().flatten_event(true).finish()),
+    };
+    tracing::dispatcher::set_global_default(subscriber).expect("logging starts once");
 }
 
 #[cfg(test)]

@@ -23,7 +23,9 @@ fn main() {
             build.file(out.join(name));
         }
     }
-    if cfg!(debug_assertions) {
+    println!("cargo::rustc-check-cfg=cfg(dev_profile)");
+    if env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        println!("cargo::rustc-cfg=dev_profile");
         build.define("LUA_USE_APICHECK", None);
     }
     build

@@ -100,7 +100,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 impl Up {
     /// Runs the command.
-    pub fn run(self) -> Result<Done, Failure> {
+    pub fn run(self, note: Option<&str>) -> Result<Done, Failure> {
         let directory = self.make_directory()?;
         let _lock = lock(&directory)?;
         let mut base = match &self.config {
@@ -138,6 +138,7 @@ impl Up {
         cluster.write(&directory)?;
         if children.wait_until_serving(&directory, &cluster, &stop)? {
             tell(&announce::text(&directory, &cluster, &layout));
+            note.into_iter().for_each(say);
             if let Some(playground) = &playground {
                 playground.begin()?;
                 tell(&format!("Playground: {}", playground.url));

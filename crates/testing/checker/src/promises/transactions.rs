@@ -485,7 +485,7 @@ impl<'h> Dependencies<'h> {
         let transactions = order.iter().filter_map(|node| self.nodes.get(*node as usize));
         transactions.into_iter().all(|id| {
             let operation = self.history.operation(*id);
-            debug_assert!(operation.call > Moment::BEGIN);
+            assert!(operation.call > Moment::BEGIN);
             match Txn.step(&state, &operation.input, operation.outcome.output()) {
                 Step::Impossible => return false,
                 Step::Stays => {}

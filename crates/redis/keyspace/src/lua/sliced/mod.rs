@@ -24,7 +24,7 @@ use crate::{Protocol, ScriptLimits};
 
 /// Enough for Lua's 200 nested C calls and for values of the greatest depth. Only the pages in use
 /// take memory.
-const STACK_BYTES: usize = if cfg!(debug_assertions) { 16 << 20 } else { 4 << 20 };
+const STACK_BYTES: usize = if cfg!(dev_profile) { 16 << 20 } else { 4 << 20 };
 
 /// One call of a script or function.
 pub(crate) struct Task {
