@@ -276,6 +276,7 @@ def a_worker_stalls_right_after_its_append(cluster):
 
 
 def workers_and_nodes_are_killed(cluster):
+    """CRAWL-1: each page is stored once."""
     site = Site(tree(400))
     crawl = Crawl(cluster, site, "--workers=4", rate=100)
     victim, *survivors = [crawl.start() for _ in range(3)]

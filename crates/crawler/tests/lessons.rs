@@ -1,4 +1,4 @@
-//! Runs the three crawlers of `examples/crawler` against a web server on loopback (CRAWL-3).
+//! Runs the three crawlers of `examples/crawler` against a web server on loopback.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "real threads and sockets")]
 #![allow(dead_code, reason = "the lessons' main functions")]
 
@@ -60,7 +60,7 @@ fn answer(mut client: &TcpStream, requests: &Mutex<Requests>) {
     write!(client, "HTTP/1.0 {status} -\r\n\r\n{body}").unwrap();
 }
 
-/// CRAWL-2: each example crawler fetches every reachable page exactly once.
+/// CRAWL-2, CRAWL-3: each example crawler fetches every reachable page exactly once.
 #[test]
 fn each_lesson_fetches_every_reachable_page_once() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

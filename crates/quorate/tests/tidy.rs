@@ -4,6 +4,8 @@
 
 #[path = "tidy/architecture.rs"]
 mod architecture;
+#[path = "tidy/module_tables.rs"]
+mod module_tables;
 #[path = "tidy/modules.rs"]
 mod modules;
 #[path = "tidy/promises.rs"]
@@ -224,6 +226,14 @@ fn files_are_short_and_start_with_a_module_comment() {
 }
 
 #[test]
+fn module_tables_name_files_that_exist() {
+    let workspace = Workspace::load();
+    let files = workspace.crates.values().flat_map(|krate| krate.files("src"));
+    let files = files.chain(Workspace::guest_files("src"));
+    report(&files.flat_map(|path| module_tables::complaints(&path)).collect::<Vec<_>>());
+}
+
+#[test]
 fn functions_of_the_core_are_short() {
     let workspace = Workspace::load();
     let mut complaints = Vec::new();
@@ -268,6 +278,17 @@ fn every_script_opens_with_a_sentence() {
 #[test]
 fn every_promise_is_written_down_and_shown_by_a_test() {
     report(&promises::complaints(&Workspace::load()));
+}
+
+/// A dependency of tests must not turn on a feature of one of the binary's dependencies.
+#[test]
+fn the_tests_reuse_the_build_of_the_binary() {
+    let of_tests = Workspace::packages_with_features(&["--workspace", "--edges=normal,build,dev"]);
+    let of_binary = Workspace::packages_with_features(&["--edges=normal,build"]);
+    let rebuilt = of_binary.difference(&of_tests).map(|package| {
+        format!("`cargo test` has more features than {package}: turn them on in Cargo.toml")
+    });
+    report(&rebuilt.collect::<Vec<_>>());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The client for the key/value service. It runs the [`Clerk`] over gRPC, so writes take effect exactly once despite
+//! The client for the key/value service. It runs the [`Clerk`](quorate_clerk::Clerk) over gRPC, so writes take effect exactly once despite
 //! server crashes and lost replies (KV-3, KV-4). It also provides watch and keep-alive streams.
 //!
 //! ```no_run

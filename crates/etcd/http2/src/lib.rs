@@ -13,11 +13,11 @@
 //! | --- | --- | --- |
 //! | `frame` | frames on the wire, error codes | 4, 6, 7 |
 //! | `fields`, `hpack` | header fields, and their compression | 4.3, RFC 7541 |
-//! | `known`, `recent` | caches of recent header blocks | |
+//! | `block_cache`, `recent` | caches of recent header blocks | |
 //! | `head` | header validation | 8 |
 //! | `stream` | per-stream state and windows | 5 |
 //! | `connection` | receiving | 3.4, 5, 6 |
-//! | `sending` | sending, under flow control | 5.2, 8.1 |
+//! | `flow_control` | sending, under flow control | 5.2, 8.1 |
 //!
 //! Server push, `CONNECT` and `Upgrade` from HTTP/1.1 are not supported. Priorities, which the RFC deprecates, are
 //! parsed and ignored. `:authority` is not validated, because Go's etcd clients put a whole URL there.

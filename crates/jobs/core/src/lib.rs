@@ -27,7 +27,7 @@
 //! | `scheduler/` | placement and backup tasks (3.4, 3.6) |
 //! | `agenda`, `worker`, `shuffle` | what a node must know; runs its attempts, and fetches map output |
 //! | `remote/` | the protocol between voters and nodes without Raft state |
-//! | `calls`, `status` | clients' requests |
+//! | `pending_calls`, `status` | clients' requests |
 //! | `server`, `driver` | the service that combines them, and its inputs and outputs |
 
 mod agenda;

@@ -12,8 +12,8 @@ const PLACES: [&str; 7] = [".ci", "bench", "crates", "docs", "interop", "mutants
 /// Prefixes that look like promise ids but are not: `SHA-256`, `UTF-8`, and ZooKeeper's issues.
 const OTHER_NAMES: [&str; 4] = ["PDF", "SHA", "UTF", "ZOOKEEPER"];
 
-/// How many lines after a comment to search for its test.
-const LINES_TO_TEST: usize = 24;
+/// What begins and ends a docstring.
+const QUOTES: &str = "\"\"\"";
 
 /// Reports each id that is cited but not defined, and each promise that no test cites.
 pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
@@ -67,39 +67,50 @@ fn all_files(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The tests in the workspace of `quorate-guest`.
-fn guest_tests() -> Vec<PathBuf> {
-    let crates = std::fs::read_dir(Workspace::root().join("guest")).expect("guest/ exists");
-    let folders = crates.flatten().map(|entry| entry.path().join("tests"));
-    let mut files = Vec::new();
-    folders.filter(|folder| folder.is_dir()).for_each(|folder| all_files(&folder, &mut files));
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "rs"));
-    files
-}
-
-/// Returns the ids that tests cite. A citation can be in a test's comment, at the top of a test
-/// file, or in a golden script.
+/// Returns the ids that tests cite in their own descriptions. A mention elsewhere in a file would
+/// outlive the test.
 fn shown(workspace: &Workspace) -> BTreeSet<String> {
-    let mut shown = BTreeSet::new();
     let files = workspace
         .crates
         .values()
         .flat_map(|krate| [krate.files("src"), krate.files("tests"), krate.scripts()].concat())
         .chain(Workspace::interop_tests())
-        .chain(guest_tests())
-        .filter(|path| !path.ends_with("tidy/promises.rs"));
+        .chain(Workspace::guest_files("tests"));
+    let mut shown = BTreeSet::new();
     for path in files {
-        let in_tests = path.iter().any(|part| part == "tests" || part == "interop");
         let text = Source::read(&path).text;
-        let lines: Vec<&str> = text.lines().collect();
-        for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.contains('-')) {
-            let following = &lines[at..lines.len().min(at + LINES_TO_TEST)];
-            if in_tests || following.iter().any(|line| line.trim() == "#[test]") {
-                shown.extend(ids(line));
-            }
-        }
+        let descriptions = match path.extension().and_then(|it| it.to_str()) {
+            Some("rs") => comments_of_tests(&text),
+            Some("py") => docstrings_of_cases(&text),
+            _ => text.lines().take_while(|line| line.starts_with('#')).collect(),
+        };
+        shown.extend(descriptions.into_iter().flat_map(ids));
     }
     shown
+}
+
+/// The lines of the comments directly above `#[test]`, unless the test is ignored.
+fn comments_of_tests(rust: &str) -> Vec<&str> {
+    let lines: Vec<&str> = rust.lines().map(str::trim).collect();
+    let is_header = |line: &&str| line.starts_with("///") || line.starts_with("#[");
+    let headers = lines.split(|line| !is_header(line));
+    let runs = |header: &&[&str]| {
+        header.contains(&"#[test]") && !header.iter().any(|line| line.starts_with("#[ignore"))
+    };
+    headers.filter(runs).flatten().copied().collect()
+}
+
+/// The docstrings of the top-level functions that the script also uses.
+fn docstrings_of_cases(python: &str) -> Vec<&str> {
+    let functions = python.split("\ndef ").skip(1);
+    let docstrings = functions.filter_map(|function| {
+        let (name, rest) = function.split_once('(')?;
+        let body = rest.split_once(":\n")?.1.trim_start();
+        let docstring = body.strip_prefix(QUOTES)?.split(QUOTES).next()?;
+        Some((name, docstring))
+    });
+    let used = docstrings.filter(|(name, _)| python.matches(name).count() > 1);
+    used.map(|(_, docstring)| docstring).collect()
 }
 
 /// Extracts promise ids, such as `RAFT-16`, from text.
@@ -122,4 +133,12 @@ fn promise_ids_are_extracted_from_comments() {
     let found: Vec<String> =
         ids("/// RAFT-16, RPC-3: by SHA-256; a half-written RAFT- is none, nor is X-1").collect();
     assert_eq!(found, ["RAFT-16", "RPC-3"]);
+}
+
+#[test]
+fn only_the_description_of_a_test_that_runs_counts() {
+    let rust = "//! file\n/// helper\nfn a() {}\n/// runs\n#[test]\nfn b() {\n// body\n}\n/// off\n#[test]\n#[ignore]\n";
+    assert_eq!(comments_of_tests(rust), ["/// runs", "#[test]"]);
+    let python = "'file'\ndef used():\n    'runs'\ndef forgotten():\n    'off'\nused()\n";
+    assert_eq!(docstrings_of_cases(&python.replace('\'', QUOTES)), ["runs"]);
 }

@@ -48,20 +48,20 @@ pub(crate) fn named_in_the_runtime(workspace: &Workspace) -> Vec<String> {
     complaints
 }
 
-/// Reports each service that depends, also indirectly, on `management` or on a crate of I/O in
-/// another service's folder.
+/// Reports each service that uses `management`, or that depends, also indirectly, on a crate of I/O
+/// in another service's folder.
 pub(crate) fn coupled(workspace: &Workspace) -> Vec<String> {
     let services: Vec<_> =
         workspace.crates.iter().filter(|(name, _)| name.ends_with("-service")).collect();
     assert!(services.len() > 1, "the names of the services' crates end with `-service`");
     let mut complaints = Vec::new();
-    for (name, _) in &services {
+    for (name, krate) in &services {
+        if krate.uses.contains("management") {
+            complaints.push(format!(
+                "`{name}` uses `management`: pass what it needs through `StartContext`"
+            ));
+        }
         for used in all_used_by(workspace, name).into_iter().filter(|used| super::does_io(used)) {
-            if used == "management" {
-                complaints.push(format!(
-                    "`{name}` depends on `management`: pass what it needs through `StartContext`"
-                ));
-            }
             let system = workspace.crates[used].folder().parent();
             if services.iter().any(|(other, it)| other != name && it.folder().parent() == system) {
                 complaints.push(format!("`{name}` depends on `{used}`: declare a narrow trait in a pure crate, and pass it through `StartContext::exports`"));

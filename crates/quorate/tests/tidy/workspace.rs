@@ -25,17 +25,8 @@ impl Workspace {
     }
 
     pub(crate) fn load() -> Self {
-        let output = Command::new(env!("CARGO"))
-            .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
-            .current_dir(Self::root())
-            .output()
-            .expect("cargo runs: it has just built this test");
-        assert!(
-            output.status.success(),
-            "cargo metadata: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo prints JSON");
+        let json = cargo(&["metadata", "--no-deps", "--format-version", "1"]);
+        let metadata: Value = serde_json::from_str(&json).expect("cargo prints JSON");
         let packages = metadata["packages"].as_array().expect("cargo lists packages");
         Self {
             crates: packages
@@ -49,6 +40,20 @@ impl Workspace {
     pub(crate) fn interop_tests() -> Vec<PathBuf> {
         let mut found = Vec::new();
         collect(&Self::root().join("interop"), "py", &mut found);
+        found
+    }
+
+    /// The packages that `cargo tree` lists with these flags, each with its features.
+    pub(crate) fn packages_with_features(flags: &[&str]) -> BTreeSet<String> {
+        let tree = cargo(&[&["tree", "--prefix=none", "--format={p} [{f}]"], flags].concat());
+        tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    }
+
+    /// The Rust files under this folder of each crate of `quorate-guest`.
+    pub(crate) fn guest_files(below: &str) -> Vec<PathBuf> {
+        let crates = std::fs::read_dir(Self::root().join("guest")).expect("guest/ exists");
+        let mut found = Vec::new();
+        crates.flatten().for_each(|entry| collect(&entry.path().join(below), "rs", &mut found));
         found
     }
 
@@ -117,6 +122,14 @@ impl Krate {
         found.sort();
         found
     }
+}
+
+fn cargo(arguments: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO"));
+    command.args(arguments).args(["--offline", "--color=never"]).current_dir(Workspace::root());
+    let output = command.output().expect("cargo runs: it has just built this test");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("cargo prints text")
 }
 
 fn folder_name(package: &Value) -> String {

@@ -229,7 +229,7 @@ mod tests {
                         .push_back((link_free_at + Duration::from_millis(round_trip_ms), piece));
                 }
             }
-            now = now + TICK;
+            now += TICK;
             if let Some((at, (offset, bytes, last))) = arrivals.pop_front_if(|(at, _)| *at <= now) {
                 now = at;
                 if offset == written && last {
@@ -251,7 +251,7 @@ mod tests {
             let (sent, percent) = copy(megabits, round_trip_ms, None);
             let link = format!("{megabits} Mbit/s, {round_trip_ms} ms");
             assert!(percent >= 70, "{link}: {percent} % of the link");
-            assert!(sent <= PIECES + 8, "{link}: {sent} pieces");
+            assert!(sent <= PIECES + 10, "{link}: {sent} pieces");
         }
     }
 

@@ -3,13 +3,13 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `gated` | executes a process's outputs once the writes they depend on are durable |
+//! | `gated_process` | executes a process's outputs once the writes they depend on are durable |
 //! | `group` | one Raft group: a replica behind its gate, and its client-facing front |
 //! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
 //! | `detector` | decides when a silent member is suspected |
-//! | `tracker` | applies changes in the member list to the groups |
-//! | `initial_members` | adds groups to an existing cluster |
+//! | `membership_tracker` | applies changes in the member list to the groups |
+//! | `group_bootstrap` | adds groups to an existing cluster |
 //!
 //! ```text
 //!   messages, requests, storage events ──▶ Node ─▶ Group ─▶ Gated<Replica> ─▶ Environment: log, members

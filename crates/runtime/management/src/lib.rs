@@ -1,7 +1,7 @@
 //! Starts a node, and manages the cluster that it belongs to. No client's request passes through this
-//! crate, and no service depends on it. Like the runtime, it names no service.
+//! crate, and no service uses it. Like the runtime, it names no service.
 //!
-//! This crate is compiled without optimisation. An `async fn` or a generic function is compiled in the
+//! This crate is optimised less than the runtime. An `async fn` or a generic function is compiled in the
 //! crate that calls it, so the runtime starts its busy loops through plain functions.
 //!
 //! A module uses only modules in lower rows.

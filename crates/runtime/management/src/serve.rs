@@ -307,7 +307,7 @@ fn start(
         .with_own_address(opened.own, client.clone().into_ask_address());
     let connector = Connector::new(data_dir, opened.auth.clone());
 
-    let (links, (records, requests)) = (Links::new(), opened.records);
+    let (links, (records, requests)) = (Links::default(), opened.records);
     let timekeeping = Timekeeping::start(data_dir, level.clone(), known.clone(), &inbox, &links)?;
     let clock = timekeeping.clock.clone();
     let keeper = Keeper {

@@ -115,16 +115,17 @@ impl Connection {
     }
 }
 
-impl Links {
-    /// Begins without connections.
-    pub fn new() -> Self {
+impl Default for Links {
+    fn default() -> Self {
         let unflushed = RequestQueue::with_handler(|outboxes| {
             outboxes.iter().for_each(|outbox: &Rc<Outbox>| outbox.flush());
         });
         let (connections, handlers) = Default::default();
         Self(Rc::new(State { connections, handlers, unflushed }))
     }
+}
 
+impl Links {
     /// Passes the events of a group's service to `receive`.
     pub fn open(&self, group: GroupId, receive: impl Fn(LinkEvent) + 'static) -> Link {
         self.0.handlers.borrow_mut().insert(group, Rc::new(receive));

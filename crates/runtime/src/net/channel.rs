@@ -177,7 +177,7 @@ impl Channel {
         }
     }
 
-    /// Like [`Self::try_write`], but writes several buffers in order.
+    /// Like `try_write`, but writes several buffers in order.
     pub fn try_write_vectored(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.stream.try_write_vectored(parts) };
         if !self.try_flush()? {

@@ -16,7 +16,7 @@
 //! | [`model`] | the trait for a sequential specification; [`models`] has the built-in ones |
 //! | `check` | partitions by key and schedules the parts |
 //! | `engine` | a polynomial algorithm for unique values (`chains`) and a complete search (`search`) |
-//! | `explain`, `core`, `words` | explain where and why a history is not linearizable |
+//! | `explain`, `core`, `messages` | explain where and why a history is not linearizable |
 //! | [`promises`] | weaker guarantees and serializability, checked by cycle detection |
 //! | [`picture`] | renders a history as a self-contained HTML page or as text |
 //! | [`formats`] | Jepsen's logs and EDN, key-value histories, JSON lines |

@@ -17,11 +17,11 @@
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`clocks`] | cluster time, under wrong and jumping wall clocks |
 //! | [`jobs`] | MapReduce jobs under all faults, MIT 6.824 lab 1, and the paper's experiments |
-//! | [`together`] | the system group, coordination and key/value on the same servers, with one log for all |
+//! | [`all_services`] | the system group, coordination and key/value on the same servers, with one log for all |
 //! | [`kv::labs`] | every test of MIT 6.824 lab 3, under its own name |
 //!
 //! A run is fully determined by its seed. A failure produces a [`Report`] with a command that replays it. Scenarios
-//! that plan their faults in advance ([`raft`], [`roster`], [`views`], [`zk`], [`kv`], [`together`]) first shrink the
+//! that plan their faults in advance ([`raft`], [`roster`], [`views`], [`zk`], [`kv`], [`all_services`]) first shrink the
 //! failure, within the budget of [`RunOptions::shrink_runs`]. The short catalogue tests and [`chain`] runs are not
 //! shrunk.
 //!

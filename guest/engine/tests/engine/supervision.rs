@@ -118,6 +118,7 @@ fn only_always_restarts_a_program_that_has_succeeded() {
     assert_eq!([Restart::OnFailure, Restart::Always].map(last), [Phase::Ended, Phase::Restarting]);
 }
 
+/// VM-11: the old module returns with the files that it had.
 #[test]
 fn a_module_that_crashes_or_never_listens_is_rolled_back_with_its_files() {
     for (module, cause) in [(TRAP, "crashed"), (SLEEPER, "within 60 s")] {

@@ -27,7 +27,7 @@ fn cut_power(world: &mut World) {
     NODES.into_iter().for_each(|node| world.kill(node, true));
 }
 
-/// Power fails at any moment, also during other faults, state transfers and recoveries.
+/// VM-10: power fails at any moment, also during other faults, state transfers and recoveries.
 #[test]
 fn blackouts() {
     for_seeds(30, |seed| {

@@ -8,6 +8,7 @@ use quorate_mapreduce::standard;
 
 use crate::harness::{Folder, streaming};
 
+/// MR-2: one map reads each record.
 #[test]
 fn splits_of_any_size_yield_each_line_once() {
     for seed in 1..8 {

@@ -14,6 +14,7 @@ fn key(random: &mut Random) -> String {
     (0..random.below(4)).fold(common, |key, _| key + ["\0", "k", "é"][random.below(3) as usize])
 }
 
+/// MR-2: a reduce sees its keys in order.
 #[test]
 fn equal_keys_keep_the_order_of_the_input() {
     // The cases cover an in-memory sort, a few spills, too many spills for one merge, and too many

@@ -25,6 +25,7 @@ fn lines(counts: &[(&str, usize)]) -> Vec<String> {
     counts.iter().map(|(word, count)| format!("{word}\t{count}")).collect()
 }
 
+/// MR-10: the counts equal those of a sequential program.
 #[test]
 fn wordcount() {
     assert_eq!(

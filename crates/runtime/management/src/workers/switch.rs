@@ -88,6 +88,6 @@ async fn ask(connector: Connector, member: NodeId, address: String) -> Option<Ro
             released.set(Some(roster));
         }
     };
-    Links::new().run(&connection, &receive).await;
+    Links::default().run(&connection, &receive).await;
     released.take()
 }

@@ -6,7 +6,7 @@
 //! | EDN | `{:process 3, :type :invoke, :f :cas, :value [1 2]}`, one map per line or a vector of maps | `edn`, `edn_history` |
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
 //!
-//! Every parser produces a history of [`Said`](crate::models::Said) values, which [`understand`] converts to a model's
+//! Every parser produces a history of [`Said`] values, which [`understand`] converts to a model's
 //! types. `docs/testing/histories.md` documents the formats.
 
 mod edn;

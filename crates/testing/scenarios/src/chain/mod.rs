@@ -9,7 +9,7 @@
 //! | file | what is in it |
 //! | --- | --- |
 //! | `register` | the state machine, and the service in front of it |
-//! | `once` | exactly-once calls for the registers |
+//! | `exactly_once` | exactly-once calls for the registers |
 //! | `server` | the servers, and the one that stores the views |
 //! | `node` | a node with its replicas and their shared lease |
 //! | `machine` | the production driver's environment: a simulated disk |
@@ -20,9 +20,9 @@
 //! | `workload` | the interface that a service implements to run in this scenario |
 //! | `clients` | the registers' workload and its history |
 //! | [`redis`] | the Redis server's workload |
-//! | `profile` | fault settings |
+//! | `fault_profile` | fault settings |
 //! | `run` | fault phase, recovery phase and checks |
-//! | `compared` | measurements of the same registers on Raft and on a chain |
+//! | `comparison` | measurements of the same registers on Raft and on a chain |
 //! | `traces` | messages and roles for the simulation player |
 //! | `fixture` | a chain and a client for scripted runs |
 //! | [`durability`] | the scenario for durability modes, graceful shutdowns and backups |

@@ -20,7 +20,7 @@
 //! | `statistics` | counters and latencies |
 //! | `time_of_day` | command timestamps |
 //! | `four_letter`, `dump` | four-letter commands |
-//! | `words` | the allowlist of four-letter commands |
+//! | `allowlist` | the allowlist of four-letter commands |
 //! | `admin`, `json` | ZooKeeper's AdminServer commands |
 //! | `monitor` | the `mntr` metrics |
 //! | `views` | clients and watches for status pages |

@@ -13,8 +13,8 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `requests` | creates and cancels watches |
-//! | `tell` | delivers new events to up-to-date watches |
-//! | `lagging` | catches up lagging watches from history |
+//! | `deliver` | delivers new events to up-to-date watches |
+//! | `catch_up` | catches up lagging watches from history |
 
 mod catch_up;
 mod deliver;

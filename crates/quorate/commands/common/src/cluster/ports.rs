@@ -1,4 +1,4 @@
-//! The ports of a local cluster. [`PORTS`] has one entry for each kind of port.
+//! The ports of a local cluster. `PORTS` has one entry for each kind of port.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};

@@ -10,7 +10,7 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `acts` | actions on a node's process |
+//! | `actions` | actions on a node's process |
 //! | `relay` | a proxy between the members that can cut links |
 //! | `batches` | the history, in batches that can be checked independently (pure) |
 //! | `judge` | checks each batch and sums up the results |
