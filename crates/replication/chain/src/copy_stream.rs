@@ -21,7 +21,8 @@ use crate::{Body, ChainReply, Replica};
 
 /// The most pieces in flight. Both sides keep as many in memory.
 pub(crate) const PIECES_MAX: usize = 4;
-/// The shortest and the longest timeout, in retry intervals.
+/// The first, the shortest and the longest timeout, in retry intervals.
+const TIMEOUT_FIRST: u32 = 8;
 const TIMEOUT_MIN: u32 = 2;
 const TIMEOUT_MAX: u32 = 256;
 
@@ -66,7 +67,7 @@ impl Position {
             unconfirmed: VecDeque::new(),
             progress: Progress::More,
             window: SnapshotWindow::new(now),
-            timeout: retry_interval * TIMEOUT_MIN,
+            timeout: retry_interval * TIMEOUT_FIRST,
             has_resent: false,
         }
     }
@@ -251,7 +252,7 @@ mod tests {
             let (sent, percent) = copy(megabits, round_trip_ms, None);
             let link = format!("{megabits} Mbit/s, {round_trip_ms} ms");
             assert!(percent >= 70, "{link}: {percent} % of the link");
-            assert!(sent <= PIECES + 10, "{link}: {sent} pieces");
+            assert!(sent <= PIECES + 8, "{link}: {sent} pieces");
         }
     }
 

@@ -34,6 +34,8 @@ struct Chunk {
     sent_at: Time,
     /// How many chunks were in flight when it was sent, itself included.
     window: usize,
+    /// The acknowledgement of a repeated chunk may be that of the first one, and so measures nothing.
+    is_repeated: bool,
 }
 
 /// The sender's state of a transfer.
@@ -45,6 +47,8 @@ pub struct SnapshotWindow {
     acknowledged: u64,
     /// The offset of the next chunk to send. `None` once the last chunk is in flight.
     next: Option<u64>,
+    /// The end of the furthest chunk that was sent.
+    sent: u64,
     is_reading: bool,
     in_flight: VecDeque<Chunk>,
     /// The size of the window, in chunks.
@@ -69,6 +73,7 @@ impl SnapshotWindow {
             last: None,
             acknowledged: 0,
             next: Some(0),
+            sent: 0,
             is_reading: false,
             in_flight: VecDeque::new(),
             chunks_max: 1,
@@ -117,7 +122,9 @@ impl SnapshotWindow {
         self.last = Some(last);
         self.next = (!done).then_some(chunk.end);
         let window = self.in_flight.len() + 1;
-        self.in_flight.push_back(Chunk { end: chunk.end, sent_at: now, window });
+        let is_repeated = chunk.start < self.sent;
+        self.sent = self.sent.max(chunk.end);
+        self.in_flight.push_back(Chunk { end: chunk.end, sent_at: now, window, is_repeated });
         self.active_at = now;
         true
     }
@@ -140,7 +147,9 @@ impl SnapshotWindow {
             self.advanced_at = now;
         }
         while let Some(chunk) = self.in_flight.pop_front_if(|chunk| chunk.end <= offset) {
-            self.resize(now.since(chunk.sent_at), chunk.window, delay_max);
+            if !chunk.is_repeated {
+                self.resize(now.since(chunk.sent_at), chunk.window, delay_max);
+            }
         }
     }
 
