@@ -21,9 +21,9 @@ from pathlib import Path
 from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
-from cluster import Record, wait_until
+from cluster import REDIS_BASE, Record, wait_until
 from kazoo.client import KazooClient
-from nodes import MEMBER, REDIS, Nodes
+from nodes import MEMBER, Nodes
 from redis import Redis
 
 LINK_BYTES_PER_S = 100e6 / 8
@@ -140,7 +140,7 @@ def a_distant_replica_gets_a_copy(nodes: Nodes, megabytes: int) -> str:
     def serving() -> set[int]:
         return {i for view in nodes.status(1)["views"] for i in view["serving"]}
 
-    client = Redis.from_url(f"redis://{nodes.address(REDIS, 1)}", socket_timeout=60)
+    client = Redis.from_url(f"redis://{nodes.address(REDIS_BASE, 1)}", socket_timeout=60)
     client.set("first", 1)
     wait_until("three replicas", lambda: serving() == {1, 2, 3}, 60, 0.3)
     nodes.kill(3)
@@ -152,7 +152,7 @@ def a_distant_replica_gets_a_copy(nodes: Nodes, megabytes: int) -> str:
     nodes.start(3)
     share = receive_snapshot(directory / "log")
     wait_until("three replicas again", lambda: serving() == {1, 2, 3}, 60, 0.3)
-    assert Redis.from_url(f"redis://{nodes.address(REDIS, 3)}", socket_timeout=60).dbsize() == 100 * megabytes + 1
+    assert Redis.from_url(f"redis://{nodes.address(REDIS_BASE, 3)}", socket_timeout=60).dbsize() == 100 * megabytes + 1
     return f"the copy used {share:.0%} of the link"
 
 
