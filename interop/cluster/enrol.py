@@ -270,7 +270,8 @@ def a_new_authority_locks_nobody_out(hosts):
     hosts.kill(2)
     wait_until("a leader", lambda: hosts.run("invite", "--admin", hosts.admin(1)).returncode == 0, PATIENCE)
     hosts.manage("authority", "rotate")
-    wait_until("a refusal that names only node 2", lambda: "have not renewed yet: [2]" in retire(hosts).stderr, PATIENCE, 0.5)
+    down = json.loads(Path("/run/2/data/identity.json").read_text())["node"]
+    wait_until("a refusal that names only host 2", lambda: f"have not renewed yet: [{down}]" in retire(hosts).stderr, PATIENCE, 0.5)
     hosts.start(2)
     Path("/run/new.pem").write_text(hosts.manage("authority", "show").partition("-----END CERTIFICATE-----")[0] + "-----END CERTIFICATE-----\n")
 
