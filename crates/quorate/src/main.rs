@@ -293,7 +293,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// What to tell users of the dev profile, who might take its speed for the product's.
+/// A warning that this is a dev build, which is slower than a release build.
 fn slow_build_note() -> Option<&'static str> {
     let note =
         "This build compiles quickly but runs slowly. For full speed, use `cargo run --release`.";

@@ -83,7 +83,8 @@ impl Position {
 
     /// Handles a request of the newcomer, which has written the copy up to `offset`.
     fn confirm(&mut self, now: Time, offset: u64, retry_interval: Duration) {
-        let (shortest, longest) = (retry_interval * TIMEOUT_MIN, retry_interval * TIMEOUT_MAX);
+        let shortest = retry_interval * TIMEOUT_MIN;
+        let longest = retry_interval * TIMEOUT_MAX;
         if let Some(written @ 1..) = self.pieces_before(offset) {
             if !std::mem::take(&mut self.has_resent) {
                 self.timeout = (3 * now.since(self.window.advanced_at())).clamp(shortest, longest);

@@ -38,7 +38,7 @@ impl Copying {
     }
 
     /// Queues a piece that arrives during a write, if it is the next one.
-    fn queue(&mut self, copy: EntryId, (offset, bytes, last): (u64, Bytes, bool)) {
+    fn queue(&mut self, copy: EntryId, offset: u64, bytes: Bytes, last: bool) {
         let Some((end, false)) = self.writing else { return };
         let next = end + self.queued.iter().map(|(it, _)| it.len() as u64).sum::<u64>();
         if (self.copy, next) == (Some(copy), offset) && self.queued.len() < PIECES_MAX {
@@ -80,7 +80,7 @@ impl<S: Service> Replica<S> {
         let is_busy = !self.files.may_receive();
         let Some(copying) = self.copying() else { return };
         if copying.writing.is_some() {
-            return copying.queue(from, (offset, bytes, last));
+            return copying.queue(from, offset, bytes, last);
         }
         let begins = copying.copy != Some(from) && offset == 0;
         if is_busy

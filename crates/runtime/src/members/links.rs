@@ -132,7 +132,7 @@ impl Links {
         Link { links: self.clone(), group }
     }
 
-    /// The nodes whose connections are admitted.
+    /// The connected nodes that services can send to.
     pub fn peers(&self) -> Vec<NodeId> {
         self.0.connections.borrow().keys().copied().collect()
     }

@@ -185,7 +185,8 @@ fn an_answer_from_before_a_restart_confirms_no_other_lease() {
     let start_and_ask = |first_request, id| {
         let mut fixture = Fixture::with(|config| config.first_request = RequestId(first_request));
         fixture.elect(Some(leader), 2);
-        let (context, request) = (Context::default(), pb::LeaseKeepAliveRequest { id });
+        let context = Context::default();
+        let request = pb::LeaseKeepAliveRequest { id };
         let keep_alive = ClientRequest::KeepAlive { stream: StreamId(5), context, request };
         fixture.step(ServiceInput::Requested(keep_alive));
         let Some(ServerMessage::Ask { ticket, .. }) = fixture.told.pop() else {
