@@ -15,6 +15,8 @@ pub const USERS_AND_OBJECTS: u32 = 4;
 /// Nodes agree on the time, etcd's writes are resubmitted after a failover, a bucket's ACL does not
 /// open its objects, and logs and chunk disks record enough to notice a loss.
 pub const SAFEGUARDS: u32 = 5;
+/// The controller restarts nodes, and etcd and ZooKeeper accept a user's token.
+pub const CONTROLLER: u32 = 6;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]

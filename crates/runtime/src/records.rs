@@ -51,6 +51,9 @@ pub struct Issued {
     pub ca: String,
     /// The certificate's SHA-256, in hexadecimal.
     pub fingerprint: String,
+    /// The fingerprint of the CA that has signed it. Older builds leave it empty.
+    #[serde(default)]
+    pub issuer: String,
     /// When it expires.
     pub expires_unix_s: u64,
 }

@@ -124,13 +124,14 @@ pub struct Secrets {
 impl Secrets {
     /// Completes a certificate with random secrets. Also returns what the user's record keeps.
     pub fn generate(issued: Issued) -> std::io::Result<(Self, Credential)> {
-        let Issued { certificate, key, ca, fingerprint, expires_unix_s } = issued;
+        let Issued { certificate, key, ca, fingerprint, issuer, expires_unix_s } = issued;
         let (id, token, secret_key) = (random_hex(8)?, random_hex(32)?, random_hex(20)?);
         let access_key = format!("QK{}", random_hex(9)?.to_uppercase());
         let credential = Credential {
             id: id.clone(),
             token_sha256: digest(token.as_bytes()),
             certificate_sha256: fingerprint,
+            issuer,
             expires_unix_s,
             access_key: access_key.clone(),
             secret_key: secret_key.clone(),

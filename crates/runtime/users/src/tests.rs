@@ -13,6 +13,7 @@ fn credential(id: &str) -> Credential {
         id: id.into(),
         token_sha256: digest(format!("token {id}").as_bytes()),
         certificate_sha256: digest(format!("certificate {id}").as_bytes()),
+        issuer: String::new(),
         expires_unix_s: 1,
         access_key: format!("key {id}"),
         secret_key: "secret".into(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use quorate_contracts::hex;
+use quorate_contracts::{NodeId, hex};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -11,6 +11,7 @@ use crate::grant::{ADMIN, Grant, GrantKind, Scope};
 
 const NAME_BYTES_MAX: usize = 32;
 const GRANTS_MAX: usize = 64;
+const HOST_PREFIX: &str = "root@n";
 /// Names to which services or clients give a meaning of their own.
 const RESERVED: [&str; 3] = ["default", "quorate", "anybody"];
 
@@ -38,6 +39,9 @@ pub struct Credential {
     pub certificate_sha256: String,
     /// When the certificate expires.
     pub expires_unix_s: u64,
+    /// The fingerprint of the CA that has signed the certificate. Older builds leave it empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub issuer: String,
     /// The public half of the key that signs requests.
     pub access_key: String,
     /// The secret half. It is stored, because checking a signature needs it.
@@ -67,7 +71,17 @@ pub fn check_name(name: &str) -> Result<(), String> {
     if RESERVED.contains(&name) { Err(format!("the name `{name}` is reserved")) } else { Ok(()) }
 }
 
+/// The name of the administrator that a voter keeps for its host. No other user can have it.
+pub fn host_user_name(node: NodeId) -> String {
+    format!("{HOST_PREFIX}{}", node.0)
+}
+
 impl User {
+    /// The voter that keeps this user for its host, if one does.
+    pub fn host(&self) -> Option<NodeId> {
+        self.name.strip_prefix(HOST_PREFIX)?.parse().ok().map(NodeId)
+    }
+
     /// Whether the user may do everything.
     pub fn is_admin(&self) -> bool {
         self.grants.iter().any(|grant| grant.name == ADMIN)

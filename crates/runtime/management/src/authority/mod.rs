@@ -133,7 +133,15 @@ impl Authority {
             (fingerprint(der), parsed.validity().not_after.timestamp().unsigned_abs())
         })?;
         let ca = format!("{}{}", self.trust.clients, self.trust.parents);
-        Ok(Issued { certificate, key: key.serialize_pem(), ca, fingerprint, expires_unix_s })
+        let issuer = self.fingerprint();
+        Ok(Issued {
+            certificate,
+            key: key.serialize_pem(),
+            ca,
+            fingerprint,
+            issuer,
+            expires_unix_s,
+        })
     }
 
     /// Issues a node's certificates for its public key (PEM) and its host names or addresses.
