@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{self, Address};
 use crate::data_dir::unwritable;
 use crate::failure::{Failure, Kind};
+use crate::target::learn_voters;
 
 /// The directory in which `quorate up` stores a cluster if `--dir` is not given.
 pub const DEFAULT_DIRECTORY: &str = "quorate-data";
@@ -32,6 +33,9 @@ pub struct ClusterFile {
     /// How many of the last nodes were first started as workers.
     #[serde(default)]
     pub workers: u16,
+    /// The administrator's folder of a cluster from `quorate up --secure`, relative to its directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admin_folder: Option<PathBuf>,
 }
 
 /// What a node holds.
@@ -234,8 +238,11 @@ pub fn ask_status_within<S: Default + DeserializeOwned>(
 pub fn ask_cluster<S: Default + DeserializeOwned>(
     admin: impl Into<Address>,
 ) -> std::io::Result<ClusterStatus<NodeStatus<S>>> {
-    let (_, body) = ask_admin(admin, "GET /cluster", Duration::from_secs(4))?;
-    serde_json::from_str(&body).map_err(std::io::Error::other)
+    let admin = admin.into();
+    let (_, body) = ask_admin(admin.clone(), "GET /cluster", Duration::from_secs(4))?;
+    let cluster = serde_json::from_str(&body).map_err(std::io::Error::other)?;
+    learn_voters(&admin, &cluster);
+    Ok(cluster)
 }
 
 /// Sends a request to an admin port. Returns a success flag and the response body.

@@ -1,5 +1,7 @@
 //! Files that hold a node's data.
 
+mod owner;
+
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
@@ -9,6 +11,8 @@ use quorate_runtime::disk::DataDirError;
 use quorate_runtime::os::random_u64;
 
 use crate::failure::{Failure, Kind};
+
+pub use owner::{as_owner_of, as_owner_of_all};
 
 /// Creates a file that only its owner can read.
 pub fn create_private(path: &Path) -> io::Result<File> {

@@ -11,18 +11,18 @@ use serde::de::DeserializeOwned;
 
 use crate::admin::{Address, is_closed, local_addresses};
 use crate::cluster::ports::joined;
-use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, Role, ask_status_within};
+use crate::cluster::{DEFAULT_DIRECTORY, Role, ask_status_within};
 use crate::failure::{Failure, Kind};
 use crate::servers::listed_address;
-use crate::target::{Target, is_reachable};
+use crate::target::{Resolved, Target, is_reachable, resolve};
 
 pub use listed::{with_all_members, worker_row};
 
 /// `--dir` or `--admin`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Nodes {
-    /// Cluster directory created by `quorate up` [default: --cluster, or quorate-data, or the
-    /// local admin ports]
+    /// Directory of `quorate up`, or of a voter [default: --cluster, or quorate-data, or this
+    /// host's node]
     #[arg(long, value_name = "DIR", conflicts_with = "admin")]
     pub(crate) dir: Option<PathBuf>,
 
@@ -63,46 +63,40 @@ impl Nodes {
         &self,
         timeout: Duration,
     ) -> Result<Vec<Row<S>>, Failure> {
-        let nodes = if !self.admin.is_empty() {
-            let given = self.admin.iter().filter(|admin| !admin.is_empty());
-            given
-                .map(|admin| Ok((None, Address::resolve(admin)?)))
-                .collect::<Result<_, Failure>>()?
-        } else if let Some(target) = self.target()? {
-            return named_cluster(target, timeout);
-        } else if let Some(directory) = ClusterFile::locate(self.dir.as_deref()) {
-            let nodes = ClusterFile::read(directory)?.nodes;
-            nodes.iter().map(|node| (Some(node.id), node.admin.into())).collect()
-        } else {
-            return local_cluster(timeout);
+        let nodes = match self.resolve()? {
+            None => self.addresses()?.into_iter().map(|admin| (None, admin)).collect(),
+            Some(Resolved::Target(target)) => return named_cluster(target, timeout),
+            Some(Resolved::Up(file)) => {
+                file.nodes.iter().map(|node| (Some(node.id), node.admin.into())).collect()
+            }
+            Some(Resolved::Usual) => return local_cluster(timeout),
         };
         Ok(listed::complete(ask_all(nodes, timeout)))
     }
 
     /// The admin ports to try for a request that any node can answer. Members come first.
     pub fn addresses(&self) -> Result<Vec<Address>, Failure> {
-        if !self.admin.is_empty() {
-            let given = self.admin.iter().filter(|admin| !admin.is_empty());
-            return given.map(|admin| Address::resolve(admin)).collect();
+        match self.resolve()? {
+            None => {
+                let given = self.admin.iter().filter(|admin| !admin.is_empty());
+                given.map(|admin| Address::resolve(admin)).collect()
+            }
+            Some(Resolved::Target(target)) => target.addresses(),
+            Some(Resolved::Up(mut file)) => {
+                file.nodes.sort_by_key(|node| node.role == Role::Worker);
+                Ok(file.nodes.iter().map(|node| node.admin.into()).collect())
+            }
+            Some(Resolved::Usual) => Ok(local_addresses().into_iter().map(Address::from).collect()),
         }
-        if let Some(target) = self.target()? {
-            return target.addresses();
-        }
-        let Some(directory) = ClusterFile::locate(self.dir.as_deref()) else {
-            return Ok(local_addresses().into_iter().map(Address::from).collect());
-        };
-        let mut nodes = ClusterFile::read(directory)?.nodes;
-        nodes.sort_by_key(|node| node.role == Role::Worker);
-        Ok(nodes.iter().map(|node| node.admin.into()).collect())
     }
 
-    /// The cluster of `--cluster`, unless `--dir` names another.
-    fn target(&self) -> Result<Option<&'static Target>, Failure> {
-        if self.dir.is_some() { Ok(None) } else { Target::selected() }
+    /// The cluster, unless `--admin` lists its nodes.
+    fn resolve(&self) -> Result<Option<Resolved>, Failure> {
+        self.admin.is_empty().then(|| resolve(self.dir.as_deref())).transpose()
     }
 }
 
-/// Returns all nodes of the cluster that `--cluster` names.
+/// Returns all nodes of a cluster, of which `target` may know only some.
 fn named_cluster<S: Default + DeserializeOwned + Send>(
     target: &Target,
     timeout: Duration,

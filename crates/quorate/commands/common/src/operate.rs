@@ -29,8 +29,8 @@ pub struct Subject {
     #[arg(long, value_name = "ID", conflicts_with = "node")]
     id: Option<u64>,
 
-    /// Cluster directory created by `quorate up` [default: --cluster, or quorate-data, or the
-    /// local admin ports]
+    /// Directory of `quorate up`, or of a voter [default: --cluster, or quorate-data, or this
+    /// host's node]
     #[arg(long, value_name = "DIR", conflicts_with = "admin")]
     dir: Option<PathBuf>,
 

@@ -7,8 +7,9 @@ use quorate_client::{ConnectError, Stream, Tls};
 use quorate_runtime::address::check_address;
 
 use crate::admin;
+use crate::cluster::{ClusterFile, Role};
 use crate::failure::{Failure, Kind};
-use crate::target::{Api, Target};
+use crate::target::{Api, Resolved, resolve};
 
 /// The default ZooKeeper addresses of a cluster started by `quorate up`.
 const ZOOKEEPER: [&str; 3] = ["127.0.0.1:2181", "127.0.0.1:2182", "127.0.0.1:2183"];
@@ -31,7 +32,7 @@ pub const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows whic
 #[derive(Args, Clone, Debug)]
 pub struct Servers {
     /// Comma-separated servers to connect to, with automatic failover [default: those of --cluster,
-    /// or of `quorate up`]
+    /// of `quorate up`, or of this host's node]
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     servers: Vec<String>,
 
@@ -77,7 +78,7 @@ impl Servers {
 }
 
 impl Endpoints {
-    /// Returns the given servers, or those of `--cluster`, or those of `quorate up`. Addresses of etcd
+    /// Returns the given servers, or those that [`resolve`] leads to. Addresses of etcd
     /// may be URLs, as in etcd's own tools.
     pub fn find(api: Api, given: &[String], tls: bool) -> Result<Self, Failure> {
         let usual: &[&str] = match api {
@@ -92,13 +93,13 @@ impl Endpoints {
             Api::S3 => &S3,
             Api::Guests => &GUESTS,
         };
-        match Target::selected()? {
-            Some(target) => target.endpoints(api)?.with_tls(tls),
-            None => {
-                let addresses = usual.iter().map(ToString::to_string).collect();
-                Ok(Self { addresses, tls: admin::tls(tls)? })
-            }
-        }
+        let listed = match resolve(None)? {
+            Resolved::Target(target) => return target.endpoints(api)?.with_tls(tls),
+            Resolved::Up(file) => ports_in(file, api, tls),
+            Resolved::Usual => None,
+        };
+        let addresses = listed.unwrap_or_else(|| usual.iter().map(ToString::to_string).collect());
+        Ok(Self { addresses, tls: admin::tls(tls)? })
     }
 
     /// Turns TLS on if it is `wanted`, so that `--tls` never leads to a plain connection.
@@ -115,6 +116,27 @@ impl Endpoints {
     pub async fn dial(&self, client: usize) -> io::Result<Stream> {
         Stream::dial(self.address(client).to_owned(), self.tls.clone()).await
     }
+}
+
+/// The ports in the file of `quorate up`. They differ from the usual ones if those were in use.
+fn ports_in(file: ClusterFile, api: Api, tls: bool) -> Option<Vec<String>> {
+    let (mut workers, members): (Vec<_>, Vec<_>) =
+        file.nodes.into_iter().partition(|node| node.role == Role::Worker);
+    // Workers come first, so that data does not pass through a voter. A chunk's first replica is on
+    // the node that receives it, so each run starts at another worker.
+    let first = std::process::id() as usize % workers.len().max(1);
+    workers.rotate_left(first);
+    let nodes = workers.iter().filter(|_| api == Api::WebHdfs).chain(&members);
+    let ports = nodes.map(|node| match api {
+        Api::ZooKeeper => node.zookeeper_tls.filter(|_| tls).or(Some(node.zookeeper)),
+        Api::Etcd => node.etcd,
+        Api::Redis => node.redis,
+        Api::WebHdfs => node.webhdfs,
+        Api::S3 => node.s3,
+        Api::Guests => node.guests,
+    });
+    let ports: Option<Vec<_>> = ports.map(|port| Some(port?.to_string())).collect();
+    ports.filter(|ports| !ports.is_empty())
 }
 
 /// Builds the failure to report when a ZooKeeper session cannot be opened. `what` is the action

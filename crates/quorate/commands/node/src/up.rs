@@ -281,7 +281,7 @@ impl Up {
         }
         // The configurations name the first roles, which the data directories override.
         entries.iter_mut().zip(&stored.nodes).for_each(|(entry, old)| entry.role = old.role);
-        Ok(ClusterFile { nodes: entries, up_pid: None, workers })
+        Ok(ClusterFile { nodes: entries, up_pid: None, workers, admin_folder: None })
     }
 }
 

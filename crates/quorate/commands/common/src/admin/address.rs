@@ -40,6 +40,11 @@ impl Address {
         let socket = found.iter().find(|at| found.len() == 1 || accepts(at)).or(found.first());
         Ok(Self { socket: *socket.ok_or_else(|| failed(&"the name has no address"))?, written })
     }
+
+    /// Whether a node that reports this `HOST:PORT` means this address.
+    pub(crate) fn is(&self, reported: &str) -> bool {
+        reported == self.written || reported == self.socket.to_string()
+    }
 }
 
 impl From<SocketAddr> for Address {

@@ -9,7 +9,7 @@ use quorate_runtime::address::host_of;
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use serde::de::DeserializeOwned;
 
-use super::Target;
+use super::{Target, learn_voters};
 use crate::admin::{self, Address, text_of};
 use crate::failure::{Failure, Kind};
 use crate::operate::Services;
@@ -93,6 +93,7 @@ impl<S: Default + DeserializeOwned> Survey<S> {
             _ => None,
         };
         let cluster = cluster.ok_or_else(|| io::Error::other("it is not a Quorate admin port"))?;
+        learn_voters(via, &cluster);
         Ok(Self { via: via.clone(), cluster })
     }
 }
@@ -116,6 +117,17 @@ impl<S> Survey<S> {
         let others = self.cluster.members.keys().filter_map(|id| self.admin_of(*id));
         let others = others.filter(|other| other.socket != self.via.socket);
         std::iter::once(self.via.clone()).chain(others).collect()
+    }
+
+    /// The admin port that answered, unless that node does not vote and a voter is up.
+    pub fn voter(&self) -> Address {
+        let ClusterStatus { members, workers, nodes, .. } = &self.cluster;
+        let learners = members.values().filter(|it| !it.votes).map(|it| &it.admin);
+        let mut others = learners.chain(workers.values().map(|it| &it.admin)).flatten();
+        let is_other = others.any(|admin| self.via.is(admin));
+        let voters = nodes.iter().filter(|it| members.get(&it.id).is_some_and(|it| it.votes));
+        let voter = voters.filter(|_| is_other).find_map(|node| self.admin_of(node.id));
+        voter.unwrap_or_else(|| self.via.clone())
     }
 
     /// Whether the nodes report their ports. Older builds do not.

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use quorate_cli::admin::{self, Address};
-use quorate_cli::cluster::{ClusterFile, Role};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::servers::{Endpoints, WEBHDFS, host_and_port, listed_address, next_step};
-use quorate_cli::target::{Api, Survey, Target, service_variable};
+use quorate_cli::target::{Api, Survey, service_variable};
 use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Files, Options};
 use quorate_client::is_distrust;
@@ -61,10 +60,7 @@ fn endpoints(given: &[String], tls: bool) -> Result<Endpoints, Failure> {
     let addresses = match service_variable(SERVERS) {
         _ if !given.is_empty() => given.to_vec(),
         Some(list) => parse_variable(&list)?,
-        None => match local_cluster() {
-            Some(local) if Target::selected()?.is_none() => local,
-            _ => return Endpoints::find(Api::WebHdfs, &[], tls),
-        },
+        None => return Endpoints::find(Api::WebHdfs, &[], tls),
     };
     let tls = admin::tls(tls || addresses.iter().any(|server| server.starts_with("https://")))?;
     Ok(Endpoints { addresses, tls })
@@ -75,18 +71,6 @@ fn parse_variable(list: &str) -> Result<Vec<String>, Failure> {
         let help = format!("set {SERVERS} to the WebHDFS ports, such as {}", WEBHDFS.join(","));
         Failure::new(Kind::Usage, format!("use {SERVERS}={list}"), cause, help)
     })
-}
-
-/// Returns the addresses of the `quorate up` cluster in the current directory. They differ from the
-/// defaults if the default ports were already in use. Workers come first, so that data does not pass
-/// through a voter.
-fn local_cluster() -> Option<Vec<String>> {
-    let mut nodes = ClusterFile::read(ClusterFile::locate(None)?).ok()?.nodes;
-    nodes.sort_by_key(|node| node.role != Role::Worker);
-    let workers = nodes.iter().filter(|node| node.role == Role::Worker).count();
-    // A chunk's first replica is on the node that receives it, so each run starts at another worker.
-    nodes[..workers].rotate_left(std::process::id() as usize % workers.max(1));
-    nodes.iter().map(|node| Some(node.webhdfs?.to_string())).collect()
 }
 
 fn variable(name: &str) -> Option<String> {

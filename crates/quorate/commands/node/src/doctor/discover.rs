@@ -6,15 +6,21 @@ use std::time::Duration;
 use quorate_cli::admin::INSTALLED_CONFIG;
 use quorate_cli::failure::Failure;
 use quorate_cli::nodes::ask_local;
+use quorate_cli::target::running_configurations;
 use quorate_server::{ServeConfig, ServicesStatus};
 
 use crate::serve::{read_config, read_zoo_cfg};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the configurations of the nodes that answer at the local admin addresses. Falls back to
-/// the installed configuration, if there is one.
+/// Returns the configurations of this host's running nodes that have users, or else of those that
+/// answer at the local admin addresses. Falls back to the installed configuration, if there is one.
 pub(super) fn configs() -> Result<Vec<ServeConfig>, Failure> {
+    let readable = running_configurations().into_iter().filter_map(|path| read_config(&path).ok());
+    let managed: Vec<_> = readable.filter(|config| config.managed).collect();
+    if !managed.is_empty() {
+        return Ok(managed);
+    }
     let running = ask_local::<ServicesStatus>(TIMEOUT)
         .into_iter()
         .filter_map(|row| config_of(row.status?.pid));

@@ -1,0 +1,125 @@
+//! Keeps the admin addresses in a user's folder current, so that it outlives any one host.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::Path;
+
+use quorate_management::calls::ClusterStatus;
+use quorate_runtime::status::NodeStatus;
+use serde_json::Value;
+
+use super::{Target, USER_FILE, is_reachable};
+use crate::admin::Address;
+
+/// Records the voters that `via` has reported. A folder that cannot be written stays as it is.
+pub(crate) fn learn_voters<S>(via: &Address, cluster: &ClusterStatus<NodeStatus<S>>) {
+    if let Ok(Some(Target { folder: Some(folder), .. })) = Target::in_use() {
+        _ = rewrite(&folder.join(USER_FILE), |known| addresses(known, via, cluster));
+    }
+}
+
+/// The addresses for a folder that has `known`. Voters that are up come first.
+fn addresses<S>(
+    known: &[String],
+    via: &Address,
+    cluster: &ClusterStatus<NodeStatus<S>>,
+) -> Vec<String> {
+    let is_up = |id: u64| cluster.nodes.iter().any(|node| node.id == id);
+    let mut voters: Vec<_> = cluster.members.iter().filter(|(_, member)| member.votes).collect();
+    voters.sort_by_key(|(id, member)| {
+        (!is_up(**id), !member.admin.as_ref().is_some_and(|it| via.is(it)))
+    });
+    let has_majority = voters.iter().filter(|(id, _)| is_up(**id)).count() > voters.len() / 2;
+    let reported = voters.iter().filter_map(|(_, member)| member.admin.as_ref());
+    let reported: Vec<_> = reported.filter(|admin| is_reachable(via, admin)).collect();
+
+    let members = cluster.members.values().map(|it| &it.admin);
+    let mut nodes = members.chain(cluster.workers.values().map(|it| &it.admin)).flatten();
+    // Through a load balancer or a tunnel, the voters' own addresses may be of no use. A node that is
+    // cut off may have an old list.
+    let keeps_known = !nodes.any(|admin| via.is(admin)) || !has_majority || reported.is_empty();
+    let mut all = if keeps_known { known.to_vec() } else { Vec::new() };
+    for admin in reported {
+        if !all.contains(admin) {
+            all.push(admin.clone());
+        }
+    }
+    // Another order is worth a write only if the first address did not answer.
+    let is_same = all.len() == known.len() && all.iter().all(|admin| known.contains(admin));
+    if is_same && all.first() == known.first() { known.to_vec() } else { all }
+}
+
+/// Replaces the list in one step. The file keeps its other fields, its owner and its mode.
+fn rewrite(path: &Path, change: impl FnOnce(&[String]) -> Vec<String>) -> io::Result<()> {
+    let old = path.symlink_metadata()?;
+    let mut user: Value = serde_json::from_slice(&fs::read(path)?)?;
+    let known: Vec<String> = serde_json::from_value(user["admin"].clone())?;
+    let admins = change(&known);
+    if admins == known || !old.is_file() || old.permissions().readonly() {
+        return Ok(());
+    }
+    user["admin"] = admins.into();
+    let draft = path.with_file_name(format!(".{USER_FILE}.{}", std::process::id()));
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+    let mut replace = || {
+        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        file.set_permissions(old.permissions())?;
+        file.write_all(format!("{user:#}\n").as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&draft, path)
+    };
+    replace().inspect_err(|_| _ = fs::remove_file(&draft))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use quorate_management::calls::{MemberListed, WorkerListed};
+
+    use super::*;
+
+    /// Host N is 192.0.2.N. Hosts 2, 3 and 4 vote, and host 5 is a worker.
+    #[test]
+    fn a_folder_learns_the_voters_and_keeps_what_it_may_still_need() {
+        let admin = |host: &u64| format!("192.0.2.{host}:8080");
+        for (why, known, via, up, expected) in [
+            ("new voters", &[2][..], 2, &[2, 3, 4][..], &[2, 3, 4][..]),
+            ("a host that is gone", &[1, 2, 3], 2, &[2, 3, 4], &[2, 3, 4]),
+            ("a voter that is down", &[2, 3, 4], 3, &[3, 4], &[3, 4, 2]),
+            ("nothing new", &[3, 4, 2], 3, &[2, 3, 4], &[3, 4, 2]),
+            ("a former voter", &[5], 5, &[2, 3, 4], &[2, 3, 4]),
+            ("a load balancer", &[9], 9, &[2, 3, 4], &[9, 2, 3, 4]),
+            ("a node that is cut off", &[2, 6, 7], 2, &[2], &[2, 6, 7, 3, 4]),
+        ] {
+            let voter = |id| {
+                (id, MemberListed { votes: true, admin: Some(admin(&id)), ..Default::default() })
+            };
+            let cluster = ClusterStatus::<NodeStatus<()>> {
+                nodes: up.iter().map(|id| NodeStatus { id: *id, ..Default::default() }).collect(),
+                members: [2, 3, 4].map(voter).into(),
+                workers: [(5, WorkerListed { admin: Some(admin(&5)), ..Default::default() })]
+                    .into(),
+                ..Default::default()
+            };
+            let known: Vec<_> = known.iter().map(admin).collect();
+            let found = addresses(&known, &Address::resolve(&admin(&via)).unwrap(), &cluster);
+            assert_eq!(found, Vec::from_iter(expected.iter().map(admin)), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_file_keeps_its_mode_and_fields_and_a_read_only_one_its_list() {
+        let path = std::env::temp_dir().join(format!("quorate-voters-{}", std::process::id()));
+        for (mode, expected) in [(0o640, "b:1"), (0o440, "a:1")] {
+            fs::write(&path, r#"{"name": "ann", "admin": ["a:1"]}"#).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+            rewrite(&path, |_| vec!["b:1".into()]).unwrap();
+            let user: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+            assert_eq!(user, serde_json::json!({ "name": "ann", "admin": [expected] }));
+            assert_eq!(path.metadata().unwrap().mode() & 0o777, mode);
+            fs::remove_file(&path).unwrap();
+        }
+    }
+}
