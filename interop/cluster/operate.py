@@ -87,10 +87,13 @@ class Operator:
         assert "did you mean `files.replication`" in self.run("config", "set", "replication", 1, code=64)
         assert "value is missing" in self.run("config", "set", "files.replication", 1, "files.trash_ms", code=64)
         self.run("config", "unset", "redis.replicas")
-        assert self.run("config", "get", "files.replication") == "2\nfiles.replication is 3 on n1 to n4 until `quorate restart`\n"
-        assert [key for key, it in json.loads(self.run("config", "get", "--json").splitlines()[0]).items() if it["source"] == "cluster"] == ["files.replication"]
+        assert self.run("config", "get", "files.replication") == "2\n"
+        assert "run `quorate restart` to apply it on n1 to n4" in self.run("config", "set", "files.chunk_bytes", "32M")
+        assert self.run("config", "get", "files.chunk_bytes") == "33554432\nfiles.chunk_bytes is 67108864 on n1 to n4 until `quorate restart`\n"
+        assert [key for key, it in json.loads(self.run("config", "get", "--json").splitlines()[0]).items() if it["source"] == "cluster"] == ["files.chunk_bytes", "files.replication"]
 
     def settings_apply(self):
+        assert self.run("config", "get", "files.chunk_bytes") == "33554432\n"
         assert self.run("config", "get", "files.replication") == "2\n"
         for i in (1, 4):
             self.run("fs", "put", "words", f"/through-{i}", "--servers", self.cluster.members()[i]["webhdfs"])

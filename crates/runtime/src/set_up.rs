@@ -13,8 +13,8 @@ pub struct SetUp {
     pub listen: IpAddr,
     /// What to add to each usual port.
     pub port_offset: u16,
-    /// The number of copies that a write needs.
-    pub min_replicas: u8,
+    /// The number of copies that a write needs, unless it follows the number of voters.
+    pub min_replicas: Option<u8>,
     /// The node's server certificate, its key and the clients' CA, as a TLS table.
     pub certificate: Value,
     /// The node's entry in `members`.
@@ -25,6 +25,14 @@ impl SetUp {
     /// The address to listen on for a usual port.
     pub fn port(&self, usual: u16) -> SocketAddr {
         SocketAddr::new(self.listen, usual + self.port_offset)
+    }
+
+    /// Adds `min_replicas` to a service's table, if the file is to set it.
+    pub fn with_min_replicas(&self, mut table: Value) -> Value {
+        if let Some(count) = self.min_replicas {
+            table["min_replicas"] = json!(count);
+        }
+        table
     }
 
     /// A TLS table. `client_certificate` is `need`, `want` or `none`.

@@ -14,7 +14,7 @@ pub struct Buffers(Arc<Counts>);
 
 #[derive(Debug)]
 struct Counts {
-    limit: u64,
+    limit: AtomicU64,
     used: AtomicU64,
     refusals: AtomicU64,
 }
@@ -28,12 +28,21 @@ impl Default for Buffers {
 impl Buffers {
     /// Creates an empty count with a limit in bytes.
     pub fn new(limit: u64) -> Self {
-        Self(Arc::new(Counts { limit, used: AtomicU64::new(0), refusals: AtomicU64::new(0) }))
+        Self(Arc::new(Counts {
+            limit: limit.into(),
+            used: AtomicU64::new(0),
+            refusals: AtomicU64::new(0),
+        }))
     }
 
     /// The limit in bytes.
     pub fn limit(&self) -> u64 {
-        self.0.limit
+        self.0.limit.load(Relaxed)
+    }
+
+    /// Changes the limit. What is held stays held.
+    pub fn set_limit(&self, limit: u64) {
+        self.0.limit.store(limit, Relaxed);
     }
 
     /// The bytes that are held.

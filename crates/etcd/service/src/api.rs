@@ -2,6 +2,7 @@
 //! `maintenance` and `cluster`.
 
 use quorate_runtime::catalog::Catalog;
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,6 +34,8 @@ pub(crate) struct Api {
     pub(super) info: NodeInfo,
     /// The request memory budget, one permit per KiB.
     pub(super) room: Arc<Semaphore>,
+    /// All permits of `room`. A larger request takes them all.
+    pub(super) room_kib: u32,
     /// Permits for large replies.
     pub(super) large: ReplyPermits,
     /// Permits for snapshots. Each one needs two files as large as the store.
@@ -52,6 +55,7 @@ pub(crate) struct Api {
 #[derive(Clone)]
 pub(super) struct Shared {
     room: Arc<Semaphore>,
+    room_kib: u32,
     large: ReplyPermits,
     snapshots: Arc<Semaphore>,
     conversions: Arc<Semaphore>,
@@ -61,10 +65,11 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(memory: Memory, conversions_max: usize) -> Self {
-        let permits = [room_kib(&memory) as usize, conversions_max, conversions_max];
+        let room_kib = (memory.requests.limit() >> 10).min(ROOM_KIB_MAX) as u32;
+        let permits = [room_kib as usize, conversions_max, conversions_max];
         let [room, snapshots, conversions] = permits.map(Semaphore::new).map(Arc::new);
         let (large, connections) = Default::default();
-        Self { room, large, snapshots, conversions, memory, connections }
+        Self { room, room_kib, large, snapshots, conversions, memory, connections }
     }
 }
 
@@ -80,13 +85,14 @@ pub(super) struct Control {
 impl Api {
     /// Creates the state of one thread.
     pub(super) fn new(group_handle: GroupHandle, info: NodeInfo, shared: Shared) -> Rc<Self> {
-        let Shared { room, large, snapshots, conversions, memory, connections } = shared;
+        let Shared { room, room_kib, large, snapshots, conversions, memory, connections } = shared;
         let (counts, http2_connections, stopping) = Default::default();
         let connected = Rc::new(Connections::new(connections));
         Rc::new(Self {
             group_handle,
             info,
             room,
+            room_kib,
             large,
             snapshots,
             conversions,
@@ -110,26 +116,34 @@ impl Api {
     }
 }
 
-/// The memory for requests that the group is working on.
-pub(super) fn room_kib(memory: &Memory) -> u32 {
-    (memory.requests.limit() >> 10).min(ROOM_KIB_MAX) as u32
-}
-
 /// Returns the number of KiB to charge against the memory budget for a request of this size.
 pub(super) fn kib(bytes: usize) -> u32 {
     u32::try_from(bytes / 1024).unwrap_or(u32::MAX).saturating_add(1)
 }
 
-/// Node settings that are fixed at startup, and handles for querying the event loop.
+/// The limits that the handlers enforce or report. They can change while the node runs.
+#[derive(Clone, Copy)]
+pub(super) struct ApiLimits {
+    pub(super) request_bytes_max: usize,
+    pub(super) quota_bytes: u64,
+    pub(super) learners_max: usize,
+}
+
+impl ApiLimits {
+    pub(super) fn new(etcd: &crate::Config, budget: &Budget) -> Self {
+        let crate::Config { request_bytes_max, learners_max, .. } = *etcd;
+        Self { request_bytes_max, quota_bytes: budget.limits.quota_bytes, learners_max }
+    }
+}
+
+/// The node's settings, and handles for querying the event loop.
 #[derive(Clone)]
 pub(crate) struct NodeInfo {
     pub(super) control: Remote<Control>,
     pub(super) cluster_id: u64,
     pub(super) node: NodeId,
     pub(super) schemes: Schemes,
-    pub(super) request_bytes_max: usize,
-    pub(super) quota_bytes: u64,
-    pub(super) learners_max: usize,
+    pub(super) limits: Cell<ApiLimits>,
     pub(super) catalog: Catalog,
     /// Host names accepted in requests from browsers.
     pub(super) names: Vec<String>,
@@ -155,9 +169,7 @@ impl NodeInfo {
             cluster_id: node.data_dir.identity().cluster.0,
             node: node.node(),
             schemes,
-            request_bytes_max: etcd.request_bytes_max,
-            quota_bytes: budget.limits.quota_bytes,
-            learners_max: etcd.learners_max,
+            limits: Cell::new(ApiLimits::new(etcd, budget)),
             catalog: node.catalog,
             names: config.admin_names.clone(),
             log: node.data_dir.log(),

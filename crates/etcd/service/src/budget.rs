@@ -98,6 +98,9 @@ impl Meters {
     }
 
     pub(crate) fn update(&self, store: &Store, server: &Server) {
+        self.quota.set_limit(server.limits().quota_bytes);
+        self.data.set_limit(server.limits().data_memory_bytes);
+        self.clients.set_limit(server.limits().client_memory_bytes());
         self.quota.set(store.bytes());
         self.data.set(store.memory_bytes());
         let (over_quota, over_memory) = server.writes_refused();
@@ -108,6 +111,7 @@ impl Meters {
         self.watches.set_refusals(server.watches_refused());
         for (meter, buffers) in &self.buffers {
             meter.set(buffers.used());
+            meter.set_limit(buffers.limit());
             meter.set_refusals(buffers.refusals());
         }
     }

@@ -334,7 +334,7 @@ impl Api {
                 members: &roster.members,
                 table: &table,
                 alive,
-                learners_max: self.info.learners_max,
+                learners_max: self.info.limits.get().learners_max,
                 catalog: self.info.catalog,
             };
             let (edit, goal) = match state.validate(requested) {

@@ -1,8 +1,12 @@
 //! The `[etcd]` table of the configuration.
 
+use quorate_etcd::server::Tuning;
+use quorate_runtime::config::Setting;
+use quorate_runtime::config::units::{KIB, MIB};
 use quorate_runtime::tls::ClientTls;
 use serde::{Deserialize, Serialize};
 
+use super::budget::Budget;
 use super::jwt::EtcdJwt;
 
 /// Settings and limits of the etcd service.
@@ -58,6 +62,24 @@ pub struct Config {
     pub jwt: Option<EtcdJwt>,
 }
 
+quorate_runtime::settings!(Config {
+    // Each request becomes a single log entry, which cannot be split for replication.
+    request_bytes_max: Setting::bytes(KIB).at_most(16 * MIB).at_once(),
+    quota_bytes: Setting::bytes(4 * KIB).at_once(),
+    data_memory_bytes: Setting::bytes(64 * KIB).at_once(),
+    // With this minimum, any one key can be deleted.
+    request_keys_max: Setting::count(100_000).at_once(),
+    history_ms: Setting::ms(1_000).or_zero().at_once(),
+    progress_notify_ms: Setting::ms(10).at_once(),
+    client_idle_ms: Setting::ms(1_000).at_once(),
+    learners_max: Setting::count(0).at_once(),
+    reply_memory_bytes: Setting::bytes(64 * KIB),
+    request_memory_bytes: Setting::bytes(64 * KIB),
+    watch_memory_bytes: Setting::bytes(64 * KIB),
+    event_memory_bytes: Setting::bytes(64 * KIB),
+    connections_max: Setting::count(1),
+});
+
 /// Maps each top-level configuration alias to the corresponding key in this table.
 pub(super) const ALIASES: [(&str, &str); 8] = [
     ("kv_request_bytes_max", "request_bytes_max"),
@@ -94,6 +116,17 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The server's settings that can change while it runs.
+    pub(super) fn tuning(&self, budget: &Budget) -> Tuning {
+        Tuning {
+            request_bytes_max: self.request_bytes_max,
+            limits: budget.limits,
+            progress_notify_ms: self.progress_notify_ms,
+            client_idle_ms: self.client_idle_ms,
+            history_ms: self.history_ms,
+        }
+    }
+
     /// Whether TLS is mandatory.
     pub fn needs_tls(&self) -> bool {
         self.tls.is_some() && !self.also_plain

@@ -6,6 +6,7 @@
 //! ```
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::{HeaderMap, Request, Response, StatusCode};
@@ -16,6 +17,7 @@ use quorate_etcd::{Buffers, Code, Refusal};
 use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use serde_json::json;
 
+use super::admission::{Admission, request_bytes_max};
 use super::api::Api;
 use super::body::{self, Body, Encoding, Sender, Written, lines};
 use super::grpc::context;
@@ -87,17 +89,18 @@ async fn call(
     head: &hyper::http::request::Parts,
     upload: Upload,
 ) -> Result<Response<Body>, Status> {
-    let context =
-        Context { rights: head.extensions.get().cloned(), ..context(metadata(&head.headers))? };
-    if context.rights.is_none() && api.info.users.is_some() {
-        return Err(Refusal::PermissionDenied.into());
-    }
+    let context = context(metadata(&head.headers))?;
+    let context = match head.extensions.get::<Arc<Admission>>() {
+        Some(admission) => admission.identify(method, context)?,
+        None if api.info.users.is_some() => return Err(Refusal::PermissionDenied.into()),
+        None => context,
+    };
     let described = describe(method)?;
     if let Some(kind) = Kind::of(method) {
         return stream(api, kind, context, &described, upload).await;
     }
     let requests = &api.memory.requests;
-    let text = upload.whole(text_bytes_max(&api), requests).await?;
+    let text = upload.whole(request_bytes_max(&context, text_bytes_max(&api)), requests).await?;
     let message = requests.hold(0).attach(parse(&text, &described.input(), requests)?);
     drop(text);
     let reply = api.unary(method, &context, message);
@@ -163,7 +166,13 @@ async fn stream(
 /// The size limit of a JSON request. It leaves room for the overhead of base64 encoding and field
 /// names.
 pub(super) fn text_bytes_max(api: &Api) -> usize {
-    2 * api.info.request_bytes_max
+    2 * api.info.limits.get().request_bytes_max
+}
+
+/// Fails unless the request for a page comes from a user, if the cluster has users.
+pub(super) fn check_user<B>(request: &Request<B>) -> Result<(), Refusal> {
+    let Some(admission) = request.extensions().get::<Arc<Admission>>() else { return Ok(()) };
+    admission.identify("", context(metadata(request.headers()))?).map(drop)
 }
 
 /// Reads gRPC metadata from HTTP headers, with or without the gateway's prefix.

@@ -11,6 +11,7 @@ use quorate_etcd::server::{Context, Request, Token};
 use quorate_etcd::{Held, Refusal};
 use quorate_http2::Fields;
 
+use super::admission::request_bytes_max;
 use super::api::Api;
 use super::body::Sender;
 use super::incoming::RequestBody;
@@ -36,7 +37,8 @@ pub(super) async fn answer(
         Err(refusal) => return out.reply(Err(refusal.into())).await,
     };
     let method = fields.text(":path").unwrap_or_default();
-    let mut requests = Requests::new(body, api.info.request_bytes_max, &api.memory.requests);
+    let bytes_max = request_bytes_max(&context, api.info.limits.get().request_bytes_max);
+    let mut requests = Requests::new(body, bytes_max, &api.memory.requests);
     if let Some(kind) = Kind::of(method) {
         return Box::pin(streams::serve(api, kind, context, requests, Sender::Grpc(out))).await;
     }

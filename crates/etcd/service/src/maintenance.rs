@@ -51,7 +51,7 @@ impl Api {
             db_size_in_use: bytes,
             is_learner: group.role == "learner",
             storage_version: ETCD_MINOR.to_string(),
-            db_size_quota: self.info.quota_bytes as i64,
+            db_size_quota: self.info.limits.get().quota_bytes as i64,
             // No downgrade is ever in progress.
             downgrade_info: Some(pb::DowngradeInfo::default()),
         })

@@ -48,7 +48,7 @@ fn numbers(api: &Api, counts: &Counters, status: &NodeStatus, group: &GroupStatu
         ("etcd_server_proposals_applied_total", "gauge", group.applied as f64),
         ("etcd_server_proposals_pending", "gauge", kv.clients.outstanding as f64),
         ("etcd_server_proposals_failed_total", "counter", kv.proposals_failed as f64),
-        ("etcd_server_quota_backend_bytes", "gauge", api.info.quota_bytes as f64),
+        ("etcd_server_quota_backend_bytes", "gauge", api.info.limits.get().quota_bytes as f64),
         ("etcd_mvcc_db_total_size_in_bytes", "gauge", kv.bytes as f64),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "gauge", kv.bytes as f64),
         ("etcd_debugging_mvcc_keys_total", "gauge", kv.keys as f64),

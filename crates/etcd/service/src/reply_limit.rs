@@ -152,9 +152,12 @@ pub(super) mod tests {
             cluster_id: 1,
             node: NodeId(1),
             schemes: Schemes { peer: "http", client: "http" },
-            request_bytes_max: 1 << 20,
-            quota_bytes: 1 << 30,
-            learners_max: 1,
+            limits: crate::api::ApiLimits {
+                request_bytes_max: 1 << 20,
+                quota_bytes: 1 << 30,
+                learners_max: 1,
+            }
+            .into(),
             catalog: quorate_runtime::catalog::Catalog(&[]),
             names: Vec::new(),
             log: PathBuf::new(),

@@ -1,6 +1,7 @@
 //! Integrates the etcd service into the node. This module opens the port and handles startup and
 //! shutdown.
 
+use std::any::Any;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,12 +12,11 @@ use quorate_etcd::Buffers;
 use quorate_etcd::server::{ClientRequest, Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
 use quorate_runtime::address::reachable;
-use quorate_runtime::budget::{Unit, Weights};
+use quorate_runtime::budget::{Share, Unit, Weights};
 use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
-use quorate_runtime::config::units::{self, KIB, bytes, ms};
-use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
+use quorate_runtime::config::{ConfigError, MemberAddress};
 use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
@@ -32,13 +32,13 @@ use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::ClientPort;
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
-use quorate_runtime::tls::{ClientCertificate, ClientTls};
+use quorate_runtime::tls::ClientTls;
 use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::adapter::EtcdAdapter;
-use super::api::{Api, Control, NodeInfo, Shared};
+use super::api::{Api, ApiLimits, Control, NodeInfo, Shared};
 use super::archive::FileArchive;
 use super::budget::{Budget, Memory, Meters};
 use super::group_handle::GroupHandle;
@@ -85,7 +85,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
     dashboard_routes: dashboard::routes,
-    grants: &[crate::users::GRANT],
+    grants: &[crate::admission::GRANT],
     ..Web::new(dashboard::PAGE)
 };
 
@@ -103,12 +103,6 @@ fn published(member: &MemberAddress) -> Option<String> {
 
 const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 }];
 
-/// The upper bound for the `request_bytes_max` setting. It is needed because each request becomes a
-/// single log entry, which cannot be split for replication.
-const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// The lower bound for `request_keys_max`, so that any one key can be deleted.
-const REQUEST_KEYS_MIN: u64 = 100_000;
-
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
@@ -116,7 +110,8 @@ impl NodeService for Config {
         let budget = Budget::new(self, node.budgets.share(name));
         let meter =
             node.budgets.meter(name, "connections", Unit::Descriptors, budget.connections_max);
-        let options = listen::options(self, node.loader, meter).map_err(ConfigError::from)?;
+        let options = listen::options(self, node.loader, meter, node.users.is_enforced())
+            .map_err(ConfigError::from)?;
         let signed = config.jwt.as_ref().map(|jwt| Signed::new(jwt, node.loader)).transpose();
         let signed = signed.map_err(|error| ConfigError::Invalid(error.to_string()))?;
         let open = |address| {
@@ -131,37 +126,6 @@ impl NodeService for Config {
     fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
         let port = own.port(PORT).and(published(own));
         vec![(PORT, port.map(|address| ClientPort { address, tls: self.tls.is_some() }))]
-    }
-
-    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
-        let counts = [
-            ("request_keys_max", self.request_keys_max, REQUEST_KEYS_MIN),
-            ("connections_max", self.connections_max, 1),
-        ];
-        if let Some((key, _, min)) =
-            counts.iter().find(|(_, set, min)| set.is_some_and(|it| it < *min))
-        {
-            return Err(ConfigError::Invalid(format!(
-                "`{key}` in `[etcd]` must be at least {min}"
-            )));
-        }
-        let size = |key, set: Option<u64>, least| bytes(key, set.unwrap_or(least), least);
-        if self.request_bytes_max <= REQUEST_BYTES_MAX {
-            return units::check([
-                ms("progress_notify_ms", self.progress_notify_ms, 10),
-                ms("client_idle_ms", self.client_idle_ms, 1_000),
-                ms("history_ms", self.history_ms, 1_000).or_zero(),
-                bytes("request_bytes_max", self.request_bytes_max as u64, KIB),
-                size("quota_bytes", self.quota_bytes, 4 * KIB),
-                size("data_memory_bytes", self.data_memory_bytes, 64 * KIB),
-                size("reply_memory_bytes", self.reply_memory_bytes, 64 * KIB),
-                size("request_memory_bytes", self.request_memory_bytes, 64 * KIB),
-                size("watch_memory_bytes", self.watch_memory_bytes, 64 * KIB),
-                size("event_memory_bytes", self.event_memory_bytes, 64 * KIB),
-            ]);
-        }
-        let what = format!("`request_bytes_max` in `[etcd]` must not exceed {REQUEST_BYTES_MAX}");
-        Err(ConfigError::Invalid(what))
     }
 
     fn resolve(&mut self, directory: &Path) {
@@ -189,10 +153,13 @@ fn start(
         events: server.events().clone(),
     };
     let meters = Meters::new(node.budgets, DESCRIPTOR.name, budget, &memory);
+    let requests_memory = memory.requests.clone();
     let shared = Shared::new(memory, budget.conversions_max);
     let (serving, control) =
         (Rc::new(Notify::new()), start_apis(node, config, budget, shared, &queue));
-    let adapter = EtcdAdapter::new(queue.clone(), serving.clone(), signed, control.clone(), meters);
+    let refusals = node.users.refusals().clone();
+    let adapter =
+        EtcdAdapter::new(queue.clone(), serving.clone(), signed, control.clone(), meters, refusals);
     let (level, requests) = (node.level.clone(), queue.clone());
     spawn_local(async move {
         level.reached(BOUNDED_WORK).await;
@@ -205,18 +172,21 @@ fn start(
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
     node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), adapter)?;
 
-    let group_handle = GroupHandle::new(queue);
+    let group_handle = GroupHandle::new(queue.clone());
     let apis = control.apis.clone();
-    let names_users =
-        config.tls.as_ref().is_some_and(|tls| tls.client_certificate == ClientCertificate::Need);
+    let names_users = config.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_needed());
+    // A token must not travel without TLS.
+    let lobby =
+        config.needs_tls().then(|| quorate_runtime::users::Lobby::new(budget.connections_max));
     let acceptor = port.map(|port| {
         let apis = apis.clone();
         spawn_local(async move {
             serving.notified().await;
-            listen::accept(apis, port, names_users).await;
+            listen::accept(apis, port, names_users, lobby).await;
         })
     });
-    Ok(Box::new(RunningEtcd { apis, group_handle, acceptor }))
+    let share = node.budgets.share(DESCRIPTOR.name);
+    Ok(Box::new(RunningEtcd { apis, group_handle, acceptor, queue, share, requests_memory }))
 }
 
 /// Creates the request handlers' state on each connection thread. If there are no connection
@@ -250,19 +220,17 @@ fn server_config(
     config: &Config,
     budget: &Budget,
 ) -> Result<ServerConfig, ServeError> {
-    Ok(ServerConfig {
+    let mut server = ServerConfig {
         cluster_id: node.data_dir.identity().cluster.0,
-        request_bytes_max: config.request_bytes_max,
         limits: budget.limits,
         logs_limits: node.level.get() >= BOUNDED_WORK,
         resubmits: node.level.get() >= SAFEGUARDS,
         watch_memory_bytes: budget.watch_memory_bytes,
         event_memory_bytes: budget.event_memory_bytes,
-        progress_notify_ms: config.progress_notify_ms,
-        client_idle_ms: config.client_idle_ms,
-        history_ms: config.history_ms,
         ..ServerConfig::new(node.node(), first_request()?)
-    })
+    };
+    server.tune(config.tuning(budget));
+    Ok(server)
 }
 
 /// The running service.
@@ -270,9 +238,23 @@ struct RunningEtcd {
     apis: Vec<Remote<Api>>,
     group_handle: GroupHandle,
     acceptor: Option<JoinHandle<()>>,
+    queue: RequestQueue<GroupMessage>,
+    share: Share,
+    requests_memory: Buffers,
 }
 
 impl Running for RunningEtcd {
+    fn reconfigure(&self, table: &dyn Any) {
+        let Some(config) = table.downcast_ref::<Config>() else { return };
+        let budget = Budget::new(config, self.share);
+        self.requests_memory.set_limit(budget.request_memory_bytes);
+        self.queue.push(GroupMessage::Asked(ClientRequest::Tune(Box::new(config.tuning(&budget)))));
+        let limits = ApiLimits::new(config, &budget);
+        for api in &self.apis {
+            api.run(move |api| api.info.limits.set(limits));
+        }
+    }
+
     fn close(&self) {
         self.acceptor.iter().for_each(JoinHandle::abort);
     }

@@ -9,7 +9,7 @@ use quorate_etcd::methods::{decode_request, decoding_bytes};
 use quorate_etcd::server::{Context, Request};
 use tokio::sync::SemaphorePermit;
 
-use super::api::{Api, kib, room_kib};
+use super::api::{Api, kib};
 use super::locks;
 use super::methods::unknown;
 use super::outgoing::Reply;
@@ -47,6 +47,11 @@ impl Api {
         bytes: usize,
         request: Request,
     ) -> Result<Reply, Status> {
+        if let Request::Authenticate(login) = &request
+            && let Some(response) = Box::pin(self.log_in(context, login)).await?
+        {
+            return Ok(Reply::from(&response));
+        }
         let needs_admin = request.needs_admin();
         let may_disarm = matches!(request, Request::Alarm(_)) && request.is_write() && !needs_admin;
         if needs_admin {
@@ -65,7 +70,7 @@ impl Api {
 
     /// Reserves memory for a request, waiting if necessary.
     async fn reserve_room(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
-        self.room.acquire_many(kib(bytes).min(room_kib(&self.memory))).await.ok()
+        self.room.acquire_many(kib(bytes).min(self.room_kib)).await.ok()
     }
 
     /// Dispatches maintenance, cluster and health calls.

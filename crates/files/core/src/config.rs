@@ -71,6 +71,32 @@ pub struct Config {
     pub idle_after: Duration,
 }
 
+/// New values for the fields of [`Config`] with the same names. The replicated state reads none of them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "`Config` explains the fields")]
+pub struct Tuning {
+    pub min_replicas: u8,
+    pub dead_after: Duration,
+    pub repair_rate: u64,
+    pub balance_rate: u64,
+    pub scrub_period: Duration,
+    pub scrub_rate: Option<u64>,
+    pub scrub_pause: Option<Duration>,
+}
+
+impl Config {
+    /// Takes up new values.
+    pub fn tune(&mut self, tuning: Tuning) {
+        self.min_replicas = tuning.min_replicas;
+        self.dead_after = tuning.dead_after;
+        self.repair_rate = tuning.repair_rate;
+        self.balance_rate = tuning.balance_rate;
+        self.scrub_period = tuning.scrub_period;
+        self.scrub_rate = tuning.scrub_rate;
+        self.scrub_pause = tuning.scrub_pause;
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {

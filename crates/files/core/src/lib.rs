@@ -37,7 +37,7 @@ mod remote;
 mod state;
 mod topology;
 
-pub use config::{BLOCK_BYTES, CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX, RECORD_BYTES_MAX};
+pub use config::{BLOCK_BYTES, CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX, RECORD_BYTES_MAX, Tuning};
 pub use disk::{DiskDone, DiskJob, HEADER_BYTES, Space, Volume, file_name};
 pub use driver::{DataDriver, DataIo};
 pub use error::Error;

@@ -20,8 +20,8 @@ pub struct Settings {
     pub domains: Vec<String>,
     /// `http` or `https`.
     pub scheme: &'static str,
-    /// The number of replicas of a new object.
-    pub replication: u16,
+    /// The number of replicas of a new object. It can change while the node runs.
+    pub replication: std::cell::Cell<u16>,
     /// Whether the ACL of a new bucket also applies to its objects that have none.
     pub bucket_acl_opens_objects: bool,
     /// Whether all members have cluster level 5. A node that has just started may not know yet, so
@@ -62,6 +62,8 @@ pub trait Exchange: ObjectStore {
     fn settings(&self) -> &Settings;
     /// Looks up an access key by its id.
     fn access_key(&self, id: &str) -> Option<AccessKey>;
+    /// Hears that the request's key, whose signature is right, may not use a bucket.
+    fn note_refusal(&self, _operation: &str, _bucket: &str) {}
     /// A random number.
     fn random(&self) -> u64;
     /// The next bytes of the request's body, or `None` at its end.

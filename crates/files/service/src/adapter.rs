@@ -128,8 +128,6 @@ pub(super) struct MasterAdapter {
     shared: Arc<Shared>,
     file_system: FileSystem,
     is_on: bool,
-    /// The replicas that a write of a file with the default replication needs.
-    replicas_min: u8,
     address: String,
     /// The namespace's memory.
     meter: Meter,
@@ -175,10 +173,20 @@ impl MasterAdapter {
                 }
             }
         });
-        let (level, producer, limit) = (node.level.clone(), queue.clone(), meter.limit());
+        let (level, producer, limit) = (node.level.clone(), queue.clone(), meter.clone());
+        let mut changes = shared.config.subscribe();
         spawn_local(async move {
-            level.reached(BOUNDED_WORK).await;
-            producer.push(vec![Request::Limit(limit)]);
+            let mut logs_limit = false;
+            loop {
+                tokio::select! {
+                    () = level.reached(BOUNDED_WORK), if !logs_limit => logs_limit = true,
+                    Ok(()) = changes.changed() => {}
+                    else => return,
+                }
+                let tuning = Request::Tune(Box::new(changes.borrow().tuning()));
+                let limit = logs_limit.then(|| Request::Limit(limit.limit()));
+                producer.push(limit.into_iter().chain([tuning]).collect());
+            }
         });
         Self {
             queue,
@@ -187,7 +195,6 @@ impl MasterAdapter {
             shared,
             file_system,
             is_on: config.is_on(),
-            replicas_min: config.min_replicas.min(config.replication),
             address,
             link,
             meter,
@@ -249,7 +256,7 @@ impl Inspect<Master> for MasterAdapter {
             }
             status.namespace_full = machine.namespace().memory_bytes() > self.meter.limit();
             status.lacks_chunkservers = replica.raft().leader() == Some(NodeId(node.id))
-                && lacks_chunkservers(&health, self.replicas_min);
+                && lacks_chunkservers(&health, self.shared.config.borrow().copies_needed());
             node.groups.push(GroupStatus::new("files", &replica.status()));
         }
         node.services.set(status);

@@ -44,6 +44,13 @@ impl Limits {
     }
 
     /// The namespace gets less than half of the share, because a snapshot in progress may copy it.
+    pub(crate) fn namespace_bytes(config: &Config, share: Share) -> u64 {
+        match config.namespace_bytes_max {
+            0 => share.memory_bytes / 5 * 2,
+            set => set,
+        }
+    }
+
     fn new(config: &Config, share: Share, disks: usize) -> Self {
         let memory = share.memory_bytes;
         let or = |set: u64, derived: u64| if set == 0 { derived } else { set };
@@ -52,7 +59,7 @@ impl Limits {
         let spare = share.descriptors as u64 - chunk_descriptors;
         let most = (config.connections_max as u64).min(memory / 2 / CONNECTION_BYTES_MIN);
         Self {
-            namespace_bytes: or(config.namespace_bytes_max, memory / 5 * 2),
+            namespace_bytes: Self::namespace_bytes(config, share),
             buffer_bytes: or(config.buffer_bytes_max, (memory / 4).max(4 * MIB)),
             data_path_bytes: (memory / 8).clamp(8 * MIB, 64 * MIB) as usize,
             connection_bytes: (memory / 2_048).clamp(CONNECTION_BYTES_MIN, CONNECTION_BYTES_MAX)

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_files::CHUNK_BYTES_MAX;
-use quorate_runtime::config::units::{self, KIB, bytes, ms};
-use quorate_runtime::config::{ConfigError, Tokens};
+use quorate_files::{CHUNK_BYTES_MAX, Tuning};
+use quorate_runtime::config::units::{KIB, MIB};
+use quorate_runtime::config::{ConfigError, Setting, Tokens};
 use quorate_runtime::tls::ClientTls;
 use quorate_webhdfs::Settings;
 use serde::{Deserialize, Serialize};
@@ -33,8 +33,9 @@ pub struct Config {
     pub rack: Option<String>,
     /// The default number of replicas for a new file.
     pub replication: u8,
-    /// Writes are refused if fewer than this many chunkservers are working.
-    pub min_replicas: u8,
+    /// Writes are refused if fewer than this many chunkservers are working. The default is 2, or 1
+    /// while a cluster from `quorate init` has one voter.
+    pub min_replicas: Option<u8>,
     /// The size at which a chunk is closed.
     pub chunk_bytes: u32,
     /// No new chunks are placed on a disk with less than this much free space.
@@ -78,6 +79,25 @@ pub struct Config {
     pub s3: S3Config,
 }
 
+quorate_runtime::settings!(Config {
+    replication: Setting::count(1).at_once(),
+    min_replicas: Setting::count(1).at_once(),
+    chunk_bytes: Setting::bytes(MIB).at_most(CHUNK_BYTES_MAX as u64).at_restart(),
+    trash_ms: Setting::ms(1_000).or_zero().at_once(),
+    dead_after_ms: Setting::ms(5_000).at_once(),
+    repair_bytes_per_second: Setting::rate(64 * KIB).at_once(),
+    rebalance_bytes_per_second: Setting::rate(64 * KIB).or_zero().at_once(),
+    scrub_period_ms: Setting::ms(10_000).at_once(),
+    scrub_bytes_per_second: Setting::rate(64 * KIB).at_once(),
+    scrub_pause_ms: Setting::ms(1_000).at_once(),
+    namespace_bytes_max: Setting::bytes(64 * KIB).or_zero().at_once(),
+    redirect_to_workers: Setting::choice().at_restart(),
+    reserve_bytes: Setting::bytes(64 * KIB).or_zero(),
+    buffer_bytes_max: Setting::bytes(4 * MIB).or_zero(),
+    connections_max: Setting::count(1),
+    s3.expiry_pause_ms: Setting::ms(1_000),
+});
+
 impl Default for Config {
     fn default() -> Self {
         let (core, settings) = (quorate_files::Config::default(), Settings::default());
@@ -88,7 +108,7 @@ impl Default for Config {
             directories: Vec::new(),
             rack: None,
             replication: settings.replication as u8,
-            min_replicas: core.min_replicas,
+            min_replicas: None,
             chunk_bytes: core.chunk_bytes,
             reserve_bytes: 1 << 30,
             trash_ms: settings.trash_ms,
@@ -127,10 +147,6 @@ impl Config {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let distinct: BTreeSet<_> = self.directories.iter().collect();
         let rules = [
-            (self.replication > 0, "`replication` must be at least 1"),
-            (self.min_replicas > 0, "`min_replicas` must be at least 1"),
-            (self.connections_max > 0, "`connections_max` must be at least 1"),
-            (self.chunk_bytes <= CHUNK_BYTES_MAX, "`chunk_bytes` must be at most 67108864"),
             (distinct.len() == self.directories.len(), "`directories` names a directory twice"),
             (self.chunkserver || distinct.is_empty(), "`directories` needs `chunkserver = true`"),
         ];
@@ -139,25 +155,7 @@ impl Config {
         }
         self.tokens.as_deref().map(Tokens::open).transpose()?;
         self.s3.keys.as_deref().map(read_keys).transpose()?;
-        units::check([
-            ms("expiry_pause_ms", self.s3.expiry_pause_ms, 1_000),
-            bytes("chunk_bytes", self.chunk_bytes.into(), KIB * KIB),
-            bytes("reserve_bytes", self.reserve_bytes, 64 * KIB).or_zero(),
-            bytes("repair_bytes_per_second", self.repair_bytes_per_second, 64 * KIB),
-            bytes("rebalance_bytes_per_second", self.rebalance_bytes_per_second, 64 * KIB)
-                .or_zero(),
-            bytes(
-                "scrub_bytes_per_second",
-                self.scrub_bytes_per_second.unwrap_or(u64::MAX),
-                64 * KIB,
-            ),
-            bytes("namespace_bytes_max", self.namespace_bytes_max, 64 * KIB).or_zero(),
-            bytes("buffer_bytes_max", self.buffer_bytes_max, 4 * KIB * KIB).or_zero(),
-            ms("trash_ms", self.trash_ms, 1_000).or_zero(),
-            ms("dead_after_ms", self.dead_after_ms, 5_000),
-            ms("scrub_period_ms", self.scrub_period_ms, 10_000),
-            ms("scrub_pause_ms", self.scrub_pause_ms.unwrap_or(u64::MAX), 1_000),
-        ])
+        Ok(())
     }
 
     pub(super) fn resolve(&mut self, directory: &Path) {
@@ -168,21 +166,36 @@ impl Config {
     }
 
     pub(super) fn core(&self, limits: &Limits) -> quorate_files::Config {
-        quorate_files::Config {
+        let mut core = quorate_files::Config {
             rack: self.rack.clone().unwrap_or_default(),
             chunk_bytes: self.chunk_bytes,
-            min_replicas: self.min_replicas,
             reserve_bytes: self.reserve_bytes,
+            memory_bytes: limits.data_path_bytes,
+            transfers_max: limits.transfers(),
+            ..quorate_files::Config::default()
+        };
+        core.tune(self.tuning());
+        core
+    }
+
+    /// The settings of the master and the data path that can change while they run.
+    pub(super) fn tuning(&self) -> Tuning {
+        Tuning {
+            min_replicas: self
+                .min_replicas
+                .unwrap_or(quorate_files::Config::default().min_replicas),
             dead_after: Duration::from_millis(self.dead_after_ms),
             repair_rate: self.repair_bytes_per_second,
             balance_rate: self.rebalance_bytes_per_second,
             scrub_rate: self.scrub_bytes_per_second,
             scrub_period: Duration::from_millis(self.scrub_period_ms),
             scrub_pause: self.scrub_pause_ms.map(Duration::from_millis),
-            memory_bytes: limits.data_path_bytes,
-            transfers_max: limits.transfers(),
-            ..quorate_files::Config::default()
         }
+    }
+
+    /// The replicas that a write of a file with the default replication needs.
+    pub(super) fn copies_needed(&self) -> u8 {
+        self.tuning().min_replicas.min(self.replication)
     }
 
     pub(super) fn settings(&self) -> Settings {
@@ -197,6 +210,8 @@ pub(super) fn service_dir(data_dir: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use quorate_runtime::config::SettingsTable;
+
     use super::*;
 
     #[test]
@@ -211,7 +226,8 @@ mod tests {
             ("directories = ['/a', '/a/']", "twice"),
             ("directories = ['/a']\nchunkserver = false", "needs `chunkserver = true`"),
         ] {
-            let error = toml::from_str::<Config>(text).unwrap().check().unwrap_err();
+            let config = toml::from_str::<Config>(text).unwrap();
+            let error = config.check_ranges().and_then(|()| config.check()).unwrap_err();
             assert!(error.to_string().contains(complaint), "{text}: {error}");
         }
     }

@@ -59,6 +59,8 @@ pub(super) struct Shared {
     pub(super) needed: Notify,
     /// Whether the node is shutting down.
     pub(super) closing: watch::Sender<bool>,
+    /// The service's table, with the cluster's newest values.
+    pub(super) config: watch::Sender<crate::Config>,
 }
 
 impl Shared {
@@ -76,6 +78,7 @@ impl Shared {
                 waker,
                 needed,
                 closing,
+                config: watch::Sender::default(),
             }),
             receiver,
         )

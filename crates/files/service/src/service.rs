@@ -3,6 +3,7 @@
 //! Every voter and learner hosts the master's group, which hibernates until it is used. This allows the service
 //! to be enabled on only some of the members.
 
+use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_files::Master;
 use quorate_runtime::address::reachable;
-use quorate_runtime::budget::Weights;
+use quorate_runtime::budget::{Meter, Share, Weights};
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
@@ -32,7 +33,7 @@ use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
 use super::adapter::{GROUP, MasterAdapter, catch_up, holdings, removal_guard};
-use super::budget::Budget;
+use super::budget::{Budget, Limits};
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::s3::Keyring;
@@ -65,12 +66,11 @@ fn restore(
 }
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
-    serde_json::json!({
+    node.with_min_replicas(serde_json::json!({
         "listen": node.port(9870),
         "s3": { "listen": node.port(9000) },
-        "min_replicas": node.min_replicas,
         "tls": node.tls("want"),
-    })
+    }))
 }
 
 /// What the service adds to the admin port.
@@ -158,16 +158,16 @@ fn start(
 
     let disks = Disks::new(config, node.data_dir, node.level.clone())?;
     let scrub_file = ScrubFile::open(node.data_dir.path(), node.level.clone(), shared.clone());
-    shared.activity().scrub_period = Duration::from_millis(config.scrub_period_ms);
     let budget = Budget::new(config, node.budgets, disks.count());
+    let (namespace, share) = (budget.namespace.clone(), node.budgets.share(DESCRIPTOR.name));
     let address = config.listen.zip(node.config.own_address());
     let address = address
         .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
         .unwrap_or_default();
     if node.is_worker() {
         if !address.is_empty() {
-            node.published
-                .insert(DESCRIPTOR.name.into(), redirects::url(&address, config.tls.is_some()));
+            let url = redirects::url(&address, config.tls.is_some());
+            node.published.send_modify(|all| _ = all.insert(DESCRIPTOR.name.into(), url));
         }
         worker::start(node, address, shared.clone(), requests, file_system);
     } else {
@@ -208,7 +208,10 @@ fn start(
         to_control,
         is_worker: node.is_worker(),
     }));
-    Ok(Box::new(RunningFiles { shared, inbox: node.inbox.clone(), files, scrub_file }))
+    let inbox = node.inbox.clone();
+    let running = RunningFiles { shared, inbox, files, scrub_file, namespace, share };
+    running.reconfigure(config);
+    Ok(Box::new(running))
 }
 
 struct RunningFiles {
@@ -216,9 +219,18 @@ struct RunningFiles {
     inbox: Inbox,
     files: Option<FileSystem>,
     scrub_file: Arc<ScrubFile>,
+    namespace: Meter,
+    share: Share,
 }
 
 impl Running for RunningFiles {
+    fn reconfigure(&self, table: &dyn Any) {
+        let Some(config) = table.downcast_ref::<Config>() else { return };
+        self.namespace.set_limit(Limits::namespace_bytes(config, self.share));
+        self.shared.activity().scrub_period = config.tuning().scrub_period;
+        self.shared.config.send_replace(config.clone());
+    }
+
     fn close(&self) {
         self.shared.closing.send_replace(true);
     }

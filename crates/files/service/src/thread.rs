@@ -75,7 +75,8 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let data_path = DataPath::new(driver, setup.shared, setup.to_control);
     spawn_local(setup.scrub_file.save_regularly());
     spawn_local(report_hangs(data_path.clone(), setup.level.clone()));
-    let api = Api::new(data_path.clone(), setup.access, &config, setup.budget, setup.level.clone());
+    spawn_local(follow_settings(data_path.clone()));
+    let api = Api::new(data_path.clone(), setup.access, setup.budget, setup.level.clone());
     if let Some(port) = setup.port {
         spawn_local(accept(api.clone(), port, Protocol::WebHdfs));
     }
@@ -90,6 +91,15 @@ async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
     let (commands, uptime) = (setup.commands, Uptime::start());
     let mut io = Io { data_path, connector, disks, commands, uptime, shrink_at: Time::ZERO };
     match event_loop.run(&mut io).await {}
+}
+
+async fn follow_settings(data_path: Rc<DataPath>) {
+    let mut config = data_path.shared.config.subscribe();
+    config.mark_changed();
+    while config.changed().await.is_ok() {
+        let tuning = Box::new(config.borrow_and_update().tuning());
+        data_path.wake().input(Input::Tune(tuning));
+    }
 }
 
 async fn report_hangs(data_path: Rc<DataPath>, level: ClusterLevel) {

@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use quorate_guests::Spec;
+use quorate_runtime::config::Setting;
+use quorate_runtime::config::units::MIB;
 use serde::{Deserialize, Serialize};
 
 const PROGRAM: &str = "quorate-guest";
@@ -34,6 +36,11 @@ pub struct Config {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, Certificate>,
 }
+
+quorate_runtime::settings!(Config {
+    process_memory_bytes: Setting::bytes(16 * MIB),
+    module_memory_bytes: Setting::bytes(MIB),
+});
 
 /// The PEM files with which an edge terminates TLS.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::{Backup, Descriptor};
-use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
+use quorate_runtime::config::MemberAddress;
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{Inbox, first_request};
@@ -83,14 +83,6 @@ impl NodeService for Config {
 
     fn ports(&self, own: &MemberAddress) -> Vec<(&'static str, Option<ClientPort>)> {
         vec![("guests", ClientPort::at(self.listen, own, false))]
-    }
-
-    fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
-        let size = |key, set: Option<u64>, least| units::bytes(key, set.unwrap_or(least), least);
-        units::check([
-            size("process_memory_bytes", self.process_memory_bytes, 16 << 20),
-            size("module_memory_bytes", self.module_memory_bytes, 1 << 20),
-        ])
     }
 
     fn resolve(&mut self, directory: &Path) {

@@ -21,6 +21,8 @@ pub enum Request {
     Event(AttemptId, Event),
     /// Limit the memory of all jobs to this many bytes. All members must be able to apply such a limit.
     LimitMemory(u64),
+    /// A worker that is silent for this long counts as lost.
+    WorkerTimeout(Duration),
     /// The placement table has changed.
     Nodes(BTreeMap<u64, NodeInfo>),
     /// An event on the link to a node without Raft state.

@@ -287,6 +287,7 @@ impl Service for Server {
                 self.worker.handle(now, id, event)
             }
             ServiceInput::Requested(Request::LimitMemory(bytes)) => self.memory_limit = Some(bytes),
+            ServiceInput::Requested(Request::WorkerTimeout(after)) => self.workers.timeout = after,
             ServiceInput::Requested(Request::Nodes(nodes)) => self.topology = Topology::new(nodes),
             ServiceInput::Requested(Request::Link(node, input)) => {
                 return self.link(now, node, input, jobs, out);

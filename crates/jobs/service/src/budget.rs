@@ -1,11 +1,12 @@
 //! Divides the service's share of the node into its limits.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_jobs::limits::SPEC_BYTES_MAX;
 use quorate_runtime::budget::{Budgets, Meter, Share, Unit};
 use quorate_runtime::sync::{Mutex, lock};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Config;
 
@@ -26,13 +27,16 @@ pub(crate) struct Limits {
     pub(crate) request_memory_bytes: u64,
     pub(crate) worker_memory_bytes: u64,
     pub(crate) task_memory_bytes: u64,
+    /// Whether that is configured, so that no job can ask for more.
+    pub(crate) is_task_memory_set: bool,
+    pub(crate) task_disk_bytes: u64,
     /// The most that tasks get together if their jobs ask for memory.
     pub(crate) asked_memory_bytes: u64,
     pub(crate) worker_disk_bytes: Option<u64>,
     /// The space for the logs of jobs that have ended.
     pub(crate) log_disk_bytes: u64,
     /// The number of files that deletions may keep open.
-    open_files: u64,
+    pub(crate) open_files: u64,
 }
 
 impl Limits {
@@ -51,6 +55,8 @@ impl Limits {
             request_memory_bytes: config.request_memory_bytes.unwrap_or(requests),
             worker_memory_bytes: worker,
             task_memory_bytes: config.task_memory_bytes.unwrap_or(1 << 30).min(worker),
+            is_task_memory_set: config.task_memory_bytes.is_some(),
+            task_disk_bytes: config.task_disk_bytes,
             asked_memory_bytes: worker,
             worker_disk_bytes: share.disk_bytes,
             log_disk_bytes: share.disk_bytes.map_or(1 << 30, |bytes| bytes / 8),
@@ -68,6 +74,22 @@ impl Limits {
     /// The memory that a task can use while all slots are busy.
     pub(crate) fn slot_memory_bytes(&self) -> u64 {
         self.task_memory_bytes.min(self.worker_memory_bytes / u64::from(self.slots.max(1)))
+    }
+}
+
+/// What the node gives the service.
+pub(crate) struct Allowance {
+    pub(crate) share: Share,
+    /// All memory of the node, if tasks may borrow from it.
+    pub(crate) node_memory_bytes: Option<u64>,
+}
+
+impl Allowance {
+    /// Tasks borrow only if no limit on their memory is configured.
+    pub(crate) fn limits(&self, config: &Config) -> Limits {
+        let limits = Limits::new(config, self.share);
+        let is_set = config.worker_memory_bytes.or(config.task_memory_bytes).is_some();
+        self.node_memory_bytes.filter(|_| !is_set).map_or(limits, |it| limits.with_borrowing(it))
     }
 }
 
@@ -98,31 +120,52 @@ impl Meters {
 pub(crate) struct TaskMemory {
     meter: Meter,
     by_process: Mutex<BTreeMap<u32, u64>>,
-    asked_bytes_max: u64,
-    /// One permit for each MiB of `asked_bytes_max` that no task has reserved.
-    unreserved: Semaphore,
+    pool: Mutex<Pool>,
+}
+
+/// The memory that tasks can reserve.
+#[derive(Clone)]
+struct Pool {
+    bytes: u64,
+    /// One permit for each MiB that no task has reserved.
+    unreserved: Arc<Semaphore>,
+}
+
+impl Pool {
+    fn new(bytes: u64) -> Self {
+        Self { bytes, unreserved: Arc::new(Semaphore::new((bytes / MIB) as usize)) }
+    }
 }
 
 impl TaskMemory {
     pub(crate) fn new(meter: Meter, asked_bytes_max: u64) -> Self {
-        let unreserved = Semaphore::new((asked_bytes_max / MIB) as usize);
-        Self { meter, by_process: Mutex::default(), asked_bytes_max, unreserved }
+        Self { meter, by_process: Mutex::default(), pool: Mutex::new(Pool::new(asked_bytes_max)) }
+    }
+
+    /// Changes the limits. Earlier reservations do not count against a pool of another size.
+    pub(crate) fn set_limits(&self, worker_bytes: u64, asked_bytes_max: u64) {
+        self.meter.set_limit(worker_bytes);
+        let mut pool = lock(&self.pool);
+        if pool.bytes != asked_bytes_max {
+            *pool = Pool::new(asked_bytes_max);
+        }
     }
 
     /// Waits until the tasks that ask for more than a slot's memory fit together. Otherwise they
     /// would start in all slots, and fail in turn.
-    pub(crate) async fn reserve(&self, bytes: Option<u64>) -> Option<SemaphorePermit<'_>> {
-        let permits = u32::try_from(bytes?.min(self.asked_bytes_max) / MIB).unwrap_or(u32::MAX);
-        self.unreserved.acquire_many(permits).await.ok()
+    pub(crate) async fn reserve(&self, bytes: Option<u64>) -> Option<OwnedSemaphorePermit> {
+        let pool = lock(&self.pool).clone();
+        let permits = u32::try_from(bytes?.min(pool.bytes) / MIB).unwrap_or(u32::MAX);
+        pool.unreserved.acquire_many_owned(permits).await.ok()
     }
 
     /// Records a task's memory. If all tasks together use too much, the largest one gets an error.
     pub(crate) fn record(&self, process: u32, bytes: u64) -> Result<(), String> {
         let mut all = lock(&self.by_process);
         all.insert(process, bytes);
-        let reserved =
-            (self.asked_bytes_max / MIB - self.unreserved.available_permits() as u64) * MIB;
-        let limit = self.meter.limit().saturating_add(reserved).min(self.asked_bytes_max);
+        let pool = lock(&self.pool).clone();
+        let reserved = (pool.bytes / MIB - pool.unreserved.available_permits() as u64) * MIB;
+        let limit = self.meter.limit().saturating_add(reserved).min(pool.bytes);
         let sum = all.values().sum();
         self.meter.set(sum);
         if sum <= limit || all.values().any(|other| *other > bytes) {

@@ -2,10 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_runtime::config::NodeConfig;
+use quorate_runtime::config::units::MIB;
+use quorate_runtime::config::{NodeConfig, Setting};
 use quorate_runtime::disk::absolute;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use crate::budget::TASK_MEMORY_BYTES_MIN;
+
+pub(super) const SLOTS_MAX: u64 = 1_024;
 
 /// This node's settings for running jobs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,6 +44,17 @@ pub struct Config {
     /// Whether to run tasks even if the kernel cannot sandbox them.
     pub allow_unconfined: bool,
 }
+
+quorate_runtime::settings!(Config {
+    task_memory_bytes: Setting::bytes(TASK_MEMORY_BYTES_MIN).at_once(),
+    task_disk_bytes: Setting::bytes(MIB).at_once(),
+    worker_timeout_ms: Setting::ms(1_000).at_once(),
+    slots: Setting::count(0).at_most(SLOTS_MAX),
+    task_nice: Setting::count(0).at_most(19),
+    worker_memory_bytes: Setting::bytes(TASK_MEMORY_BYTES_MIN),
+    state_memory_bytes: Setting::bytes(MIB),
+    request_memory_bytes: Setting::bytes(MIB),
+});
 
 impl Default for Config {
     fn default() -> Self {

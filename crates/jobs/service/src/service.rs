@@ -1,5 +1,6 @@
 //! Plugs the job service into the node. The service has no port of its own.
 
+use std::any::Any;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use quorate_contracts::NodeId;
 use quorate_jobs::{Answer, Call, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
-use quorate_runtime::config::{ConfigError, NodeConfig, units};
+use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::level::BOUNDED_WORK;
@@ -24,14 +25,13 @@ use quorate_runtime::tasks::spawn_local;
 use tokio::sync::oneshot;
 
 use super::adapter::{GROUP, JobsAdapter, JobsQuery};
-use super::budget::{Limits, Meters, TASK_MEMORY_BYTES_MIN};
+use super::budget::{Allowance, Meters};
+use super::config::SLOTS_MAX;
 use super::oom_group::is_in_oom_group;
 use super::revocation::Revocations;
 use super::worker::{Command, LANE, Setup, WorkerThread};
 use super::{links, remote, routes};
 use crate::{Config, Status};
-
-const SLOTS_MAX: u32 = 1_024;
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
@@ -86,22 +86,7 @@ impl NodeService for Config {
                 "`allow_unconfined` of `[jobs]` would let any user's job read the cluster's keys";
             return Err(ConfigError::Invalid(what.into()));
         }
-        let bounded = [
-            ("slots", self.slots.unwrap_or(0), SLOTS_MAX),
-            ("task_nice", self.task_nice.into(), 19),
-        ];
-        if let Some((key, _, max)) = bounded.into_iter().find(|(_, value, max)| value > max) {
-            return Err(ConfigError::Invalid(format!("`{key}` of `[jobs]` must be at most {max}")));
-        }
-        let size = |key, set: Option<u64>, least| units::bytes(key, set.unwrap_or(least), least);
-        units::check([
-            size("task_memory_bytes", self.task_memory_bytes, TASK_MEMORY_BYTES_MIN),
-            size("worker_memory_bytes", self.worker_memory_bytes, TASK_MEMORY_BYTES_MIN),
-            size("state_memory_bytes", self.state_memory_bytes, 1 << 20),
-            size("request_memory_bytes", self.request_memory_bytes, 1 << 20),
-            units::bytes("task_disk_bytes", self.task_disk_bytes, 1 << 20),
-            units::ms("worker_timeout_ms", self.worker_timeout_ms, 1_000),
-        ])
+        Ok(())
     }
 
     fn resolve(&mut self, directory: &Path) {
@@ -111,12 +96,14 @@ impl NodeService for Config {
 
 fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running>, ServeError> {
     let session = random_u64()?;
-    let mut limits = Limits::new(config, node.budgets.share(DESCRIPTOR.name));
-    let share = node.config.budget.share(DESCRIPTOR.name).memory_bytes;
-    let is_set = share.or(config.worker_memory_bytes).or(config.task_memory_bytes).is_some();
-    if !is_set && !is_in_oom_group() {
-        limits = limits.with_borrowing(node.budgets.plan().resources.memory_bytes);
-    }
+    let plan = node.budgets.plan();
+    let may_borrow =
+        node.config.budget.share(DESCRIPTOR.name).memory_bytes.is_none() && !is_in_oom_group();
+    let allowance = Allowance {
+        share: plan.share(DESCRIPTOR.name),
+        node_memory_bytes: may_borrow.then_some(plan.resources.memory_bytes),
+    };
+    let limits = allowance.limits(config);
     let (slots, meters) = (limits.slots, Meters::new(node.budgets, DESCRIPTOR.name, &limits));
     if config.slots > Some(slots) {
         tracing::warn!(
@@ -133,8 +120,9 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
     } else {
         host(node, Server::new(settings), setup, slots, meters)?
     };
-    node.open_lane(LANE, move |_, channel| worker.send(Command::Serve(Box::new(channel))));
-    Ok(Box::new(RunningJobs(node.inbox.clone())))
+    let for_lane = worker.clone();
+    node.open_lane(LANE, move |_, channel| for_lane.send(Command::Serve(Box::new(channel))));
+    Ok(Box::new(RunningJobs { inbox: node.inbox.clone(), worker, allowance }))
 }
 
 /// Starts a member's replica of the coordinator.
@@ -176,9 +164,21 @@ fn host(
     Ok(worker)
 }
 
-struct RunningJobs(Inbox);
+struct RunningJobs {
+    inbox: Inbox,
+    worker: Rc<WorkerThread>,
+    allowance: Allowance,
+}
 
 impl Running for RunningJobs {
+    fn reconfigure(&self, table: &dyn Any) {
+        let Some(config) = table.downcast_ref::<Config>() else { return };
+        self.worker.reconfigure(
+            self.allowance.limits(config),
+            Duration::from_millis(config.worker_timeout_ms),
+        );
+    }
+
     /// Counting passes a read barrier, also on a node where the service is off.
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         Box::pin(async { self.holdings(NodeId(0)).await.iter().all(|it| it.count.is_some()) })
@@ -187,7 +187,7 @@ impl Running for RunningJobs {
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
             let (caller, answer) = oneshot::channel();
-            self.0
+            self.inbox
                 .query(GROUP, Query::own(JobsQuery::OwnCall(Call::Holdings(node.0), caller)))
                 .await;
             let counts = match answer.await {

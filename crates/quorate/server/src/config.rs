@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use quorate_runtime::budget::{Claim, Plan, Resources};
-use quorate_runtime::config::{ConfigError, NodeConfig, directory_of};
+use quorate_runtime::config::{ConfigError, NodeConfig, SettingsTable, directory_of};
 use quorate_runtime::tls::{CertificateUse, ClientTls};
 use serde::Serialize;
 
@@ -69,7 +69,27 @@ impl ServeConfig {
             return Err(ConfigError::Invalid("`rack` and `rack` of `[files]` differ".into()));
         }
         self.budget.check(&CATALOG.services().map(|service| service.name).collect::<Vec<_>>())?;
-        self.services.all().into_iter().try_for_each(|service| service.check(self))
+        CATALOG.services().zip(self.services.all()).try_for_each(|(service, table)| {
+            let in_table =
+                |error| ConfigError::Invalid(format!("in `[{}]`, {error}", service.name));
+            table.check_ranges().map_err(in_table)?;
+            table.check(self)
+        })
+    }
+
+    /// The node's own table, which has no name, and those of the services.
+    pub(crate) fn tables(&self) -> Vec<(Option<&'static str>, &dyn SettingsTable)> {
+        let mut tables: Vec<(_, &dyn SettingsTable)> = vec![(None, &self.own)];
+        for (service, table) in CATALOG.services().zip(self.services.all()) {
+            tables.push((Some(service.name), table));
+        }
+        tables
+    }
+
+    pub(crate) fn table_mut(&mut self, name: Option<&str>) -> Option<&mut dyn SettingsTable> {
+        let Some(name) = name else { return Some(&mut self.own) };
+        let at = CATALOG.services().position(|service| service.name == name)?;
+        Some(self.services.all_mut().swap_remove(at))
     }
 
     /// Divides what a process has among the services. By default, the process is this one.

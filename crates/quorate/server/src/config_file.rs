@@ -7,10 +7,12 @@ use std::net::SocketAddr;
 use quorate_runtime::address::check_address;
 use quorate_runtime::catalog::Descriptor;
 use quorate_runtime::config::NodeConfig;
+use quorate_runtime::config::units::Unit;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer, Error, ValueDeserializer};
 
+use crate::managed::HEAD_WITH_MINIMUMS;
 use crate::{CATALOG, ServeConfig, ServicesConfig};
 
 /// Parses the file's text.
@@ -20,6 +22,13 @@ pub(crate) fn parse(text: &str) -> Result<ServeConfig, String> {
         explain(text, &error)
     };
     let mut file = DeTable::parse(text).map_err(message)?;
+    let numbers = plain_numbers(text, file.get_mut())?;
+    let mut file: Spanned<DeTable<'_>> = file;
+    for (path, number) in &numbers {
+        if let Some(value) = value_at(file.get_mut(), path) {
+            *value.get_mut() = DeValue::parse(number).map_err(message)?.into_inner();
+        }
+    }
     let services = take_services(text, file.get_mut())?;
     let services = ServicesConfig::deserialize(Deserializer::from(services)).map_err(message)?;
     let keys: Vec<_> = file.get_ref().keys().map(Spanned::span).collect();
@@ -30,7 +39,55 @@ pub(crate) fn parse(text: &str) -> Result<ServeConfig, String> {
         message(error) + &hint
     })?;
     own.members.iter_mut().zip(clients).for_each(|(member, clients)| member.clients = clients);
+    own.has_generated_minimums = own.managed && text.lines().any(|it| it == HEAD_WITH_MINIMUMS);
     Ok(ServeConfig { own, services })
+}
+
+/// Converts the values that are written with units. Returns each one's path and its digits.
+fn plain_numbers(text: &str, file: &mut DeTable<'_>) -> Result<Vec<(String, String)>, String> {
+    let mut numbers = Vec::new();
+    for (path, unit) in units() {
+        let Some(value) = value_at(file, &path) else { continue };
+        let DeValue::String(written) = value.get_ref() else { continue };
+        let line = line_of(text, value.span().start);
+        let number =
+            unit.parse(written).map_err(|cause| format!("line {line}: `{path}`: {cause}"))?;
+        numbers.push((path, number.to_string()));
+    }
+    Ok(numbers)
+}
+
+/// The path of each key that has a unit, including the aliases and the budgets.
+fn units() -> Vec<(String, Unit)> {
+    let declared = crate::keys::declared().into_iter();
+    let mut units: Vec<_> =
+        declared.filter_map(|key| Some((key.name, key.setting.unit?))).collect();
+    let mut budgets = vec!["budget".to_owned()];
+    for service in CATALOG.services() {
+        budgets.push(format!("budget.{}", service.name));
+        for (outside, inside) in service.aliases {
+            let path = format!("{}.{inside}", service.name);
+            let unit = units.iter().find(|(known, _)| *known == path).map(|(_, unit)| *unit);
+            units.extend(unit.map(|unit| ((*outside).to_owned(), unit)));
+        }
+    }
+    for table in budgets {
+        units.extend(
+            ["memory_bytes", "disk_bytes"].map(|key| (format!("{table}.{key}"), Unit::Bytes)),
+        );
+    }
+    units
+}
+
+fn value_at<'t, 'i>(
+    table: &'t mut DeTable<'i>,
+    path: &str,
+) -> Option<&'t mut Spanned<DeValue<'i>>> {
+    let Some((name, rest)) = path.split_once('.') else { return table.get_mut(path) };
+    match table.get_mut(name)?.get_mut() {
+        DeValue::Table(inner) => value_at(inner, rest),
+        _ => None,
+    }
 }
 
 /// Extracts the services' keys from each entry of `members`.
@@ -187,6 +244,31 @@ mod tests {
     }
 
     #[test]
+    fn values_may_have_units_in_tables_aliases_and_budgets() {
+        let written = |text: &str| toml::to_string(&parse(text).unwrap()).unwrap();
+        for (key, with_unit, plain) in [
+            ("heartbeat_ms", "0.2s", 200_u64),
+            ("replace_dead_voters", "10m", 600_000),
+            ("kv_quota_bytes", "4G", 4 << 30),
+            ("zookeeper.watch_bytes_max", "8m", 8 << 20),
+            ("redis.max_busy_seconds", "5m", 300),
+            ("files.s3.expiry_pause_ms", "1d", 86_400_000),
+            ("files.scrub_bytes_per_second", "1MiB/s", 1 << 20),
+            ("guests.module_memory_bytes", "2MB", 2 << 20),
+            ("budget.memory_bytes", "2GiB", 2 << 30),
+            ("budget.redis.disk_bytes", "1T", 1 << 40),
+        ] {
+            assert_eq!(
+                written(&format!("{key} = '{with_unit}'")),
+                written(&format!("{key} = {plain}"))
+            );
+        }
+        let told = "line 2: `files.trash_ms`: \"1G\" is a size; expected a duration";
+        assert!(wrong("[files]\ntrash_ms = '1G'").starts_with(told));
+        assert!(wrong("\nfiles.chunk_bytes = '8G'").contains("line 2"));
+    }
+
+    #[test]
     fn a_duplicate_key_error_names_both_lines() {
         let message = wrong("node = 1\nclient_tls = {}\n\n[zookeeper]\ntls = {}\n");
         assert_eq!(
@@ -273,11 +355,8 @@ mod tests {
 
     #[test]
     fn parse_errors_quote_lines_without_secrets() {
-        let message = wrong("node = 1\nheartbeat_ms = \"often\"\n");
-        assert!(
-            message.contains("line 2") && message.contains("heartbeat_ms = \"often\""),
-            "{message}"
-        );
+        let message = wrong("node = 1\nmanaged = \"often\"\n");
+        assert!(message.contains("line 2") && message.contains("managed = \"often\""), "{message}");
     }
 
     #[test]

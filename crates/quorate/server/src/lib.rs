@@ -3,6 +3,7 @@
 
 mod config;
 mod config_file;
+mod keys;
 mod managed;
 mod services;
 mod settings;
@@ -11,11 +12,12 @@ mod zoo_cfg;
 use quorate_management::serve::Setup;
 
 pub use config::ServeConfig;
+pub use keys::{Key, cluster_key, cluster_keys};
 pub use managed::{NewNode, OFFSET_MAX};
 pub use quorate_admin::serve_router;
 pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
-pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
+pub use quorate_guests_service::{Config as GuestsConfig, GROUP as GUESTS_GROUP, GuestStatus};
 pub use quorate_jobs_service::{can_close_ports, enter_task};
 pub use quorate_management::calls::MemberListed;
 pub use quorate_management::offline::{
@@ -40,14 +42,13 @@ pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::status::{
-    BUILD_LEVEL, ClockStatus, DiskState, GroupStatus, SettingsStatus, Stats, TimeSource,
+    BUILD_LEVEL, ClockStatus, DiskState, Expiry, GroupStatus, SettingsStatus, Stats, TimeSource,
     ViewStatus, WritesStatus, seconds_between,
 };
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;
 pub use quorate_zookeeper_service::{PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT};
 pub use services::{CATALOG, ServicesConfig, ServicesStatus, WEB};
-pub use settings::{check_cluster_key, cluster_keys};
 pub use zoo_cfg::ZooCfg;
 
 /// The status of a node and its services.

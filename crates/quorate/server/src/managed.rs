@@ -12,6 +12,11 @@ use crate::CATALOG;
 /// The largest offset with which every port is valid.
 pub const OFFSET_MAX: u16 = 30_000;
 
+const HEAD: &str = "# Written by `quorate init` or `quorate join`. You may edit it: configuration.md lists the keys.";
+/// The first line of the files into which `min_replicas = 1` was written for a single voter.
+pub(crate) const HEAD_WITH_MINIMUMS: &str =
+    "# Written by `quorate init` or `quorate join`. You may edit it; see configuration.md.";
+
 /// A node that has been admitted.
 pub struct NewNode<'a> {
     /// Its directory, as an absolute path.
@@ -47,7 +52,7 @@ impl NewNode<'_> {
             secrets: self.secrets.iter().cloned().chain([self.directory.to_owned()]).collect(),
             listen: self.listen,
             port_offset: self.port_offset,
-            min_replicas: shape.voters.min(2) as u8,
+            min_replicas: (shape.voters > 1).then_some(2),
             certificate: self.tls.server_table(),
             member: Map::new(),
         };
@@ -73,9 +78,7 @@ impl NewNode<'_> {
         let other = |(id, (member, admin))| json!({ "id": id, "member": member, "admin": admin });
         let others = voters.iter().map(|(id, (member, admin))| other((id, (member, admin))));
         file["members"] = others.chain([self.own_entry(set_up)]).collect();
-        let head =
-            "# Written by `quorate init` or `quorate join`. You may edit it; see configuration.md.";
-        Ok(format!("{head}\n{}", toml::to_string(&file)?))
+        Ok(format!("{HEAD}\n{}", toml::to_string(&file)?))
     }
 
     fn own_entry(&self, set_up: SetUp) -> Value {

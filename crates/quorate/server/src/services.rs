@@ -1,5 +1,7 @@
 //! The list of services.
 
+use std::any::Any;
+
 use quorate_admin::Web;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::service::NodeService;
@@ -28,6 +30,10 @@ macro_rules! services {
 
             pub(crate) fn all_mut(&mut self) -> Vec<&mut dyn NodeService> {
                 vec![$(&mut self.$name,)*]
+            }
+
+            pub(crate) fn into_tables(self) -> Vec<(&'static str, Box<dyn Any>)> {
+                vec![$((stringify!($name), Box::new(self.$name)),)*]
             }
         }
 

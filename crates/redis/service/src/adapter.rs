@@ -13,7 +13,8 @@ use quorate_runtime::users::{Credential, Users};
 use tokio::sync::oneshot;
 
 use super::connections::Connections;
-use super::replica::to_position;
+use super::refusals::Reported;
+use super::replica::{Settings, to_position};
 use super::status::Report;
 
 pub(super) struct RedisAdapter {
@@ -21,11 +22,13 @@ pub(super) struct RedisAdapter {
     connections: Connections,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     has_started: bool,
+    denials: Reported,
 }
 
 impl RedisAdapter {
     pub(super) fn new(config: Config, connections: Connections) -> Self {
-        Self { config, connections, catching_up: BTreeMap::new(), has_started: false }
+        let denials = Reported::default();
+        Self { config, connections, catching_up: BTreeMap::new(), has_started: false, denials }
     }
 }
 
@@ -41,6 +44,7 @@ impl ChainAdapter for RedisAdapter {
                 .values()
                 .for_each(|socket| socket.outbox.abort());
             self.catching_up.clear();
+            self.denials = Reported::default();
         }
         self.connections.output.report_room(&self.connections.sockets);
         Server::new(self.config.clone(), seed)
@@ -58,12 +62,25 @@ impl ChainAdapter for RedisAdapter {
     fn set_users(&mut self, users: &Users) {
         let mut accounts = Accounts::default();
         for login in users.logins() {
-            let Some(scope) = login.user.scope(super::CHAIN.name) else { continue };
             let Credential { id, token_sha256, .. } = login.credential();
+            let Some(scope) = login.user.scope(super::CHAIN.name) else {
+                accounts.add_outsider(&login.user.name, token_sha256);
+                continue;
+            };
             accounts.add(&login.user.name, (id, token_sha256), scope.into_parts().as_deref());
         }
         self.config.accounts = Some(accounts.clone());
         self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
+    }
+
+    fn set_limits(&mut self, replicas_min: usize, settings: &[u8]) {
+        let Ok(Settings { limits, .. }) = serde_json::from_slice(settings) else { return };
+        self.config.replicas_min = replicas_min;
+        self.config.limits = limits.of_server();
+        let Connections { output, sockets, .. } = &self.connections;
+        sockets.push(Request::Tune { replicas_min, limits: Box::new(self.config.limits) });
+        output.set_limit(limits.output_bytes as usize);
+        output.report_room(sockets);
     }
 
     fn refuse(&mut self, operation: Operation) {
@@ -124,6 +141,8 @@ impl ChainAdapter for RedisAdapter {
         let unsent_bytes = self.connections.output.enforce(&self.connections.sockets) as u64;
         let report =
             Report::new(now, replica, (unsent_bytes, self.connections.output.disconnected()));
-        serde_json::to_vec(&report).unwrap_or_default()
+        let has_users = self.config.accounts.is_some();
+        let denials = if has_users { self.denials.news(replica.service()) } else { Vec::new() };
+        serde_json::to_vec(&report.with(denials)).unwrap_or_default()
     }
 }

@@ -5,10 +5,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_runtime::chains::Durability;
-use quorate_runtime::config::ConfigError;
+use quorate_runtime::chains::{ChainLimits, Durability, LENGTH_MAX};
+use quorate_runtime::config::units::KIB;
+use quorate_runtime::config::{ConfigError, Setting};
 use quorate_runtime::tls::ClientTls;
 use serde::{Deserialize, Serialize};
+
+use super::replica::Settings;
 
 /// This node's settings for serving Redis clients.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -40,7 +43,7 @@ pub struct Config {
     /// 60.
     pub replace_after_seconds: Option<u64>,
     /// Writes are refused if fewer than this many replicas are serving. The default is 2, or 1 if
-    /// `replicas` is 1 or the cluster has only one member when the node starts.
+    /// `replicas` is 1, the cluster has only one member, or the second replica has yet to join.
     pub min_replicas: Option<usize>,
     /// The most memory for keys and values, in bytes. `CONFIG SET maxmemory` can only lower it. The
     /// default is 40 % of the service's share.
@@ -58,17 +61,26 @@ pub struct Config {
     pub tls: Option<ClientTls>,
 }
 
+quorate_runtime::settings!(Config {
+    durability: Setting::choice().at_restart(),
+    replicas: Setting::count(1).at_most(LENGTH_MAX as u64).at_once(),
+    min_replicas: Setting::count(1).at_most(LENGTH_MAX as u64).at_once(),
+    replace_after_seconds: Setting::seconds(1).at_most(365 * 86_400).at_once(),
+    maxmemory: Setting::bytes(64 * KIB).at_once(),
+    max_reply_bytes: Setting::bytes(64 * KIB).at_once(),
+    max_busy_seconds: Setting::seconds(1).at_once(),
+});
+
 impl Config {
-    pub(super) fn busy_max(&self) -> Duration {
-        Duration::from_secs(self.max_busy_seconds.unwrap_or(120))
-    }
-
-    pub(super) fn replace_after(&self) -> Duration {
-        Duration::from_secs(self.replace_after_seconds.unwrap_or(60))
-    }
-
-    pub(super) fn replicas_min(&self, members: usize) -> usize {
-        self.min_replicas.unwrap_or(if self.replicas == Some(1) { 1 } else { members.min(2) })
+    pub(super) fn chain_limits(&self, settings: &Settings) -> ChainLimits {
+        ChainLimits {
+            replicas_min: self.min_replicas,
+            length: self.replicas,
+            replace_after: Duration::from_secs(self.replace_after_seconds.unwrap_or(60)),
+            memory_bytes: settings.limits.memory_bytes,
+            busy_max: Duration::from_secs(self.max_busy_seconds.unwrap_or(120)),
+            settings: serde_json::to_vec(settings).unwrap_or_default(),
+        }
     }
 
     pub(super) fn read_password(&self) -> Result<Option<Vec<u8>>, ConfigError> {

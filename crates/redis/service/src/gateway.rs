@@ -41,7 +41,7 @@ pub(super) struct GatewaySetup {
     pub(super) ports: Vec<Port>,
     pub(super) tls: Option<Reloadable<rustls::ServerConfig>>,
     pub(super) guards: Guards,
-    pub(super) limits: ProcessLimits,
+    pub(super) limits: watch::Receiver<ProcessLimits>,
 }
 
 /// The control thread's handle to the gateway.
@@ -112,6 +112,7 @@ impl Parts {
 
 struct Driver {
     gateway: Gateway,
+    limits: watch::Receiver<ProcessLimits>,
     connections: Connections,
     waker: Arc<Notify>,
     connector: Connector,
@@ -133,7 +134,8 @@ impl Driver {
     fn new(
         Parts { setup, connector, route, placement, budgets, level, is_stopping }: Parts,
     ) -> Self {
-        let GatewaySetup { ports, tls, guards, limits } = setup;
+        let GatewaySetup { ports, tls, guards, limits: changes } = setup;
+        let limits = *changes.borrow();
         let meter = |name, unit, limit| budgets.meter(CHAIN.name, name, unit, limit);
         let clients = meter("gateway_clients", Unit::Descriptors, limits.clients);
         let limit = Some(Limit::metered(clients, TOO_MANY_CLIENTS));
@@ -147,6 +149,7 @@ impl Driver {
         let waker = Arc::<Notify>::default();
         Self {
             gateway: Gateway::new(config, connector.identity().node.0),
+            limits: changes,
             connections: Connections::new(ports, output_bytes, waker.clone()),
             waker,
             connector,
@@ -171,12 +174,22 @@ impl Driver {
                 () = self.waker.notified() => {}
                 () = sleep_until(deadline.unwrap_or(self.started).into()), if deadline.is_some() => {}
                 Ok(()) = self.route.changed() => self.follow_route(),
+                Ok(()) = self.limits.changed() => self.follow_limits(),
                 Ok(()) = self.is_stopping.changed() => self.connections.close_ports(),
             }
             // The other sockets that are ready add their input to this round.
             tokio::task::yield_now().await;
             self.round();
         }
+    }
+
+    fn follow_limits(&mut self) {
+        let bytes = self.limits.borrow().output_bytes;
+        self.gateway.set_reply_bytes(bytes as usize);
+        self.connections.output.set_limit(bytes as usize);
+        self.output.set_limit(bytes);
+        // The next round reports the new room.
+        self.reports_room = false;
     }
 
     /// The clients that are connected stay here when the node gets a replica.

@@ -30,7 +30,7 @@ const HARMLESS_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub(super) struct OutputBudget {
-    limit: usize,
+    limit: Cell<usize>,
     /// The unsent output at the last measurement, and what has been queued since.
     measured: Cell<usize>,
     added: Cell<usize>,
@@ -50,21 +50,26 @@ struct Readers {
 
 impl OutputBudget {
     pub(super) fn new(limit: usize) -> Self {
-        Self { limit, ..Self::default() }
+        Self { limit: limit.into(), ..Self::default() }
+    }
+
+    /// Changes the limit. It is enforced at the next measurement.
+    pub(super) fn set_limit(&self, limit: usize) {
+        self.limit.set(limit);
     }
 
     /// Counts output that has been queued.
     pub(super) fn add(&self, bytes: usize, sockets: &Sockets) {
         self.added.update(|added| added + bytes);
         self.unreported.update(|unreported| unreported + bytes);
-        if self.added.get() > self.limit / MEASURE_EVERY {
+        if self.added.get() > self.limit.get() / MEASURE_EVERY {
             self.enforce(sockets);
         }
     }
 
     /// Whether a client with this much unread output must read it before its next command.
     pub(super) fn must_pause(&self, backlog: usize) -> bool {
-        backlog >= UNREAD_BYTES_MAX || self.measured.get() >= self.limit / 2
+        backlog >= UNREAD_BYTES_MAX || self.measured.get() >= self.limit.get() / 2
     }
 
     /// Measures the output, and disconnects clients until the rest fits. Returns the unsent bytes.
@@ -72,11 +77,11 @@ impl OutputBudget {
         let open = sockets.open.borrow();
         let total = || open.values().map(|socket| socket.outbox.backlog()).sum::<usize>();
         let mut unsent = total();
-        if unsent > self.limit {
+        if unsent > self.limit.get() {
             open.values().for_each(|socket| socket.outbox.flush());
             unsent = total();
         }
-        while unsent > self.limit
+        while unsent > self.limit.get()
             && let Some((id, worst)) = open.iter().max_by_key(|(_, it)| it.outbox.backlog())
         {
             unsent -= worst.outbox.backlog();
@@ -91,7 +96,7 @@ impl OutputBudget {
         tracing::warn!(
             client = id.0,
             unread_bytes = socket.outbox.backlog(),
-            limit = self.limit,
+            limit = self.limit.get(),
             "disconnected a Redis client: all clients together have too much unread output; see `memory_bytes` of `[budget.redis]`"
         );
         socket.outbox.abort();
@@ -101,12 +106,13 @@ impl OutputBudget {
     /// Tells the server how much more output fits. Call this only between rounds.
     pub(super) fn report_room(&self, sockets: &Sockets) {
         self.unreported.set(0);
-        sockets.push(Request::Room((self.limit / 8 * 7).saturating_sub(self.enforce(sockets))));
+        sockets
+            .push(Request::Room((self.limit.get() / 8 * 7).saturating_sub(self.enforce(sockets))));
     }
 
     /// Reports the room if the server has used much of what it knows of.
     pub(super) fn report_new_room(&self, sockets: &Sockets) {
-        if self.unreported.get() > self.limit / MEASURE_EVERY {
+        if self.unreported.get() > self.limit.get() / MEASURE_EVERY {
             self.report_room(sockets);
         }
     }

@@ -25,7 +25,7 @@ pub(super) const PORTS: [(PortKind, &str); 2] =
     [(PortKind::Data, "Redis clients"), (PortKind::Sentinel, "Sentinel clients")];
 
 /// What the node has read from its configuration.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Settings {
     pub(super) node: u64,
     pub(super) client_address: String,
@@ -34,7 +34,6 @@ pub(super) struct Settings {
     pub(super) sentinel_password: Option<Vec<u8>>,
     pub(super) is_sentinel_open: bool,
     pub(super) shows_replica_role: bool,
-    pub(super) replicas_min: usize,
     pub(super) password: Option<Vec<u8>>,
     pub(super) has_users: bool,
     pub(super) allows_anonymous: bool,
@@ -69,7 +68,8 @@ fn start(context: ReplicaContext) -> io::Result<RedisAdapter> {
         ports.push((kind, Port::new(listener, who)?.with(options.clone())));
     }
     let output_bytes = settings.limits.output_bytes as usize;
-    let config = server_config(settings, context.marker);
+    let replicas_min = context.replicas_min;
+    let config = ServerConfig { replicas_min, ..server_config(settings, context.marker) };
     Ok(RedisAdapter::new(config, Connections::new(ports, output_bytes, context.waker)))
 }
 
@@ -93,7 +93,6 @@ fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
             client: settings.client_address,
             sentinel: settings.sentinel_address,
         },
-        replicas_min: settings.replicas_min,
         password: settings.password,
         accounts: settings.has_users.then(Default::default),
         allows_anonymous: settings.allows_anonymous,

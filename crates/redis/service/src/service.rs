@@ -1,5 +1,6 @@
 //! Plugs the Redis service into the node: opens its ports and starts its chain.
 
+use std::any::Any;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -9,34 +10,31 @@ use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind};
 use quorate_runtime::address::reachable;
-use quorate_runtime::budget::Weights;
+use quorate_runtime::budget::{Budgets, Weights};
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
-use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, LENGTH_MAX};
-use quorate_runtime::config::units::{self, KIB};
+use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::Port;
 use quorate_runtime::restore::read_snapshot;
-use quorate_runtime::service::{
-    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
-};
+use quorate_runtime::service::{Holding, LocalFuture, NodeService, OpenContext, Running, Start};
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
-use quorate_runtime::tls::{ClientCertificate, ClientTls};
+use quorate_runtime::tls::ClientTls;
 use quorate_runtime::users::GrantKind;
+use tokio::sync::watch;
 
 use super::gateway::{GatewayHandle, GatewaySetup};
 use super::limits::ProcessLimits;
 use super::replica::{PORTS, Settings};
-use super::status::Observer;
+use super::status::{Observer, meters};
 use crate::{Config, Status};
 
 /// The chain that holds the keyspace.
 pub const CHAIN: ChainName = ChainName { name: "redis", group: GroupId(4), lane: Lane(1) };
 
 const BACKUP_LANE: Lane = Lane(9);
-const YEAR_SECONDS: u64 = 365 * 86_400;
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
@@ -54,12 +52,11 @@ fn restore(
 }
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {
-    serde_json::json!({
+    node.with_min_replicas(serde_json::json!({
         "listen": node.port(6379),
         "sentinel_listen": node.port(26379),
-        "min_replicas": node.min_replicas,
         "tls": node.tls("want"),
-    })
+    }))
 }
 
 /// What the service adds to the admin port.
@@ -106,17 +103,33 @@ impl NodeService for Config {
         }
         let settings = settings(node, &config)?;
         Ok(Some(Box::new(move |node| {
+            let limits = watch::Sender::new(settings.limits);
             let gateway = GatewaySetup {
                 ports: ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?,
                 tls: tls.clone(),
                 guards: settings.guards(),
-                limits: settings.limits,
+                limits: limits.subscribe(),
             };
-            let (setup, observer) = chain_setup(node, &config, settings)?;
-            let setup = ChainSetup { ports, tls: config.tls.zip(tls), ..setup };
+            let observer = Observer::new(
+                &settings,
+                config.durability,
+                node.budgets,
+                node.users.refusals().clone(),
+            );
+            let setup = ChainSetup {
+                name: CHAIN,
+                command: "redis-replica",
+                durability: config.durability,
+                limits: config.chain_limits(&settings),
+                backup_lane: BACKUP_LANE,
+                descriptors: settings.limits.descriptors(),
+                ports,
+                tls: config.tls.zip(tls),
+            };
             let chain = Chain::start(node, setup, observer)?;
-            let gateway = GatewayHandle::start(node, &chain, gateway);
-            Ok(Box::new(RunningRedis(chain, gateway)))
+            let (gateway, budgets) =
+                (GatewayHandle::start(node, &chain, gateway), node.budgets.clone());
+            Ok(Box::new(RunningRedis { chain, gateway, settings, budgets, limits }))
         })))
     }
 
@@ -129,25 +142,11 @@ impl NodeService for Config {
     }
 
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
-        let sizes = [("maxmemory", self.maxmemory), ("max_reply_bytes", self.max_reply_bytes)];
-        units::check(
-            sizes.into_iter().flat_map(|(key, it)| Some(units::bytes(key, it?, 64 * KIB))),
-        )?;
         let mistake = match self {
-            Self { max_busy_seconds: Some(0), .. } => {
-                "`max_busy_seconds` of `[redis]` must be at least 1"
-            }
-            Self { min_replicas: Some(0), .. } => "`min_replicas` of `[redis]` must be at least 1",
-            Self { replicas: Some(count), .. } if !(1..=LENGTH_MAX).contains(count) => {
-                "`replicas` of `[redis]` must be between 1 and 15"
-            }
             Self { replicas: Some(count), min_replicas: Some(min), .. }
                 if *min > *count as usize =>
             {
                 "`min_replicas` of `[redis]` must not exceed `replicas`"
-            }
-            Self { replace_after_seconds: Some(0 | YEAR_SECONDS..), .. } => {
-                "`replace_after_seconds` of `[redis]` must be at least 1, and less than a year"
             }
             Self { listen: None, sentinel_listen: Some(_), .. } => {
                 "`sentinel_listen` of `[redis]` needs `listen`"
@@ -189,7 +188,7 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
     let advertise = |address| advertised(config, address, node.own);
     let [client_address, sentinel_address] =
         [config.listen, config.sentinel_listen].map(|it| it.map(advertise).unwrap_or_default());
-    let needs_certificate = |tls: &ClientTls| tls.client_certificate == ClientCertificate::Need;
+    let needs_certificate = |tls: &ClientTls| tls.client_certificate.is_needed();
     Ok(Settings {
         node: node.config.node,
         client_address,
@@ -200,7 +199,6 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
             .sentinel_allow_anonymous
             .unwrap_or(config.password_file.is_none() && !node.users.is_enforced()),
         shows_replica_role: config.report_replica_role,
-        replicas_min: 0,
         password: config.read_password()?,
         has_users: node.users.is_enforced(),
         allows_anonymous: config.allow_anonymous
@@ -212,49 +210,38 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
     })
 }
 
-/// Completes the settings with what the node's log says. The caller adds the ports.
-fn chain_setup(
-    node: &StartContext<'_>,
-    config: &Config,
+struct RunningRedis {
+    chain: Chain,
+    gateway: GatewayHandle,
     settings: Settings,
-) -> io::Result<(ChainSetup, Observer)> {
-    let replicas_min = config.replicas_min(node.roster.members.len());
-    let settings = Settings { replicas_min, ..settings };
-    let setup = ChainSetup {
-        name: CHAIN,
-        command: "redis-replica",
-        durability: config.durability,
-        replicas_min,
-        length: config.replicas,
-        replace_after: config.replace_after(),
-        backup_lane: BACKUP_LANE,
-        memory_bytes: settings.limits.memory_bytes,
-        descriptors: settings.limits.descriptors(),
-        busy_max: config.busy_max(),
-        ports: Vec::new(),
-        tls: None,
-        settings: serde_json::to_vec(&settings)?,
-    };
-    Ok((setup, Observer::new(&settings, config.durability, node.budgets)))
+    budgets: Budgets,
+    /// Tells the gateway the limits.
+    limits: watch::Sender<ProcessLimits>,
 }
 
-struct RunningRedis(Chain, GatewayHandle);
-
 impl Running for RunningRedis {
+    fn reconfigure(&self, table: &dyn Any) {
+        let Some(config) = table.downcast_ref::<Config>() else { return };
+        let limits = ProcessLimits::new(config, self.budgets.share(CHAIN.name));
+        meters(&self.budgets, &limits);
+        self.chain.set_limits(config.chain_limits(&Settings { limits, ..self.settings.clone() }));
+        self.limits.send_replace(limits);
+    }
+
     fn close(&self) {
-        self.1.close();
+        self.gateway.close();
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(self.1.flush())
+        Box::pin(self.gateway.flush())
     }
 
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
-        Box::pin(self.0.back_up(status))
+        Box::pin(self.chain.back_up(status))
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
-        let count = self.0.replicas_on(node);
+        let count = self.chain.replicas_on(node);
         Box::pin(async move { vec![Holding { what: "Redis replicas", count }] })
     }
 }

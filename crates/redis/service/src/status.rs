@@ -9,9 +9,12 @@ use quorate_redis::Server;
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus, RowStatus};
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus, ServiceStatus};
+use quorate_runtime::users::Refusals;
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;
+use super::limits::ProcessLimits;
+use super::refusals::Denied;
 use super::replica::Settings;
 
 /// The state of a node's chain replica.
@@ -107,7 +110,7 @@ struct Details {
 
 /// What the replica's process tells its node.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Report(Status, Details);
+pub(super) struct Report(Status, Details, #[serde(default)] Vec<Denied>);
 
 impl Report {
     pub(super) fn new(
@@ -158,15 +161,31 @@ impl Report {
             databases: stats.databases,
             calls: calls.collect(),
         };
-        Self(status, details)
+        Self(status, details, Vec::new())
     }
+
+    pub(super) fn with(self, denials: Vec<Denied>) -> Self {
+        Self(self.0, self.1, denials)
+    }
+}
+
+/// Returns the meters of data, clients, input and output, and sets their limits.
+pub(super) fn meters(budgets: &Budgets, limits: &ProcessLimits) -> [Meter; 4] {
+    let meter = |name, unit, limit| budgets.meter(CHAIN.name, name, unit, limit);
+    [
+        meter("data", Unit::Bytes, limits.data_bytes),
+        // The process has its own descriptors, so its clients take none of the node's.
+        meter("clients", Unit::Count, limits.clients),
+        meter("input", Unit::Bytes, limits.input_bytes),
+        meter("output", Unit::Bytes, limits.output_bytes),
+    ]
 }
 
 /// Keeps the process's last report in the node, and feeds the meters.
 pub(super) struct Observer {
     address: String,
     durability: Durability,
-    min_replicas: usize,
+    min_replicas: Cell<usize>,
     last: RefCell<Option<Status>>,
     data: Meter,
     clients: Meter,
@@ -174,22 +193,29 @@ pub(super) struct Observer {
     output: Meter,
     /// The refusals of `clients` and `output` in processes that have ended.
     earlier_refusals: Cell<[u64; 2]>,
+    /// Where the denials of the cluster's users go.
+    denials: Refusals,
 }
 
 impl Observer {
-    pub(super) fn new(settings: &Settings, durability: Durability, budgets: &Budgets) -> Self {
-        let meter = |name, unit, limit| budgets.meter(CHAIN.name, name, unit, limit);
+    pub(super) fn new(
+        settings: &Settings,
+        durability: Durability,
+        budgets: &Budgets,
+        denials: Refusals,
+    ) -> Self {
+        let [data, clients, input, output] = meters(budgets, &settings.limits);
         Self {
             address: settings.client_address.clone(),
             durability,
-            min_replicas: settings.replicas_min,
+            min_replicas: Cell::default(),
             last: RefCell::default(),
-            data: meter("data", Unit::Bytes, settings.limits.data_bytes),
-            // The process has its own descriptors, so its clients take none of the node's.
-            clients: meter("clients", Unit::Count, settings.limits.clients),
-            input: meter("input", Unit::Bytes, settings.limits.input_bytes),
-            output: meter("output", Unit::Bytes, settings.limits.output_bytes),
+            data,
+            clients,
+            input,
+            output,
             earlier_refusals: Cell::default(),
+            denials,
         }
     }
 
@@ -206,10 +232,15 @@ impl Observer {
 
 impl ChainObserver for Observer {
     fn receive(&self, report: &[u8]) {
-        let Ok(Report(status, details)) = serde_json::from_slice(report) else { return };
+        let Ok(Report(status, details, denials)) = serde_json::from_slice(report) else { return };
+        denials.iter().for_each(|denied| denied.record(&self.denials));
         let status = Status { details, ..status };
         self.feed_meters(&status);
         self.last.replace(Some(status));
+    }
+
+    fn set_replicas_min(&self, count: usize) {
+        self.min_replicas.set(count);
     }
 
     fn reset(&self) {
@@ -239,7 +270,7 @@ impl ChainObserver for Observer {
             row: row.clone(),
             address: self.address.clone(),
             durability: self.durability,
-            min_replicas: self.min_replicas,
+            min_replicas: self.min_replicas.get(),
             process: process.clone(),
             ..status
         });

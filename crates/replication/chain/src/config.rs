@@ -55,6 +55,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// Sets `writes_min`. A slow replica then stays unless as many others serve, and at least two.
+    pub fn set_writes_min(&mut self, count: usize) {
+        self.writes_min = count;
+        self.replicas_min = count.max(2);
+    }
+
     /// Returns default settings that suit replicas within a single data center.
     pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
         Self {

@@ -113,6 +113,7 @@ impl<S: Service> Process for Replica<S> {
             }
             Input::Requested(ChainRequest::Busy(member)) => self.member_is_busy(now, member),
             Input::Requested(ChainRequest::Upgrade) => self.is_upgraded = true,
+            Input::Requested(ChainRequest::WritesMin(count)) => self.config.set_writes_min(count),
             Input::Requested(ChainRequest::Assign(assignment)) => self.assignment = assignment,
             Input::Persisted { mark } => self.persisted(mark, out),
             Input::Snapshot(news) => self.snapshot_news(now, news, out),

@@ -29,6 +29,8 @@ pub enum ChainRequest<R> {
     Busy(NodeId),
     /// Every member of the cluster understands all messages of this build.
     Upgrade,
+    /// The head refuses writes while fewer replicas than this are serving.
+    WritesMin(usize),
     /// What the placement table says about the chain, or `None` if the chain has no row.
     Assign(Option<Assignment>),
 }

@@ -48,7 +48,7 @@ use crate::records::{self, Keeper};
 use crate::roles::Roles;
 use crate::settings::{self, Settings};
 use crate::timekeeping::{ClusterClock, Timekeeping};
-use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration};
+use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration, with_published};
 
 /// What a node runs. The caller has checked the configuration.
 pub struct Setup<'a> {
@@ -149,8 +149,10 @@ async fn run(
             restart.clone(),
         ));
     }
+    let (records, placement) = (opened.records.0.clone(), opened.known.watch());
     let (mut host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
-    (host.ports, host.settings) = (client_ports(setup), setup.cluster_settings.status.clone());
+    host.ports = client_ports(setup);
+    setup.cluster_settings.follow(&records, placement, services.clone(), host.settings.clone());
     notify_service_manager("READY=1");
     let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
     let stop = async {
@@ -296,6 +298,7 @@ fn start(
         members: known.clone(),
         inbox: inbox.clone(),
         certificates: opened.certificates,
+        users: opened.users.clone(),
         calls: calls.clone(),
         relay: Rc::default(),
     };
@@ -352,7 +355,11 @@ fn start(
         level.clone(),
     );
     let enrolment = Enrolment::start(config, data_dir, &reporter, &records, &roles);
-    let handlers = Handlers { roles: roles.clone().handler(), records: keeper.start(requests) };
+    let handlers = Handlers {
+        roles: roles.clone().handler(),
+        records: keeper.start(requests),
+        prepare: crate::calls::users::preparer(services.clone()),
+    };
     let calls = Calls::new(calls, reporter.clone(), handlers, &links, incarnation);
     let switch = Switch {
         is_worker: config.is_worker(),
@@ -361,9 +368,8 @@ fn start(
         level: level.clone(),
         configured: catalog.roster(&config.members),
     };
-    let mut registration =
-        registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
-    registration.published.extend(published);
+    let registration = registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
+    let registration = with_published(registration, published.subscribe());
     let refusals = calls.refusals.clone();
     groups.add(calls);
     groups.add(timekeeping);

@@ -1,8 +1,9 @@
-//! The settings that are set once for the whole cluster. They override the nodes' files, and each
-//! node takes them up when it starts. The runtime does not know their keys.
+//! The settings that are set once for the whole cluster. They override the nodes' files. A node takes
+//! up some while it runs, and the others when it starts. The runtime does not know their keys.
 //!
 //! All values are in one record, a JSON object, so that each change is checked against all others.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -10,13 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_roster::Placement;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::DataDir;
+use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::records::{ClusterRecords, RecordError, Records, Section};
+use quorate_runtime::service::Services;
 use quorate_runtime::status::SettingsStatus;
+use quorate_runtime::tasks::spawn_local;
 use serde_json::Value;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
+use crate::enrolment::Shape;
 use crate::records;
 
 const RECORD: &str = "config";
@@ -32,10 +38,36 @@ pub type Check = Arc<dyn Fn(&Values, &Values) -> Result<(), String> + Send + Syn
 /// What a node knows about these settings.
 #[derive(Clone)]
 pub struct Settings {
-    /// The values that the node runs with.
-    pub status: SettingsStatus,
     /// Judges a change.
     pub check: Check,
+    /// Derives what the running node must use.
+    pub update: Arc<dyn Fn(&Facts) -> Update + Send + Sync>,
+}
+
+/// What a node's settings depend on, besides its file.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Facts {
+    /// The cluster's values.
+    pub values: Values,
+    /// Whether `init --voters 1` has created the cluster.
+    pub began_alone: bool,
+    /// Whether the cluster is known to have only one voter.
+    pub has_one_voter: bool,
+}
+
+/// What a running node must use.
+pub struct Update {
+    /// The values that it runs with afterwards.
+    pub status: SettingsStatus,
+    /// Each service's name and table.
+    pub tables: Vec<(&'static str, Box<dyn Any>)>,
+}
+
+impl Facts {
+    fn new(records: &Records, has_one_voter: bool) -> Self {
+        let began_alone = Shape::read(records).is_ok_and(|shape| shape.voters == 1);
+        Self { values: read(records), began_alone, has_one_voter }
+    }
 }
 
 /// The cluster's values.
@@ -44,12 +76,12 @@ pub fn read(records: &Records) -> Values {
     record.and_then(|record| serde_json::from_slice(&record.value).ok()).unwrap_or_default()
 }
 
-/// The values that a stopped node has last seen. If its directory cannot be read, there are none;
+/// What a stopped node has last seen. If its directory cannot be read, there are no values;
 /// the node's start then reports the cause.
-pub fn stored(config: &NodeConfig) -> Values {
+pub fn stored(config: &NodeConfig) -> Facts {
     let data_dir = DataDir::open(&config.data_dir, NodeId(config.node)).ok();
     let records = data_dir.and_then(|it| records::load(&it.records(), false).ok());
-    records.map(|records| read(&records)).unwrap_or_default()
+    records.map(|records| Facts::new(&records, false)).unwrap_or_default()
 }
 
 /// Restarts a node that has just joined, if the cluster turns out to have settings. The node has
@@ -70,6 +102,40 @@ pub(crate) async fn adopt_first(records: ClusterRecords, file: PathBuf, restart:
 }
 
 impl Settings {
+    /// Gives the services their tables, at once and after each change, and keeps `status` true.
+    pub(crate) fn follow(
+        &self,
+        records: &ClusterRecords,
+        mut placement: PlacementWatch,
+        services: Services,
+        status: watch::Sender<SettingsStatus>,
+    ) {
+        let (update, mut records, mut known) = (self.update.clone(), records.watch(), None);
+        let mut take_up = move |records: &Records, placement: &Placement| {
+            let voters = placement.roster.members.values().filter(|member| member.votes);
+            let facts = Facts::new(records, voters.count() == 1);
+            if known.as_ref() == Some(&facts) {
+                return;
+            }
+            let update = update(known.insert(facts));
+            for (name, table) in &update.tables {
+                services.get(name).inspect(|service| service.reconfigure(&**table));
+            }
+            status.send_replace(update.status);
+        };
+        take_up(&records.borrow().clone(), &placement.borrow().clone());
+        spawn_local(async move {
+            loop {
+                tokio::select! {
+                    Ok(()) = records.changed() => {}
+                    Ok(()) = placement.changed() => {}
+                    else => return,
+                }
+                take_up(&records.borrow().clone(), &placement.borrow().clone());
+            }
+        });
+    }
+
     /// Applies all changes or none, and returns the new values. A null removes its key.
     pub async fn change(
         &self,

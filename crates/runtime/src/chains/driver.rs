@@ -49,6 +49,8 @@ const OOM_SCORE_ADJUSTMENT: &str = "800";
 pub struct ReplicaContext {
     /// The service's settings, as the node has passed them.
     pub settings: Vec<u8>,
+    /// The replicas that a write needs.
+    pub replicas_min: usize,
     /// The listeners that the node has bound, in the same order.
     pub listeners: Vec<TcpListener>,
     /// The TLS configuration for clients. It follows the node's reloads.
@@ -106,6 +108,7 @@ async fn run<F: ChainAdapter>(
         (commands.waker.clone(), start.credentials.connector(name.lane, tls.members.clone()));
     let context = ReplicaContext {
         settings: start.service.clone(),
+        replicas_min: start.replicas_min as usize,
         listeners: fds.map(TcpListener::from).collect(),
         tls: tls.clients.clone(),
         waker: waker.clone(),
@@ -167,8 +170,8 @@ fn confine(name: ChainName, start: &Start) -> io::Result<()> {
 }
 
 fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
-    let replicas_min = start.replicas_min as usize;
-    let defaults = Config::new(start.credentials.node, Incarnation::FOUNDER);
+    let mut defaults = Config::new(start.credentials.node, Incarnation::FOUNDER);
+    defaults.set_writes_min(start.replicas_min as usize);
     let part = |divisor: u64, most: usize| {
         ((start.memory_bytes / divisor) as usize).clamp(most / 16, most)
     };
@@ -177,8 +180,6 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
         name: name.name,
         group: name.group,
         replica: Config {
-            writes_min: replicas_min,
-            replicas_min: replicas_min.max(2),
             // A joining replica receives one message at a time. The messages must be large, or it
             // would never catch up while clients keep writing.
             append_bytes: part(128, 4 << 20),
@@ -327,6 +328,12 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
                 self.driver.env_mut().adapter.set_accepting(accepts && !self.is_drained);
             }
             NodeMessage::Users => self.driver.env_mut().adapter.set_users(&super::users::read(fd)),
+            NodeMessage::Limits(start) => {
+                let (env, replicas_min) = (self.driver.env_mut(), start.replicas_min as usize);
+                env.memory.get_mut().set_share(start.memory_bytes);
+                env.adapter.set_limits(replicas_min, &start.service);
+                self.driver.set_writes_min(replicas_min);
+            }
             NodeMessage::Level(level) => self.reach_level(level),
             NodeMessage::MemberIsBusy(member) => {
                 self.inbounds.get(&member).inspect(|inbound| inbound.record_arrival());

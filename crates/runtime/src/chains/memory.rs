@@ -34,6 +34,11 @@ impl MemoryLimit {
         Self { share, inherited, limit, loaded_at, trimming, sample_at }
     }
 
+    /// Changes the share. The next update raises the limit if that is necessary.
+    pub(super) fn set_share(&mut self, share: u64) {
+        self.share = share;
+    }
+
     /// Adapts the limit to the replica's state, and returns it.
     pub(super) fn update(&mut self, now: Time, replica: &Status, data_bytes: u64) -> Option<u64> {
         if self.sample_at <= now {

@@ -17,6 +17,7 @@
 //! | `placing` | node | follows the placement table, and runs the planner |
 //! | `proxy` | node | the replica's place in the node's event loop; notices between nodes |
 //! | `holdings` | node | whether the chain still needs a node |
+//! | `limits` | node | the settings that change while the chain runs |
 //! | `backups` | node | takes a snapshot, or fetches one |
 //! | `protocol` | both | the messages between the two |
 //! | `certificates`, `users` | both | pass certificates and users to the process |
@@ -34,6 +35,7 @@ mod driver;
 mod environment;
 mod gateways;
 mod holdings;
+mod limits;
 mod marker;
 mod memory;
 mod placing;
@@ -44,13 +46,13 @@ mod supervisor;
 mod users;
 mod watchdog;
 
+use std::cell::RefCell;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 
-use quorate_chain::{ChainKey, Published, Replica};
+use quorate_chain::{ChainKey, Replica};
 use quorate_contracts::{GroupId, Service, Time};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
@@ -71,6 +73,7 @@ use supervisor::{Supervisor, Task};
 
 pub use directory::Directory;
 pub use driver::{ReplicaContext, run_replica};
+pub use limits::ChainLimits;
 pub use marker::{Marker, Operation};
 pub use quorate_chain::{Durability, LENGTH_MAX};
 pub use route::ChainRoute;
@@ -105,6 +108,9 @@ pub trait ChainAdapter: 'static {
 
     /// Tells the service the cluster's users, if they are enforced.
     fn set_users(&mut self, users: &crate::users::Users);
+
+    /// Tells the service the replicas that a write needs, and its new settings.
+    fn set_limits(&mut self, replicas_min: usize, settings: &[u8]);
 
     /// Tells the service not to execute an operation, because a process has died of it.
     fn refuse(&mut self, operation: Operation);
@@ -146,6 +152,9 @@ pub trait ChainAdapter: 'static {
 pub trait ChainObserver {
     /// Takes what [`ChainAdapter::status`] has returned.
     fn receive(&self, status: &[u8]);
+
+    /// Takes the number of replicas that a write needs.
+    fn set_replicas_min(&self, count: usize);
 
     /// Forgets the status of a process that has ended.
     fn reset(&self);
@@ -190,40 +199,31 @@ pub struct ChainSetup {
     pub command: &'static str,
     /// When a write counts as durable.
     pub durability: Durability,
-    /// Writes are refused while fewer replicas are serving.
-    pub replicas_min: usize,
-    /// The chain's length, if this node's configuration sets one.
-    pub length: Option<u32>,
-    /// Another node replaces a replica that has been out of the chain for this long.
-    pub replace_after: Duration,
+    /// The settings that can change later.
+    pub limits: ChainLimits,
     /// The connections on which nodes without a replica fetch snapshots.
     pub backup_lane: Lane,
-    /// The memory of the process. The chain's buffers are sized to fit.
-    pub memory_bytes: u64,
     /// The process's limit of open files.
     pub descriptors: u64,
-    /// The process is restarted if one round of its event loop takes longer.
-    pub busy_max: Duration,
     /// The clients' ports. They stay open while the process restarts.
     pub ports: Vec<Port>,
     /// The ports' TLS settings, and the configuration that the node reloads from them.
     pub tls: Option<(ClientTls, Reloadable<ServerConfig>)>,
-    /// The service's settings, for [`ReplicaContext::settings`].
-    pub settings: Vec<u8>,
 }
 
 impl ChainSetup {
     fn start_order(&self, node: &StartContext<'_>) -> Start {
         let (storage, bytes) =
             (node.config.storage(), |path: &Path| path.as_os_str().as_bytes().to_vec());
+        let has_two_members = limits::has_two_members(node.roster, node.config.managed);
         Start {
             node_pid: std::process::id(),
             credentials: node.connector.credentials(),
             data_dir: bytes(node.data_dir.path()),
             disk_delay_file: node.config.disk_delay_file.as_deref().map(bytes),
             durability: self.durability as u32,
-            replicas_min: self.replicas_min as u64,
-            memory_bytes: self.memory_bytes,
+            replicas_min: self.limits.replicas_needed(has_two_members) as u64,
+            memory_bytes: self.limits.memory_bytes,
             descriptors: self.descriptors,
             digest_interval_ms: node.config.digest_interval().map(|it| it.as_millis() as u64),
             snapshot_log_bytes: node.config.snapshot_log_bytes,
@@ -231,7 +231,7 @@ impl ChainSetup {
             reserve_bytes: storage.reserve_bytes,
             free_bytes_min: storage.free_bytes_min,
             free_bytes_of_others: node.config.disk_reserve_bytes(),
-            service: self.settings.clone(),
+            service: self.limits.settings.clone(),
         }
     }
 }
@@ -254,9 +254,9 @@ impl Chain {
         let supervisor = Rc::new(Supervisor {
             name,
             arguments: [setup.command.to_owned()].into_iter().chain(log_arguments).collect(),
-            start: setup.start_order(node),
+            start: RefCell::new(setup.start_order(node)),
             lock: Rc::new(node.data_dir.share_lock()?),
-            busy_max: setup.busy_max,
+            limits: watch::Sender::new(setup.limits),
             views: node.views.clone(),
             directory: Directory::new(node.data_dir.path(), name),
             is_worker: node.is_worker(),
@@ -269,12 +269,6 @@ impl Chain {
         });
         let listeners = setup.ports.into_iter().map(|port| Rc::new(port.into_descriptor()));
         supervisor.state.borrow_mut().listeners = listeners.collect();
-        let (length_min, stored) = (setup.replicas_min as u32, supervisor.directory.stored());
-        node.published.extend(name.key().publish(Published {
-            length: setup.length,
-            length_min,
-            stored,
-        }));
         let backups = backups::open_lane(node, setup.backup_lane, supervisor.clone());
         let chain = Self { supervisor, backups };
         if let Some((tls, loaded)) = setup.tls {
@@ -283,7 +277,8 @@ impl Chain {
         if let Some((tls, loaded)) = node.config.member_tls.as_ref().zip(node.connector.tls()) {
             chain.share_certificates(Peers::Members, tls.as_server(), loaded)?;
         }
-        chain.add_proxy(node, setup.replace_after);
+        chain.follow_limits(node);
+        chain.add_proxy(node);
         chain.guard_removals(node);
         chain.connect(node);
         chain.follow_route();
@@ -327,7 +322,7 @@ impl Chain {
     }
 
     /// Passes the table's changes and the workers' notices to the node's event loop.
-    fn add_proxy(&self, node: &mut StartContext<'_>, replace_after: Duration) {
+    fn add_proxy(&self, node: &mut StartContext<'_>) {
         let supervisor = self.supervisor.clone();
         let (tasks, mut placement) = (supervisor.tasks.clone(), node.placement.clone());
         spawn_local(async move {
@@ -338,7 +333,7 @@ impl Chain {
         let tasks = supervisor.tasks.clone();
         let link =
             node.open_link(supervisor.name.group, move |event| tasks.push(Task::Link(event)));
-        let placing = Placing::new(node, supervisor.clone(), replace_after);
+        let placing = Placing::new(node, supervisor.clone());
         node.groups.add(Proxy { supervisor, placing, link, is_stopping: false });
     }
 

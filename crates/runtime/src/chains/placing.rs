@@ -38,11 +38,8 @@ pub(super) struct Placing {
 }
 
 impl Placing {
-    pub(super) fn new(
-        node: &StartContext<'_>,
-        supervisor: Rc<Supervisor>,
-        replace_after: Duration,
-    ) -> Self {
+    pub(super) fn new(node: &StartContext<'_>, supervisor: Rc<Supervisor>) -> Self {
+        let replace_after = supervisor.limits.borrow().replace_after;
         Self {
             node: node.node(),
             is_worker: node.is_worker(),
@@ -117,6 +114,7 @@ impl Placing {
         }
         let (view, mut reachable) = (views.latest(name.name), reachable());
         reachable.insert(self.node);
+        self.planner.set_replace_after(self.supervisor.limits.borrow().replace_after);
         if let Some(edit) = self.planner.plan(now, &placement, view.as_ref(), &reachable) {
             self.propose(edit);
         }

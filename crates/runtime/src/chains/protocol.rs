@@ -11,6 +11,7 @@ use quorate_clock::Reading;
 use quorate_contracts::{NodeId, wire_format};
 use quorate_views::{Ask, Change, ViewServerRequest, ViewUpdate};
 
+use super::ChainLimits;
 use super::certificates::Peers;
 use super::marker::Operation;
 use crate::members::Credentials;
@@ -20,6 +21,8 @@ pub(super) enum NodeMessage {
     /// Starts the replica. Only certificates and the time come earlier. The descriptors are the data directory's
     /// lock, the marker's memory and the listeners.
     Start(Box<Start>),
+    /// The settings, after [`Start::set_limits`] has changed them.
+    Limits(Box<Start>),
     /// Sets or renews certificates. The descriptors are copies of their files.
     Certificates(Peers),
     Update(ViewUpdate),
@@ -49,6 +52,7 @@ pub(super) enum NodeMessage {
 
 wire_format!(enum NodeMessage {
     20 => Gateway, 21 => Accept(accepts), 22 => Users, 23 => Time(reading),
+    24 => Limits(start),
     1 => Start(start), 2 => Certificates(peers), 3 => Update(update), 4 => Members(addresses),
     5 => Connection(member), 6 => Level(level), 7 => MemberIsBusy(member), 8 => Fatal(operation),
     9 => BackUp(number), 10 => Stop, 11 => Assign(assignment),
@@ -87,6 +91,16 @@ const DURABILITIES: [Durability; 3] =
     [Durability::Always, Durability::Everysec, Durability::Memory];
 
 impl Start {
+    /// Returns whether anything has changed.
+    pub(super) fn set_limits(&mut self, replicas_min: usize, limits: &ChainLimits) -> bool {
+        let new = (replicas_min as u64, limits.memory_bytes, &limits.settings);
+        let has_changed = (self.replicas_min, self.memory_bytes, &self.service) != new;
+        self.replicas_min = replicas_min as u64;
+        self.memory_bytes = limits.memory_bytes;
+        self.service.clone_from(&limits.settings);
+        has_changed
+    }
+
     pub(super) fn data_dir(&self) -> &Path {
         Path::new(OsStr::from_bytes(&self.data_dir))
     }

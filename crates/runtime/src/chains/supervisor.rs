@@ -23,7 +23,9 @@ use tokio::task::JoinSet;
 use super::certificates::Peers;
 use super::marker::{MarkerFile, Operation};
 use super::protocol::{MemberNotice, NodeMessage, Report, Start};
-use super::{ChainName, ChainObserver, ChainRoute, Directory, ProcessStatus, RowStatus};
+use super::{
+    ChainLimits, ChainName, ChainObserver, ChainRoute, Directory, ProcessStatus, RowStatus,
+};
 use crate::child::{Link, socket_pair};
 use crate::event_loop::RequestQueue;
 use crate::level::WORKERS;
@@ -57,10 +59,9 @@ pub(super) enum Task {
 pub(super) struct Supervisor {
     pub(super) name: ChainName,
     pub(super) arguments: Vec<String>,
-    pub(super) start: Start,
+    pub(super) start: RefCell<Start>,
     pub(super) lock: Rc<OwnedFd>,
-    /// A process that stays in one round for longer is killed.
-    pub(super) busy_max: Duration,
+    pub(super) limits: watch::Sender<ChainLimits>,
     pub(super) views: ViewService,
     pub(super) directory: Directory,
     pub(super) is_worker: bool,
@@ -364,7 +365,7 @@ impl Supervisor {
             link.send(&NodeMessage::Certificates(*peers), copies.clone());
         }
         let fds = [self.lock.clone(), marker].into_iter().chain(state.listeners.iter().cloned());
-        link.send(&NodeMessage::Start(Box::new(self.start.clone())), fds.collect());
+        link.send(&NodeMessage::Start(Box::new(self.start.borrow().clone())), fds.collect());
         state.users.iter().for_each(|file| link.send(&NodeMessage::Users, vec![file.clone()]));
         let known = [
             NodeMessage::Members(state.members.clone()),
@@ -385,6 +386,7 @@ impl Supervisor {
     /// Returns a reason if the process must end.
     fn handle(&self, report: Report, fd: Option<OwnedFd>) -> Option<String> {
         let name = self.name.name;
+        let busy_max = self.limits.borrow().busy_max;
         match report {
             Report::Ask(ask) => self.views.forward(name, ViewServerRequest::Ask(ask)),
             Report::Change(change) => self.views.forward(name, ViewServerRequest::Change(change)),
@@ -392,8 +394,8 @@ impl Supervisor {
                 self.state.borrow_mut().process.memory_limit_bytes = memory_limit;
                 self.observer.receive(&status);
             }
-            Report::LongRound { millis, .. } if Duration::from_millis(millis) > self.busy_max => {
-                let seconds = self.busy_max.as_secs();
+            Report::LongRound { millis, .. } if Duration::from_millis(millis) > busy_max => {
+                let seconds = busy_max.as_secs();
                 return Some(format!(
                     "it was killed after {seconds} s in one step (`max_busy_seconds` of `[{name}]`)"
                 ));

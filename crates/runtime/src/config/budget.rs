@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConfigError, units};
+use super::{ConfigError, Setting};
 
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
 const DESCRIPTORS_MIN: u64 = 192;
@@ -98,15 +98,16 @@ impl ShareConfig {
     }
 
     fn check(self, table: &str, memory_min: u64, descriptors_min: u64) -> Result<(), ConfigError> {
-        if self.descriptors.is_some_and(|count| count < descriptors_min) {
-            return Err(invalid(
-                table,
-                format!("`descriptors` must be at least {descriptors_min}"),
-            ));
-        }
-        let memory = self.memory_bytes.map(|it| units::bytes("memory_bytes", it, memory_min));
-        let disk = self.disk_bytes.map(|it| units::bytes("disk_bytes", it, SHARE_BYTES_MIN));
-        units::check(memory.into_iter().chain(disk)).map_err(|error| invalid(table, error))
+        let ranges = [
+            Setting::bytes(memory_min),
+            Setting::count(descriptors_min),
+            Setting::bytes(SHARE_BYTES_MIN),
+        ];
+        let mut set = self.values().into_iter().zip(ranges);
+        set.try_for_each(|((key, value), range)| {
+            value.map_or(Ok(()), |it| range.named(key).check(it))
+        })
+        .map_err(|cause| invalid(table, cause))
     }
 }
 

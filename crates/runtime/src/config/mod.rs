@@ -3,6 +3,7 @@
 mod budget;
 mod members;
 mod replacement;
+mod setting;
 mod tokens;
 pub mod units;
 
@@ -18,10 +19,12 @@ use thiserror::Error;
 use crate::disk::DataDir;
 use crate::tls::{self, CertificateUse, ClientTls, MemberTls, TlsError};
 use crate::traces;
+use units::KIB;
 
 pub use budget::{BudgetConfig, ShareConfig};
 pub use members::MemberAddress;
 pub use replacement::ReplaceDeadVoters;
+pub use setting::{Applies, Setting, SettingsTable};
 pub use tokens::{AdminAccess, Caller, Role, Tokens, token_line};
 
 const SECRET_BYTES_MIN: usize = 16;
@@ -55,6 +58,10 @@ pub struct NodeConfig {
     /// Whether the wildcard `0.0.0.0` includes IPv6, as it does in a `zoo.cfg`. This has no key.
     #[serde(skip)]
     pub is_dual_stack: bool,
+    /// Whether an `init` or `join` that wrote `min_replicas` into every file made this one. This has
+    /// no key.
+    #[serde(skip)]
+    pub has_generated_minimums: bool,
     /// Mutual TLS between members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_tls: Option<MemberTls>,
@@ -148,6 +155,20 @@ pub struct NodeConfig {
     pub idle_groups: u64,
 }
 
+crate::settings!(NodeConfig {
+    heartbeat_ms: Setting::ms(5).at_restart(),
+    election_timeout_min_ms: Setting::ms(10).at_restart(),
+    election_timeout_max_ms: Setting::ms(10).at_restart(),
+    hibernate_after_ms: Setting::ms(100).or_zero().at_restart(),
+    digest_interval_ms: Setting::ms(100).or_zero().at_restart(),
+    replace_dead_voters: Setting::ms(1_000).or_zero().at_once(),
+    snapshot_log_bytes: Setting::bytes(4 * KIB).at_restart(),
+    shutdown_grace_ms: Setting::ms(1_000).or_zero(),
+    segment_bytes: Setting::bytes(64 * KIB),
+    log_reserve_bytes: Setting::bytes(RESERVE_BYTES_MIN),
+    disk_free_bytes_min: Setting::bytes(64 * KIB).or_zero(),
+});
+
 /// Who can edit data on the dashboard (`dashboard_edits`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -197,6 +218,7 @@ impl Default for NodeConfig {
             may_become_voter: true,
             replace_dead_voters: ReplaceDeadVoters::Enabled(false),
             is_dual_stack: false,
+            has_generated_minimums: false,
             member_tls: None,
             member_secret_file: None,
             metrics: None,
@@ -305,12 +327,9 @@ impl NodeConfig {
             );
         }
         self.members.iter().try_for_each(MemberAddress::check)?;
-        units::check(units::of_node(self))?;
+        self.check_ranges()?;
         self.check_administrators()?;
         self.member_secret()?;
-        if self.log_reserve_bytes < RESERVE_BYTES_MIN {
-            return invalid(format!("`log_reserve_bytes` must be {RESERVE_BYTES_MIN} or more"));
-        }
         if let Some(TracingConfig { otlp, share }) = &self.tracing {
             if let Err(cause) = traces::collector(otlp) {
                 return invalid(format!("`otlp` of `tracing` is {otlp:?}: {cause}"));
@@ -319,7 +338,7 @@ impl NodeConfig {
                 return invalid("`share` of `tracing` must be between 0 and 1".to_string());
             }
         }
-        if self.election_timeout_min_ms < 2 * self.heartbeat_ms
+        if self.election_timeout_min_ms / 2 < self.heartbeat_ms
             || self.election_timeout_max_ms <= self.election_timeout_min_ms
         {
             let what = "`election_timeout_min_ms` must be at least twice `heartbeat_ms`, and \

@@ -32,7 +32,7 @@ impl ReplaceDeadVoters {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{NodeConfig, units};
+    use crate::config::{NodeConfig, SettingsTable};
 
     #[test]
     fn the_value_is_a_switch_or_a_delay() {
@@ -42,10 +42,10 @@ mod tests {
             ("replace_dead_voters = true", Ok(Some(600))),
             ("replace_dead_voters = 30000", Ok(Some(30))),
             ("replace_dead_voters = 600", Err(())),
-            ("replace_dead_voters = \"10m\"", Err(())),
+            ("replace_dead_voters = \"soon\"", Err(())),
         ] {
             let found = toml::from_str::<NodeConfig>(line).map_err(drop).and_then(|config| {
-                units::check(units::of_node(&config)).map_err(drop)?;
+                config.check_ranges().map_err(drop)?;
                 Ok(config.replace_dead_voters.delay().map(|delay| delay.as_secs()))
             });
             assert_eq!(found, expected, "{line}");

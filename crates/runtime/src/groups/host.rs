@@ -16,7 +16,7 @@ use quorate_contracts::{DiskSpace, GroupId, NodeId, SnapshotInput, Time};
 use quorate_node::{Event, Node};
 use quorate_roster::Roster;
 use quorate_storage::{Completion, Storage, StorageEvent};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::group::SendOrder;
@@ -61,8 +61,8 @@ pub struct Host {
     budgets: Budgets,
     /// Where the node serves clients.
     pub ports: BTreeMap<String, ClientPort>,
-    /// The values that the node has started with.
-    pub settings: SettingsStatus,
+    /// The values that the node runs with.
+    pub settings: watch::Sender<SettingsStatus>,
     uptime: Uptime,
     now: Time,
     second_at: Time,
@@ -165,7 +165,7 @@ impl Host {
             second_at: Time::ZERO,
             answers: 0,
             ports: BTreeMap::new(),
-            settings: SettingsStatus::default(),
+            settings: watch::Sender::default(),
             cluster_level: 0,
             failure: None,
         }
@@ -349,7 +349,7 @@ impl Host {
             build_level: crate::status::BUILD_LEVEL,
             cluster_level: self.cluster_level,
             ports: self.ports.clone(),
-            settings: self.settings.clone(),
+            settings: self.settings.borrow().clone(),
             rejections: self.shared.members.rejections(),
             unix_ms: wall_ms(),
             uptime_ms: self.now.since(Time::ZERO).as_millis() as u64,

@@ -78,8 +78,8 @@ pub struct StartContext<'a> {
     pub views: ViewService,
     /// The handles that a service offers to the services that start after it, found by their type.
     pub exports: hyper::http::Extensions,
-    /// What the services add to this node's row in the placement table.
-    pub published: std::collections::BTreeMap<String, String>,
+    /// What the services add to this node's row in the placement table. They may change it later.
+    pub published: tokio::sync::watch::Sender<std::collections::BTreeMap<String, String>>,
     /// The lanes that services have opened.
     pub lanes: Lanes,
     /// The links between workers and voters.

@@ -1,6 +1,7 @@
 //! What a service implements. [`NodeService`] is a configured service, whether or not it is enabled.
 //! [`Running`] represents a service that has started.
 
+use std::any::Any;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -9,14 +10,14 @@ use quorate_contracts::NodeId;
 use serde_json::Value;
 
 use super::{LocalFuture, OpenContext, Start};
-use crate::config::{ConfigError, MemberAddress, NodeConfig};
+use crate::config::{ConfigError, MemberAddress, NodeConfig, SettingsTable};
 use crate::edits::{Author, PendingEdit};
 use crate::error::ServeError;
 use crate::status::{ClientPort, Metrics, NodeStatus};
 use crate::tls::ClientTls;
 
 /// A configured service. The type of the service's configuration table implements this trait.
-pub trait NodeService {
+pub trait NodeService: SettingsTable {
     /// Opens the service's ports. Returns the function that starts it, or `None` if it is disabled.
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError>;
 
@@ -30,7 +31,7 @@ pub trait NodeService {
         Vec::new()
     }
 
-    /// Validates the settings.
+    /// Validates the settings, apart from their declared ranges.
     fn check(&self, _: &NodeConfig) -> Result<(), ConfigError> {
         Ok(())
     }
@@ -56,6 +57,9 @@ pub struct Holding {
 
 /// A service that has started.
 pub trait Running {
+    /// Takes up the settings that apply at once. `table` is the service's [`NodeService`].
+    fn reconfigure(&self, _table: &dyn Any) {}
+
     /// Stops accepting connections, and tells connected clients that the node is shutting down.
     fn close(&self) {}
 

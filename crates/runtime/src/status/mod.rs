@@ -2,6 +2,7 @@
 
 mod clock;
 mod digests;
+mod expiry;
 mod metrics;
 mod sections;
 mod stats;
@@ -24,6 +25,7 @@ use crate::traces::SpanCounts;
 pub use clock::{ClockStatus, TimeSource};
 pub use digests::DigestStatus;
 pub(crate) use digests::log_alarm;
+pub use expiry::{Expiry, Holder};
 pub use metrics::Metrics;
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
@@ -123,6 +125,9 @@ pub struct NodeStatus<S = Sections> {
     /// The status of each certificate that the node uses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateStatus>,
+    /// The certificates that expire soon unless somebody acts, the earliest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub expiries: Vec<Expiry>,
     /// Counters of exported spans, if tracing is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spans: Option<SpanCounts>,
@@ -139,8 +144,8 @@ pub struct NodeStatus<S = Sections> {
     pub views: Vec<ViewStatus>,
 }
 
-/// The values that a node has started with, by key. A key that is in neither map has its default.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// The values that a node runs with, by key. A key that is in no map has its default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SettingsStatus {
     /// The values of `quorate config set`.
@@ -149,7 +154,13 @@ pub struct SettingsStatus {
     /// The values in the node's file. Those of the cluster override them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub from_file: BTreeMap<String, serde_json::Value>,
-    /// Why the node has started without the cluster's values, if it has.
+    /// The defaults that differ because of the number of voters.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub from_voters: BTreeMap<String, serde_json::Value>,
+    /// Whether the node takes up values while it runs. Older builds need a restart for all.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_live: bool,
+    /// Why the node does not use the cluster's newest values, if it does not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }

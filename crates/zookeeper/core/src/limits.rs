@@ -46,7 +46,7 @@ impl Limit {
 }
 
 /// The value of each [`Limit`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     /// See [`Limit::Data`].
     pub data_bytes: u64,

@@ -78,6 +78,7 @@ impl Meters {
                 );
             }
             meter.set(used);
+            meter.set_limit(max);
             meter.set_refusals(refusals);
         }
     }

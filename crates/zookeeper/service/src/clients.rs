@@ -5,6 +5,9 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -16,18 +19,16 @@ use quorate_runtime::net::{
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::subject;
-use quorate_runtime::users::{AuditEntry, Login, MEMBERS, UserWatch};
-use quorate_zk::server::{ClientRequest, ConnectionId, Rights};
+use quorate_runtime::users::{Lobby, UserWatch};
+use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
-use quorate_zk::wire::opcode;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::budget::Budget;
+use super::users::{GRANT, Visitor};
 use crate::{Config, DESCRIPTOR};
 
-/// The grant that admits a user of the cluster.
-pub(crate) const GRANT: &str = "zookeeper";
 /// The size of each read. A connection buffers at most this much input in addition to one packet.
 const READ_BYTES: usize = 16 << 10;
 /// How long a large packet may wait for the memory that other clients' packets hold.
@@ -60,6 +61,7 @@ pub(crate) struct Client {
     pub(super) outbox: Rc<Outbox>,
     switch: Rc<ReadSwitch>,
     lingering: Meter,
+    pub(super) visitor: Option<Rc<Visitor>>,
 }
 
 /// Pauses and resumes reading from a connection.
@@ -106,7 +108,8 @@ impl Client {
 /// The limits that apply outside the group.
 #[derive(Clone)]
 pub(crate) struct ClientLimits {
-    packet_bytes_max: usize,
+    /// Open connections follow a change.
+    pub(crate) packet_bytes_max: Arc<AtomicUsize>,
     backlog_bytes_max: usize,
     /// A connection reads this much before it lets the group see its requests, and pause it.
     turn_bytes: usize,
@@ -121,7 +124,7 @@ impl ClientLimits {
         let bytes = budget.request_bytes;
         let requests = budgets.meter(DESCRIPTOR.name, "requests", Unit::Bytes, bytes);
         Self {
-            packet_bytes_max: config.packet_bytes_max,
+            packet_bytes_max: Arc::new(config.packet_bytes_max.into()),
             backlog_bytes_max: config.client_backlog_bytes_max,
             turn_bytes: (bytes as usize / 512).max(READ_BYTES),
             requests: ClientMemory::new(requests, "`request_bytes_max` of `[zookeeper]`"),
@@ -137,6 +140,7 @@ pub(crate) struct Dispatcher {
     queues: Vec<Remote<RequestQueue<GroupMessage>>>,
     last_id: Cell<u64>,
     users: Option<UserWatch>,
+    lobby: Lobby,
 }
 
 impl Dispatcher {
@@ -144,26 +148,31 @@ impl Dispatcher {
         limits: ClientLimits,
         queues: Vec<Remote<RequestQueue<GroupMessage>>>,
         users: &UserWatch,
+        lobby: Lobby,
     ) -> Self {
         let users = users.is_enforced().then(|| users.clone());
-        Self { limits, queues, last_id: Cell::default(), users }
+        Self { limits, queues, last_id: Cell::default(), users, lobby }
     }
 
-    pub(crate) fn dispatch(&self, accepted: Accepted) {
+    pub(crate) fn dispatch(&self, accepted: Accepted, is_encrypted: bool) {
         self.last_id.update(|id| id + 1);
         let (connection, limits) = (ConnectionId(self.last_id.get()), self.limits.clone());
-        let users = self.users.clone();
+        let users = self.users.clone().map(|users| (users, self.lobby.clone()));
         self.queues[thread_of(connection, self.queues.len())].run(move |queue| {
             let mut new = NewConnection { connection, limits, queue: queue.clone(), user: None };
             spawn_local(async move {
                 let peer = accepted.peer;
                 let Some((channel, _slot)) = accepted.into_channel().await else { return };
-                if let Some(users) = users {
+                if let Some((users, lobby)) = users {
                     let certificate = channel.peer_certificate();
-                    let Some(login) = users.admit(certificate.as_deref(), GRANT, peer) else {
-                        return;
-                    };
-                    new.user = Some(Box::new(Admitted { users, login, peer }));
+                    let entry = users.admit(
+                        certificate.as_deref(),
+                        GRANT,
+                        peer,
+                        is_encrypted.then_some(&lobby),
+                    );
+                    let Some(entry) = entry else { return };
+                    new.user = Some(Rc::new(Visitor::new(users, peer, entry)));
                 }
                 new.serve(channel, peer).await;
             });
@@ -181,42 +190,14 @@ struct NewConnection {
     connection: ConnectionId,
     limits: ClientLimits,
     queue: Rc<RequestQueue<GroupMessage>>,
-    user: Option<Box<Admitted>>,
-}
-
-/// A client that is a user of the cluster.
-struct Admitted {
-    users: UserWatch,
-    login: Login,
-    peer: SocketAddr,
-}
-
-impl Admitted {
-    fn rights(&self) -> Rights {
-        let user = &self.login.user;
-        let subtrees = user.scope(GRANT).map_or(Some(Vec::new()), |scope| scope.into_parts());
-        Rights { subtrees, may_change_members: user.has(MEMBERS) }
-    }
-
-    /// Records a request to change the members.
-    fn audit(&self, packet: &[u8]) {
-        if packet.get(4..8) == Some(&opcode::RECONFIG.to_be_bytes()) && self.login.user.has(MEMBERS)
-        {
-            drop(self.users.audit().record(AuditEntry {
-                user: self.login.user.name.clone(),
-                from: Some(self.peer),
-                action: "ZooKeeper reconfig".into(),
-                outcome: "requested".into(),
-            }));
-        }
-    }
+    user: Option<Rc<Visitor>>,
 }
 
 impl NewConnection {
-    /// Completes when the client's user has lost the rights that the connection has.
-    async fn revoked(&self) {
+    /// Completes when the client may not go on using the connection.
+    async fn dismissed(&self) {
         match &self.user {
-            Some(it) => Box::pin(it.users.revoked(&it.login, &[GRANT, MEMBERS])).await,
+            Some(visitor) => Box::pin(visitor.dismissed()).await,
             None => std::future::pending().await,
         }
     }
@@ -230,13 +211,14 @@ impl NewConnection {
         let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
         let switch = Rc::new(ReadSwitch::default());
         let lingering = self.limits.lingering.clone();
-        let client = Client { outbox: outbox.clone(), switch: switch.clone(), lingering };
+        let visitor = self.user.clone();
+        let client = Client { outbox: outbox.clone(), switch: switch.clone(), lingering, visitor };
         self.queue.push(GroupMessage::Connected { connection, client });
         let (peer, port) = (peer.ip(), peer.port());
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
         self.queue.push(GroupMessage::Request(opened));
-        if let Some(rights) = self.user.as_ref().map(|user| Box::new(user.rights())) {
-            self.queue.push(GroupMessage::Request(ClientRequest::Confined { connection, rights }));
+        if let Some(visitor) = &self.user {
+            self.queue.push(GroupMessage::Request(visitor.confine(connection)));
         }
 
         let eviction = Eviction::new(outbox.progress());
@@ -244,7 +226,7 @@ impl NewConnection {
             end = self.read(&channel, &switch, &eviction) => end,
             () = eviction.wait() => End::Broken,
             () = self.report_reading(&outbox, &switch) => End::Broken,
-            () = self.revoked() => End::Broken,
+            () = self.dismissed() => End::Broken,
             () = outbox.ended() => End::Broken,
         };
         if end == End::HalfClosed {
@@ -296,7 +278,7 @@ impl NewConnection {
     ) -> bool {
         let ClientLimits { requests, packet_bytes_max, .. } = &self.limits;
         // Packets that can need more than half of the memory could deadlock if they grew in steps.
-        let may_grow = 4 * *packet_bytes_max as u64 <= requests.limit();
+        let may_grow = packet_bytes_max.load(Relaxed) as u64 <= requests.limit() / 4;
         let step = 4 * buffer.len().max(READ_BYTES);
         let bytes = if may_grow { packet_bytes.min(step) } else { packet_bytes };
         let mut grown = pin!(requests.grow(memory, 2 * bytes, 2 * packet_bytes, MEMORY_WAIT_MAX));
@@ -314,7 +296,7 @@ impl NewConnection {
 
     /// Reads packets until EOF, an error or a malformed packet.
     async fn read(&self, channel: &Channel, switch: &ReadSwitch, eviction: &Eviction) -> End {
-        let mut framer = Framer::new(self.limits.packet_bytes_max);
+        let mut framer = Framer::new(self.limits.packet_bytes_max.load(Relaxed));
         let mut buffer = BytesMut::new();
         // Check for buffered data, because the first request may have arrived together with the end
         // of the TLS handshake.
@@ -334,7 +316,9 @@ impl NewConnection {
             let needs_room = large.is_none() || buffer.len() == buffer.capacity();
             let awaited = Framer::awaited_bytes(&buffer).filter(|_| needs_room);
             if let Some(bytes) = awaited.filter(|bytes| *bytes > LARGE_PACKET_BYTES) {
-                if !Box::pin(self.make_room(bytes, &mut buffer, &mut large)).await {
+                if self.user.as_ref().is_some_and(|visitor| visitor.is_anonymous())
+                    || !Box::pin(self.make_room(bytes, &mut buffer, &mut large)).await
+                {
                     return End::Broken;
                 }
                 large.iter_mut().for_each(|reserved| reserved.await_client(eviction));
@@ -363,6 +347,7 @@ impl NewConnection {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return End::HalfClosed,
                 Err(_) => return End::Broken,
             }
+            framer.set_limit(self.limits.packet_bytes_max.load(Relaxed));
             if !self.take_packets(&mut framer, &mut buffer, &mut large) {
                 return End::Broken;
             }
@@ -392,7 +377,11 @@ impl NewConnection {
                         packet = reserved.attach(packet);
                         *buffer = BytesMut::from(&buffer[..]);
                     }
-                    self.user.iter().for_each(|user| user.audit(&packet));
+                    if let Some(login) =
+                        self.user.as_ref().and_then(|it| it.inspect(connection, &packet))
+                    {
+                        self.queue.push(GroupMessage::Request(login));
+                    }
                     ClientRequest::Packet { connection, packet }
                 }
                 Ok(Some(Frame::FourLetterWord(word))) => {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::config::units::{KIB, Setting, bytes, ms};
-use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::config::units::{KIB, MIB};
+use quorate_runtime::config::{ConfigError, NodeConfig, Setting};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::first_request;
 use quorate_runtime::tls::ClientTls;
 use quorate_zk::limits::Limits;
-use quorate_zk::server::{OpenWords, ServerConfig};
+use quorate_zk::server::{OpenWords, ServerConfig, Tuning};
 use quorate_zk::wire::framing::PACKET_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +80,24 @@ pub struct Config {
     pub request_work_ms_max: u64,
 }
 
+quorate_runtime::settings!(Config {
+    session_timeout_min_ms: Setting::ms(0).at_once(),
+    session_timeout_max_ms: Setting::ms(1_000).at_once(),
+    linearizable_reads: Setting::choice().at_restart(),
+    read_only_mode: Setting::choice().at_restart(),
+    container_check_ms: Setting::ms(10).at_once(),
+    packet_bytes_max: Setting::bytes(KIB).at_once(),
+    listing_bytes_max: Setting::bytes(KIB).or_zero().at_once(),
+    data_bytes_max: Setting::bytes(64 * KIB).or_zero().at_once(),
+    sessions_max: Setting::count(0).at_once(),
+    ephemerals_per_session_max: Setting::count(0).at_once(),
+    request_work_ms_max: Setting::ms(20).at_once(),
+    client_backlog_bytes_max: Setting::bytes(4 * KIB),
+    watch_bytes_max: Setting::bytes(64 * KIB).or_zero(),
+    reply_bytes_max: Setting::bytes(MIB).or_zero(),
+    request_bytes_max: Setting::bytes(MIB).or_zero(),
+});
+
 /// Maps each top-level configuration alias to the corresponding key in this table.
 pub(super) const ALIASES: [(&str, &str); 17] = [
     ("session_timeout_min_ms", "session_timeout_min_ms"),
@@ -133,21 +151,16 @@ impl Default for Config {
 }
 
 impl Config {
-    pub(super) fn sizes(&self) -> [Setting; 10] {
-        let (packet, listing) = (self.packet_bytes_max as u64, self.listing_bytes_max as u64);
-        let backlog = self.client_backlog_bytes_max as u64;
-        [
-            ms("session_timeout_max_ms", self.session_timeout_max_ms.into(), 1_000),
-            ms("container_check_ms", self.container_check_ms, 10),
-            bytes("packet_bytes_max", packet, KIB),
-            bytes("listing_bytes_max", listing, KIB).or_zero(),
-            bytes("client_backlog_bytes_max", backlog, 4 * KIB),
-            bytes("data_bytes_max", self.data_bytes_max, 64 * KIB).or_zero(),
-            bytes("watch_bytes_max", self.watch_bytes_max, 64 * KIB).or_zero(),
-            bytes("reply_bytes_max", self.reply_bytes_max, KIB * KIB).or_zero(),
-            bytes("request_bytes_max", self.request_bytes_max, KIB * KIB).or_zero(),
-            ms("request_work_ms_max", self.request_work_ms_max, 20),
-        ]
+    /// The server's settings that can change while it runs.
+    pub(super) fn tuning(&self, node: &NodeConfig, budget: &Budget) -> Tuning {
+        Tuning {
+            session_timeout_min_ms: self.session_timeout_min_ms,
+            session_timeout_max_ms: self.session_timeout_max_ms,
+            listing_bytes_max: self.listing_bytes_max,
+            limits: budget.limits,
+            reap_interval: Duration::from_millis(self.container_check_ms),
+            conf: conf(node, self),
+        }
     }
 
     /// The allowed four-letter words.
@@ -167,8 +180,7 @@ impl Config {
         budget: &Budget,
     ) -> Result<ServerConfig, ServeError> {
         let mut server = ServerConfig::new(NodeId(node.node), first_request()?);
-        server.session_timeout_min_ms = self.session_timeout_min_ms;
-        server.session_timeout_max_ms = self.session_timeout_max_ms;
+        server.tune(self.tuning(node, budget));
         server.super_digest.clone_from(&self.super_digest);
         server.sasl_passwords.clone_from(&self.sasl_passwords);
         server.sasl_super_user.clone_from(&self.sasl_super_user);
@@ -188,16 +200,12 @@ impl Config {
         server.reconfig_enabled = self.reconfig_enabled;
         server.linearizable_reads = self.linearizable_reads;
         server.read_only_mode = self.read_only_mode;
-        server.reap_interval = Duration::from_millis(self.container_check_ms);
         server.connections_per_address_max = self.connections_per_address_max;
         server.unread_bytes_max = self.client_backlog_bytes_max;
-        server.listing_bytes_max = self.listing_bytes_max;
-        server.limits = budget.limits;
         let waiting_bytes = budget.request_bytes as usize;
         server.bytes_in_flight_total_max = server.bytes_in_flight_total_max.min(waiting_bytes);
         // One connection cannot take all the memory for watches.
         server.watch_bytes_max = server.watch_bytes_max.min(budget.limits.watch_bytes as usize / 2);
-        server.conf = conf(node, self);
         Ok(server)
     }
 }

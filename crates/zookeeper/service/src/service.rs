@@ -1,18 +1,22 @@
 //! Integrates the ZooKeeper service into the node. This module opens the ports and handles startup
 //! and shutdown.
 
+use std::any::Any;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
-use quorate_runtime::budget::{Unit, Weights};
+use quorate_runtime::budget::{Share, Unit, Weights};
 use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
-use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig, units};
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
@@ -26,8 +30,8 @@ use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
 use quorate_runtime::tls::ClientTls;
-use quorate_runtime::users::{GrantKind, Scope};
-use quorate_zk::server::Server;
+use quorate_runtime::users::{GrantKind, Lobby, Scope, User};
+use quorate_zk::server::{ClientRequest, Server};
 use quorate_zk::tree::Tree;
 use serde_json::Value;
 use tokio::sync::{Notify, oneshot};
@@ -36,9 +40,10 @@ use tokio::time::timeout;
 
 use super::adapter::{ZooKeeperAdapter, election_port};
 use super::budget::{Budget, Meters};
-use super::clients::{ClientLimits, Dispatcher, GRANT, GroupMessage};
+use super::clients::{ClientLimits, Dispatcher, GroupMessage};
 use super::dashboard::{self, DashboardClient};
 use super::relay::{Relay, Replies};
+use super::users::GRANT;
 use super::{admin, config, metrics};
 use crate::{Config, Status};
 
@@ -125,15 +130,15 @@ impl NodeService for Config {
         let (mut ports, is_dual_stack) = (Vec::new(), node.config.is_dual_stack);
         let bind = |address, who| Port::bind_families(address, is_dual_stack, who);
         if let Some(address) = node.own.port(PORT) {
-            ports
-                .push(bind(address, "ZooKeeper clients")?.with(options.clone()).warn_unless(false));
+            let port = bind(address, "ZooKeeper clients")?.with(options.clone());
+            ports.push((port.warn_unless(false), false));
         }
         if let (Some(address), Some(tls)) = (node.own.port(TLS_PORT), &self.tls) {
+            let tls = tls.admitting_tokens(node.users.is_enforced());
             let tls =
-                Some(node.loader.acceptor("client_tls", tls, |_| ()).map_err(ConfigError::from)?);
-            ports.push(
-                bind(address, "ZooKeeper clients with TLS")?.with(PortOptions { tls, ..options }),
-            );
+                node.loader.acceptor("client_tls", &tls, |_| ()).map_err(ConfigError::from)?;
+            let port = bind(address, "ZooKeeper clients with TLS")?;
+            ports.push((port.with(PortOptions { tls: Some(tls), ..options }), true));
         }
         let config = self.clone();
         Ok(Some(Box::new(move |node| start(node, &config, &budget, ports))))
@@ -145,7 +150,6 @@ impl NodeService for Config {
     }
 
     fn check(&self, node: &NodeConfig) -> Result<(), ConfigError> {
-        units::check(self.sizes())?;
         let own = node.own_address();
         let listens = own.is_some_and(|own| own.port(TLS_PORT).is_some());
         let serves = own.is_some_and(|own| own.port(PORT).or(own.port(TLS_PORT)).is_some());
@@ -174,7 +178,7 @@ fn start(
     node: &mut StartContext<'_>,
     config: &Config,
     budget: &Budget,
-    ports: Vec<Port>,
+    ports: Vec<(Port, bool)>,
 ) -> Result<Box<dyn Running>, ServeError> {
     let (queue, serving) = (node.inbox.requests(GroupId::COORDINATION), Rc::new(Notify::new()));
     let (last, term) = node.groups.end(GroupId::COORDINATION);
@@ -192,8 +196,11 @@ fn start(
     let group = (GroupId::COORDINATION, Some("coordination"));
     node.groups.host(group, (Tree::new(), server), adapter)?;
 
-    let dispatcher =
-        Dispatcher::new(ClientLimits::new(config, budget, node.budgets), queues, &node.users);
+    let limits = ClientLimits::new(config, budget, node.budgets);
+    let packet_bytes_max = limits.packet_bytes_max.clone();
+    // Each anonymous connection holds a session.
+    let lobby = Lobby::new(budget.connections.min(budget.limits.sessions / 4));
+    let dispatcher = Dispatcher::new(limits, queues, &node.users, lobby);
     if config.read_only_mode {
         // Accept connections immediately, because read-only clients may connect before this node
         // has caught up. The service decides which clients to admit.
@@ -201,7 +208,15 @@ fn start(
     }
     let acceptor = spawn_local(accept(dispatcher, serving, ports));
     let dashboard_client = DashboardClient::new(queue.clone());
-    Ok(Box::new(RunningZooKeeper { queue, acceptor, dashboard_client, relays }))
+    Ok(Box::new(RunningZooKeeper {
+        queue,
+        acceptor,
+        dashboard_client,
+        relays,
+        node: node.config.clone(),
+        share: node.budgets.share(DESCRIPTOR.name),
+        packet_bytes_max,
+    }))
 }
 
 /// Starts a relay on each connection thread. Also returns the queues among which new connections
@@ -223,11 +238,14 @@ fn start_relays(
     node.threads.iter().map(start).unzip()
 }
 
-/// Accepts clients once the node has caught up.
-async fn accept(dispatcher: Dispatcher, serving: Rc<Notify>, ports: Vec<Port>) {
+/// Accepts clients once the node has caught up. Each port comes with whether it has TLS.
+async fn accept(dispatcher: Dispatcher, serving: Rc<Notify>, ports: Vec<(Port, bool)>) {
     serving.notified().await;
     tracing::info!("serving clients");
-    join_all(ports.into_iter().map(|port| port.accept(|new| dispatcher.dispatch(new)))).await;
+    let dispatcher = &dispatcher;
+    let accept =
+        |(port, has_tls): (Port, bool)| port.accept(move |new| dispatcher.dispatch(new, has_tls));
+    join_all(ports.into_iter().map(accept)).await;
 }
 
 /// The running service.
@@ -237,9 +255,19 @@ struct RunningZooKeeper {
     /// Applies edits from the dashboard.
     dashboard_client: DashboardClient,
     relays: Vec<Remote<Relay>>,
+    node: NodeConfig,
+    share: Share,
+    packet_bytes_max: Arc<AtomicUsize>,
 }
 
 impl Running for RunningZooKeeper {
+    fn reconfigure(&self, table: &dyn Any) {
+        let Some(config) = table.downcast_ref::<Config>() else { return };
+        self.packet_bytes_max.store(config.packet_bytes_max, Relaxed);
+        let tuning = config.tuning(&self.node, &Budget::new(config, self.share));
+        self.queue.push(GroupMessage::Request(ClientRequest::Tune(Box::new(tuning))));
+    }
+
     fn close(&self) {
         self.acceptor.abort();
     }
@@ -263,6 +291,16 @@ impl Running for RunningZooKeeper {
             let answer = Box::new(|text| drop(answer.send(text)));
             self.queue.push(GroupMessage::Barrier { answer });
             passed.await.is_ok()
+        })
+    }
+
+    fn prepare_for<'a>(&'a self, user: &'a User) -> LocalFuture<'a, std::io::Result<()>> {
+        Box::pin(async move {
+            let granted = user.grants.iter().filter(|grant| grant.name == GRANT);
+            for path in granted.filter_map(|grant| grant.scope.as_deref()) {
+                self.dashboard_client.create_path(path).await.map_err(std::io::Error::other)?;
+            }
+            Ok(())
         })
     }
 

@@ -145,6 +145,30 @@ pub enum NewToken {
     Signed(String),
 }
 
+/// New values for the fields of [`ServerConfig`] with the same names. The store reads none of them:
+/// the leader writes its limits into each entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "`ServerConfig` explains the fields")]
+pub struct Tuning {
+    pub request_bytes_max: usize,
+    pub limits: Limits,
+    pub progress_notify_ms: u64,
+    pub client_idle_ms: u64,
+    pub history_ms: u64,
+}
+
+impl ServerConfig {
+    /// Takes up new values. What the cluster's level allows stays as it is.
+    pub fn tune(&mut self, tuning: Tuning) {
+        self.request_bytes_max = tuning.request_bytes_max;
+        self.limits =
+            Limits { allows_any_deletion: self.limits.allows_any_deletion, ..tuning.limits };
+        self.progress_notify_ms = tuning.progress_notify_ms;
+        self.client_idle_ms = tuning.client_idle_ms;
+        self.history_ms = tuning.history_ms;
+    }
+}
+
 /// A client event reported by the driver.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ClientRequest {
@@ -198,6 +222,8 @@ pub enum ClientRequest {
     AllowAnyDeletion,
     /// All members can apply writes that a server has numbered.
     Resubmit,
+    /// The settings have changed.
+    Tune(Box<Tuning>),
     /// The driver has finished verifying a password.
     PasswordChecked {
         /// The call.

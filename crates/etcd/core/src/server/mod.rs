@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `call` | request and reply types |
 //! | `callers` | caller identity and admission checks |
-//! | `rights` | the prefixes that a user of the cluster may use |
+//! | `rights`, `ungranted` | the prefixes that a user of the cluster may use, and those that it lacks |
 //! | `requests` | turns calls into proposals or reads |
 //! | `resubmission` | numbers writes, and proposes lost ones again |
 //! | `barrier` | read barriers for linearizable reads |
@@ -36,6 +36,7 @@ mod resubmission;
 mod rights;
 mod round;
 mod time;
+mod ungranted;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -47,10 +48,11 @@ use quorate_contracts::{
 
 pub use call::{
     CallId, ClientReply, ClientRequest, Context, NewToken, Request, Response, ServerConfig,
-    StreamId, Token,
+    StreamId, Token, Tuning,
 };
 pub use messages::ServerMessage;
 pub use rights::Rights;
+pub use ungranted::Ungranted;
 
 use crate::command::Command;
 use crate::store::Store;
@@ -369,6 +371,10 @@ impl Server {
                 self.forget_keep_alives(stream);
             }
             ClientRequest::LogLimits => self.config.logs_limits = true,
+            ClientRequest::Tune(tuning) => {
+                self.replies.set_limit(tuning.limits.reply_memory_bytes);
+                self.config.tune(*tuning);
+            }
             ClientRequest::Resubmit => self.config.resubmits = true,
             ClientRequest::AllowAnyDeletion => self.config.limits.allows_any_deletion = true,
             ClientRequest::PasswordChecked { call, token } => {

@@ -15,7 +15,7 @@ use super::repair::{self, EXAMINED_MAX, Progress};
 use super::server::Server;
 use super::servers::Servers;
 use super::sweep::{ClusterState, Sweep};
-use crate::config::Config;
+use crate::config::{Config, Tuning};
 use crate::error::Error;
 use crate::health::{Health, Replicas};
 use crate::heartbeat::{CopyOrder, Fence, Heartbeat, Orders};
@@ -61,6 +61,15 @@ impl ChunkManager {
             sparse: Vec::new(),
             compacting: None,
         }
+    }
+
+    pub(super) fn tune(&mut self, tuning: Tuning) {
+        if tuning.balance_rate != self.config.balance_rate {
+            // A pause at the old rate can last for many minutes.
+            self.servers.by_id.values_mut().for_each(|server| server.balance_at = Time::ZERO);
+        }
+        self.config.tune(tuning);
+        self.servers.changed = true;
     }
 
     pub(super) fn is_leading(&self) -> bool {

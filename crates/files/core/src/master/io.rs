@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_contracts::NodeId;
 use quorate_namespace::{Answer, ChunkId, Command, Outcome, Query};
 
+use crate::config::Tuning;
 use crate::error::Error;
 use crate::health::{Health, Replicas};
 use crate::link::{FromMaster, ToMaster};
@@ -33,6 +34,8 @@ pub enum Request {
     /// Limits the namespace's memory to this many bytes whenever this master leads. Send it only
     /// once all members can read entries of format 2.
     Limit(u64),
+    /// The settings have changed.
+    Tune(Box<Tuning>),
     /// The Unix time in milliseconds by which the trash, drafts and backups' leases expire, or `None`
     /// to keep them. Send it about once a second.
     ExpiryTime(Option<i64>),

@@ -99,6 +99,7 @@ impl Master {
     fn request(&mut self, now: Time, request: Request, state: &State) -> Option<Reply> {
         match request {
             Request::Limit(bytes) => self.limit = Some(bytes),
+            Request::Tune(tuning) => self.chunk_manager.tune(*tuning),
             Request::ExpiryTime(unix_ms) => {
                 self.expiry_ms = unix_ms.unwrap_or(0);
                 self.look_for_garbage(state);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_namespace::{Edit, Extent, Outcome};
 
+use crate::config::Tuning;
 use crate::disk::{DiskDone, DiskJob};
 use crate::error::Error;
 use crate::link::{FromMaster, ToMaster};
@@ -24,6 +25,8 @@ pub enum Input {
     Masters(Vec<NodeId>),
     /// From here on, heartbeats say which disks hang. Send this once all masters can read that.
     ReportHangs,
+    /// The settings have changed.
+    Tune(Box<Tuning>),
     /// A message from another node.
     Received(NodeId, Message),
     /// The connection to a node broke, or could not be established.

@@ -169,6 +169,10 @@ impl DataNode {
             Input::Wake => self.wake(),
             Input::Masters(masters) => self.reports.set_masters(&masters),
             Input::ReportHangs => self.reports.mentions_hangs = true,
+            Input::Tune(tuning) => {
+                cx.config.tune(*tuning);
+                self.scrub.reschedule(cx);
+            }
             Input::Received(from, message) => self.receive(from, message),
             Input::Lost(node) => self.lose(node),
             Input::Master(FromMaster(notice)) => self.notice(notice),

@@ -66,6 +66,8 @@ pub(super) struct Scrub {
     /// Whether a pass has begun since the node started. The first one does not wait for its turn,
     /// because whatever stopped the node may have damaged files.
     has_begun: bool,
+    /// When the last pass of this run ended, and how long it took.
+    ended: Option<(Time, Duration)>,
 }
 
 impl Scrub {
@@ -106,10 +108,17 @@ impl Scrub {
         ScrubPass { last, ..ScrubPass::default() }
     }
 
+    /// Applies a new period or pause to the wait for the next pass. A running pass takes up a new
+    /// rate with its next read.
+    pub(super) fn reschedule(&mut self, cx: &Context) {
+        if let (None, Some((at, took))) = (self.progress.pass, self.ended) {
+            self.due = cx.now.max(at + pause(cx, took));
+        }
+    }
+
     fn end(&mut self, cx: &Context, pass: ScrubPass) {
-        let rest_of_period = cx.config.scrub_period.saturating_sub(pass.elapsed);
-        let pause = cx.config.scrub_pause.unwrap_or(rest_of_period);
-        self.due = cx.now + if self.has_begun { pause.max(cx.tick()) } else { cx.tick() };
+        self.ended = self.has_begun.then_some((cx.now, pass.elapsed));
+        self.due = cx.now + if self.has_begun { pause(cx, pass.elapsed) } else { cx.tick() };
         let passes = self.progress.passes + 1;
         self.progress = ScrubProgress { passes, age: Duration::ZERO, pass: None };
     }
@@ -155,6 +164,12 @@ impl Scrub {
             pass.left_bytes = pass.left_bytes.saturating_sub(cost(range.length));
         }
     }
+}
+
+/// The pause after a pass that took this long.
+fn pause(cx: &Context, took: Duration) -> Duration {
+    let rest_of_period = cx.config.scrub_period.saturating_sub(took);
+    cx.config.scrub_pause.unwrap_or(rest_of_period).max(cx.tick())
 }
 
 /// Even the shortest read takes as long as a block.

@@ -161,6 +161,7 @@ impl RemoteMaster {
                 Call::Heartbeat(..) | Call::Learner(..) => return,
             },
             Request::Limit(_)
+            | Request::Tune(_)
             | Request::ExpiryTime(_)
             | Request::Topology(_)
             | Request::Worker(..)

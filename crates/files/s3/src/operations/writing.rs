@@ -30,7 +30,7 @@ pub(super) fn written(status: u16, digest: &Digest) -> Response {
 
 impl<E: Exchange> Call<'_, E> {
     pub(super) fn write(&self, target: Target, content: Content, digest: Digest) -> ObjectChange {
-        let replication = self.exchange.settings().replication;
+        let replication = self.exchange.settings().replication.get();
         ObjectChange::Write(Box::new(Write {
             key: self.key(),
             target,
@@ -56,7 +56,7 @@ impl<E: Exchange> Call<'_, E> {
     /// Refuses a write that would fail, before the client sends its body.
     pub(super) async fn admit(&self, target: &Target, length: u64) -> Result<()> {
         check_length(length)?;
-        let replication = self.exchange.settings().replication;
+        let replication = self.exchange.settings().replication.get();
         self.ask(ObjectAsk::Admit { key: self.key(), target: target.clone(), length, replication })
             .await
             .map(drop)

@@ -29,7 +29,7 @@ impl Server {
             region: "us-east-1".into(),
             domains: vec!["localhost".into()],
             scheme: "http",
-            replication: 1,
+            replication: 1.into(),
             bucket_acl_opens_objects: false,
             has_safeguards: Rc::new(|| true),
         };

@@ -13,7 +13,6 @@ use quorate_webhdfs::{Response, Settings};
 
 use super::access::Access;
 use crate::budget::Budget;
-use crate::config::Config;
 use crate::data_path::DataPath;
 
 /// A body or an answer of up to this size needs no reservation, so it never waits for large ones.
@@ -32,7 +31,6 @@ pub(super) type HandlerResult<T> = Result<T, Response>;
 pub(crate) struct Api {
     pub(super) data_path: Rc<DataPath>,
     pub(super) access: Access,
-    pub(super) settings: Settings,
     pub(super) budget: Budget,
     level: ClusterLevel,
     /// The extents that downloads hold beyond their first pages.
@@ -43,18 +41,14 @@ impl Api {
     pub(crate) fn new(
         data_path: Rc<DataPath>,
         access: Access,
-        config: &Config,
         budget: Budget,
         level: ClusterLevel,
     ) -> Rc<Self> {
-        Rc::new(Self {
-            data_path,
-            access,
-            settings: config.settings(),
-            budget,
-            level,
-            extents_held: Cell::new(0),
-        })
+        Rc::new(Self { data_path, access, budget, level, extents_held: Cell::new(0) })
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        self.data_path.shared.config.borrow().settings()
     }
 
     /// Waits for the memory that a buffer needs.

@@ -198,14 +198,16 @@ impl Connection {
                 unix_ms: unix_ms().cast_signed(),
                 tls: self.has_tls,
                 host: worker.or(host).unwrap_or(&self.address),
-                settings: &self.api.settings,
+                settings: &self.api.settings(),
             })
         };
         let access = &self.api.access;
         let operation = match &access.users {
-            Some(users) => access
-                .identify_user(users, (&self.peer, head, &request))
-                .map(|(caller, user)| super::scope::confine(as_caller(caller), &user)),
+            Some(users) => {
+                access.identify_user(users, (&self.peer, head, &request)).map(|(caller, user)| {
+                    super::scope::confine(as_caller(caller), &user, users.refusals())
+                })
+            }
             None => access.identify(&self.peer, head, &request).map(as_caller),
         };
         let mut operation = operation

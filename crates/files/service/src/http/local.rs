@@ -60,7 +60,7 @@ async fn call(api: &Rc<Api>, user: &str, request: hyper::Request<Bytes>) -> io::
         unix_ms: unix_ms().cast_signed(),
         tls: false,
         host: "localhost",
-        settings: &api.settings,
+        settings: &api.settings(),
     });
     let mut source = RequestBody::whole(request.into_body());
     let reply = execute(api, operation, &mut source, b"").await;

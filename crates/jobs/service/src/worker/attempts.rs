@@ -117,7 +117,7 @@ impl Attempts {
         };
         segments.sort_by_key(|segment| segment.map);
         let memory_bytes =
-            extra_memory(setup, &assignment).unwrap_or(setup.limits.slot_memory_bytes());
+            extra_memory(setup, &assignment).unwrap_or(setup.limits().slot_memory_bytes());
         let order = TaskOrder {
             assignment,
             file_system: format!("http://{}", grant.address),

@@ -22,6 +22,7 @@ use std::cell::OnceCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_jobs::{Action, AttemptId, Request};
 use quorate_runtime::event_loop::{RequestQueue, spawn_thread};
@@ -29,6 +30,7 @@ use quorate_runtime::net::Detached;
 use quorate_runtime::tasks::spawn_local;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::budget::Limits;
 use attempts::Attempts;
 
 pub(super) use setup::{LANE, Setup};
@@ -59,6 +61,12 @@ pub(super) struct WorkerThread {
 impl WorkerThread {
     pub(super) fn new(setup: Setup, queue: RequestQueue<Request>) -> Self {
         Self { setup: Arc::new(setup), queue, commands: OnceCell::new() }
+    }
+
+    /// Applies new limits, also to the attempts that are running.
+    pub(super) fn reconfigure(&self, limits: Limits, worker_timeout: Duration) {
+        self.setup.set_limits(limits);
+        self.queue.push(Request::WorkerTimeout(worker_timeout));
     }
 
     /// Sends a work item to the thread. If the thread could not be started, task attempts fail on

@@ -124,7 +124,7 @@ impl<'a> Process<'a> {
     ) -> Option<Ending> {
         let mut reports = BufReader::new(stdout).take(REPORT_BYTES_MAX).lines();
         let (mut tick, mut has_stderr) = (self.started + TICK, true);
-        let is_tight = self.setup.limits.worker_memory_bytes < AMPLE_BYTES;
+        let is_tight = self.setup.limits().worker_memory_bytes < AMPLE_BYTES;
         let mut memory_tick = self.started + MEMORY_TICK;
         loop {
             let step = tokio::select! {

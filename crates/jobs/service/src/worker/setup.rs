@@ -10,6 +10,7 @@ use quorate_runtime::error::ServeError;
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::Channel;
 use quorate_runtime::service::StartContext;
+use quorate_runtime::sync::lock;
 use quorate_webhdfs::FileAccess;
 
 use super::folders::Folders;
@@ -22,7 +23,7 @@ pub(crate) const LANE: Lane = Lane(3);
 pub(crate) struct Setup {
     pub(super) node: u64,
     pub(super) config: Config,
-    pub(super) limits: Limits,
+    limits: Mutex<Limits>,
     pub(super) memory: TaskMemory,
     pub(super) folders: Folders,
     /// The sandbox rules that apply to all attempts.
@@ -48,7 +49,7 @@ impl Setup {
         let writable = config.writable.iter().cloned().chain(TEMPORARY.map(Into::into)).collect();
         Ok(Self {
             node: node.config.node,
-            limits,
+            limits: Mutex::new(limits),
             memory: TaskMemory::new(meters.tasks.clone(), limits.asked_memory_bytes),
             folders: Folders::open(node.data_dir.path(), session, &limits, meters)?,
             sandbox: Sandbox {
@@ -68,6 +69,17 @@ impl Setup {
             placement: node.placement.clone(),
             connector: node.connector(LANE),
         })
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        *lock(&self.limits)
+    }
+
+    /// The number of slots stays, because the coordinator has been told it.
+    pub(super) fn set_limits(&self, limits: Limits) {
+        let mut known = lock(&self.limits);
+        *known = Limits { slots: known.slots, ..limits };
+        self.memory.set_limits(limits.worker_memory_bytes, limits.asked_memory_bytes);
     }
 
     /// The ports that tasks must not reach: the admin ports of all nodes, since any of them may run

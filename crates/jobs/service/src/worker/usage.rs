@@ -14,16 +14,20 @@ use super::setup::Setup;
 /// `task_memory_bytes` is the node's limit.
 pub(super) fn extra_memory(setup: &Setup, work: &Assignment) -> Option<u64> {
     let asked = definition::memory_bytes(&work.definition, work.id.kind)?;
-    let limit =
-        setup.config.task_memory_bytes.unwrap_or(u64::MAX).min(setup.limits.asked_memory_bytes);
-    Some(asked.min(limit)).filter(|bytes| *bytes > setup.limits.slot_memory_bytes())
+    let limits = setup.limits();
+    let limit = if limits.is_task_memory_set {
+        limits.task_memory_bytes
+    } else {
+        limits.asked_memory_bytes
+    };
+    Some(asked.min(limit)).filter(|bytes| *bytes > limits.slot_memory_bytes())
 }
 
 /// Returns an error message if the processes exceed the memory limit.
 pub(super) fn check_memory(setup: &Setup, process: u32, extra: Option<u64>) -> Result<(), String> {
-    let (bytes, limits) = (memory_bytes(process), &setup.limits);
+    let (bytes, limits) = (memory_bytes(process), setup.limits());
     let limit = limits.task_memory_bytes.max(extra.unwrap_or(0));
-    if setup.config.task_memory_bytes.is_some() {
+    if limits.is_task_memory_set {
         check("memory", bytes, limit)?;
     } else if bytes > limit && limit < limits.asked_memory_bytes {
         return Err(format!(
@@ -40,7 +44,7 @@ pub(super) fn check_memory(setup: &Setup, process: u32, extra: Option<u64>) -> R
 /// space limit.
 pub(super) fn check_disk(setup: &Setup, folder: &Path, more: u64) -> Result<(), String> {
     let used = size(folder).saturating_add(more);
-    check("disk", used, setup.config.task_disk_bytes)?;
+    check("disk", used, setup.limits().task_disk_bytes)?;
     // Tasks that use little disk space, including cleanup tasks, may continue on a nearly full
     // disk.
     if used > 1 << 20 { check_space(setup, folder, more) } else { Ok(()) }

@@ -1,14 +1,14 @@
 //! `quorate config`: reads and changes the settings that are set once for the whole cluster.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
-use quorate_server::{SettingsStatus, check_cluster_key, cluster_keys};
+use quorate_server::{Key, SettingsStatus, cluster_key, cluster_keys};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -17,6 +17,9 @@ use crate::status::workers::names;
 type Values = BTreeMap<String, Value>;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a change waits for the nodes to take it up, and how often it asks them.
+const TAKE_UP_WAIT: Duration = Duration::from_secs(10);
+const TAKE_UP_POLL: Duration = Duration::from_millis(100);
 const LIST_KEYS: &str =
     "`quorate config get` lists the keys; all others belong in each node's file";
 
@@ -24,8 +27,8 @@ const LIST_KEYS: &str =
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate config get
-  quorate config set files.replication 2
-  quorate restart                             the nodes take up new values when they restart")]
+  quorate config set redis.maxmemory 1G files.trash_ms 7d
+  quorate config set voters 3")]
 pub struct Config {
     #[command(flatten)]
     nodes: Nodes,
@@ -51,7 +54,7 @@ enum Action {
         after_help = "Example:\n  quorate config set heartbeat_ms 200 election_timeout_min_ms 1500"
     )]
     Set {
-        /// Keys and values. All are set, or none
+        /// Keys and values, such as 512MiB or 7d. All are set, or none
         #[arg(value_names = ["KEY", "VALUE"], num_args = 2.., required = true)]
         pairs: Vec<String>,
     },
@@ -67,7 +70,7 @@ enum Action {
 /// One key across the cluster.
 #[derive(Serialize, PartialEq, Debug)]
 struct Setting {
-    /// The value once all nodes have restarted. It is null if the key is unset, or the files differ.
+    /// The value that all nodes are to run with. It is null if the key is unset, or the files differ.
     value: Value,
     /// `cluster`, `file`, `default` or `differs`.
     source: &'static str,
@@ -78,67 +81,135 @@ struct Setting {
 impl Config {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let changes: Values = match &self.action {
+        let what = "change the settings";
+        let changes: Vec<(&Key, Value)> = match &self.action {
             Action::Get { key } => return self.get(key.as_deref()),
-            Action::Unset { keys } => keys.iter().map(|key| (key.clone(), Value::Null)).collect(),
+            Action::Unset { keys } => {
+                let unset = |key: &String| Ok((find_key(key, what)?, Value::Null));
+                keys.iter().map(unset).collect::<Result<_, Failure>>()?
+            }
             Action::Set { pairs } => match pairs.as_chunks() {
-                (pairs, []) => pairs.iter().map(|[key, text]| (key.clone(), parse(text))).collect(),
+                (pairs, []) => pairs.iter().map(|it| parse(it, what)).collect::<Result<_, _>>()?,
                 (_, [key, ..]) => {
                     let (what, help) = (format!("set {key}"), "write KEY VALUE for each setting");
                     return Err(Failure::new(Kind::Usage, what, "its value is missing", help));
                 }
             },
         };
-        let what = "change the settings";
-        changes.keys().try_for_each(|key| check_key(key, what))?;
+        let body: BTreeMap<_, _> = changes.iter().map(|(key, value)| (&key.name, value)).collect();
         let via = <Survey>::take(&self.nodes.addresses()?)?.via;
-        let values = request(via, "POST /config", &json!(changes).to_string(), what)?;
-        let text = "stored; each node takes it up when it restarts: run `quorate restart`";
-        print(self.json, &json!(values), text);
+        let stored = request(via, "POST /config", &json!(body).to_string(), what)?;
+        let keys: Vec<_> = changes.iter().map(|(key, _)| *key).collect();
+        print(self.json, &json!(stored), &self.await_nodes(&keys, &stored));
         Ok(Done::Yes)
+    }
+
+    /// Waits for the nodes that answer to take up a stored change, and says what is left to do.
+    fn await_nodes(&self, keys: &[&Key], stored: &Values) -> String {
+        let deadline = Instant::now() + TAKE_UP_WAIT;
+        loop {
+            let Ok(survey) = self.nodes.addresses().and_then(|it| <Survey>::take(&it)) else {
+                return "stored; `quorate config get` shows what the nodes run with".to_owned();
+            };
+            let nodes: Vec<_> = survey.nodes().map(|node| (node.id, &node.settings)).collect();
+            let (text, is_final) = outcome(keys, stored, &nodes);
+            if is_final || Instant::now() >= deadline {
+                return text;
+            }
+            std::thread::sleep(TAKE_UP_POLL);
+        }
     }
 
     fn get(&self, key: Option<&str>) -> Result<Done, Failure> {
         let what = "read the settings";
-        key.into_iter().try_for_each(|key| check_key(key, what))?;
+        key.map(|key| find_key(key, what)).transpose()?;
         let survey = <Survey>::take(&self.nodes.addresses()?)?;
         let stored = request(survey.via.clone(), "GET /config", "", what)?;
         let nodes: Vec<_> = survey.nodes().map(|node| (node.id, &node.settings)).collect();
-        let keys = cluster_keys().into_iter().filter(|(name, _)| key.is_none_or(|it| it == *name));
+        let keys = cluster_keys().iter().filter(|it| key.is_none_or(|name| name == it.name));
         let all: Vec<_> =
-            keys.map(|(name, default)| (name, setting(name, &default, &stored, &nodes))).collect();
+            keys.map(|it| (it, setting(&it.name, &it.default, &stored, &nodes))).collect();
         match &all[..] {
             [(_, one)] => print(self.json, &json!(one), &shown(&one.value)),
             all => {
-                let by_key: BTreeMap<_, _> = all.iter().map(|(name, it)| (name, it)).collect();
+                let by_key: BTreeMap<_, _> = all.iter().map(|(key, it)| (&key.name, it)).collect();
                 print(self.json, &json!(by_key), &table(all));
             }
         }
-        for (name, setting) in &all {
-            let until = if setting.source == "differs" { "" } else { " until `quorate restart`" };
+        for (key, setting) in &all {
             for (value, ids) in &setting.others {
-                say(&format!("{name} is {value} on {}{until}", names(ids)));
+                let mut theirs = nodes.iter().filter(|(id, _)| ids.contains(id));
+                let waits =
+                    setting.source != "differs" && theirs.any(|(_, it)| needs_restart(key, it));
+                let until = if waits { " until `quorate restart`" } else { "" };
+                say(&format!("{} is {value} on {}{until}", key.name, names(ids)));
             }
         }
-        for (id, cause) in nodes.iter().filter_map(|(id, it)| Some((id, it.refused.as_ref()?))) {
-            say(&format!(
-                "n{id} has started without the cluster's settings, which contradict its file: {cause}"
-            ));
-        }
+        refusals(&nodes).for_each(|line| say(&line));
         Ok(if key.is_some() && all[0].1.source == "differs" { Done::No } else { Done::Yes })
     }
 }
 
-fn check_key(key: &str, what: &str) -> Result<(), Failure> {
-    check_cluster_key(key).map_err(|cause| Failure::new(Kind::Usage, what, cause, LIST_KEYS))
+fn find_key(name: &str, what: &str) -> Result<&'static Key, Failure> {
+    cluster_key(name).map_err(|cause| Failure::new(Kind::Usage, what, cause, LIST_KEYS))
 }
 
-/// Reads a number or a flag. Anything else is text.
-fn parse(text: &str) -> Value {
-    serde_json::from_str(text)
-        .ok()
-        .filter(|it: &Value| !it.is_null())
-        .unwrap_or_else(|| text.into())
+fn parse([name, text]: &[String; 2], what: &str) -> Result<(&'static Key, Value), Failure> {
+    let key = find_key(name, what)?;
+    let wrong =
+        |cause| Failure::new(Kind::Refused, format!("set {name}"), cause, "nothing was changed");
+    Ok((key, key.parse(text).map_err(wrong)?))
+}
+
+/// An older build takes up every key only at its start.
+fn needs_restart(key: &Key, node: &SettingsStatus) -> bool {
+    !key.applies_at_once() || !node.is_live
+}
+
+fn refusals(nodes: &[(u64, &SettingsStatus)]) -> impl Iterator<Item = String> {
+    nodes.iter().filter_map(|(id, node)| {
+        let cause = node.refused.as_ref()?;
+        Some(format!(
+            "n{id} does not use the cluster's settings, which contradict its file: {cause}"
+        ))
+    })
+}
+
+/// Says which keys are in use, and whether waiting would change nothing.
+fn outcome(keys: &[&Key], stored: &Values, nodes: &[(u64, &SettingsStatus)]) -> (String, bool) {
+    let (mut lines, mut is_final) = (Vec::new(), true);
+    for key in keys {
+        let Setting { value, source, others } = setting(&key.name, &key.default, stored, nodes);
+        let is_behind = |(id, node): &&(u64, &SettingsStatus)| {
+            node.from_cluster.get(&key.name) != stored.get(&key.name)
+                && others.values().any(|ids| ids.contains(id))
+        };
+        let (restarting, late): (Vec<_>, Vec<_>) =
+            nodes.iter().filter(is_behind).partition(|(_, node)| needs_restart(key, node));
+        let listed = |nodes: &[&(u64, _)]| names(&nodes.iter().map(|it| it.0).collect::<Vec<_>>());
+        let value = match source {
+            "differs" => "as in each node's file".to_owned(),
+            _ => readable(key, &value),
+        };
+        let state = match (restarting.is_empty(), late.is_empty()) {
+            (true, true) => "in use".to_owned(),
+            (false, true) => {
+                format!("stored; run `quorate restart` to apply it on {}", listed(&restarting))
+            }
+            (_, false) => format!(
+                "stored, but not in use on {}",
+                listed(&[restarting, late.clone()].concat())
+            ),
+        };
+        is_final &= late.is_empty();
+        lines.push(format!("{} is {value}: {state}", key.name));
+    }
+    lines.extend(refusals(nodes));
+    (lines.join("\n"), is_final)
+}
+
+fn readable(key: &Key, value: &Value) -> String {
+    key.with_unit(value).unwrap_or_else(|| shown(value))
 }
 
 fn shown(value: &Value) -> String {
@@ -149,12 +220,17 @@ fn shown(value: &Value) -> String {
     }
 }
 
-fn table(all: &[(&str, Setting)]) -> String {
-    let width = all.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
-    let line =
-        |key: &str, value: &str, source: &str| format!("{key:width$}  {value:>12}  {source}");
-    let rows = all.iter().map(|(name, it)| line(name, &shown(&it.value), it.source));
-    [line("key", "value", "source")].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+fn table(all: &[(&Key, Setting)]) -> String {
+    let width = all.iter().map(|(key, _)| key.name.len()).max().unwrap_or_default();
+    let line = |key: &str, value: &str, source: &str, applies: &str| {
+        format!("{key:width$}  {value:>12}  {source:7}  {applies}")
+    };
+    let rows = all.iter().map(|(key, it)| {
+        let applies = if key.applies_at_once() { "at once" } else { "at a restart" };
+        line(&key.name, &readable(key, &it.value), it.source, applies)
+    });
+    let head = line("key", "value", "source", "a change applies");
+    [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
 }
 
 fn setting(
@@ -163,11 +239,15 @@ fn setting(
     stored: &Values,
     nodes: &[(u64, &SettingsStatus)],
 ) -> Setting {
-    let in_file = |node: &SettingsStatus| node.from_file.get(key).unwrap_or(default).clone();
+    let in_file = |node: &SettingsStatus| {
+        node.from_file.get(key).or(node.from_voters.get(key)).unwrap_or(default).clone()
+    };
     let files: Vec<Value> = nodes.iter().map(|(_, node)| in_file(node)).collect();
     let (value, source) = match stored.get(key) {
         Some(value) => (value.clone(), "cluster"),
-        None if files.iter().all(|value| value == default) => (default.clone(), "default"),
+        None if nodes.iter().all(|(_, node)| !node.from_file.contains_key(key)) => {
+            (files.first().unwrap_or(default).clone(), "default")
+        }
         None if files.iter().all(|value| *value == files[0]) => (files[0].clone(), "file"),
         None => (Value::Null, "differs"),
     };
@@ -207,6 +287,34 @@ fn request(via: Address, request: &str, body: &str, what: &str) -> Result<Values
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_change_says_what_is_left_to_do() {
+        for (name, is_live, has_it, expected, is_final) in [
+            ("files.trash_ms", true, true, "in use", true),
+            ("files.trash_ms", true, false, "stored, but not in use on n1", false),
+            (
+                "files.trash_ms",
+                false,
+                false,
+                "stored; run `quorate restart` to apply it on n1",
+                true,
+            ),
+            (
+                "hibernate_after_ms",
+                true,
+                false,
+                "stored; run `quorate restart` to apply it on n1",
+                true,
+            ),
+        ] {
+            let stored = Values::from([(name.to_owned(), json!(60_000))]);
+            let from_cluster = if has_it { stored.clone() } else { Values::new() };
+            let node = SettingsStatus { from_cluster, is_live, ..SettingsStatus::default() };
+            let found = outcome(&[cluster_key(name).unwrap()], &stored, &[(1, &node)]);
+            assert_eq!(found, (format!("{name} is 1m: {expected}"), is_final));
+        }
+    }
+
     /// The default is 3. Each node has a value in its file, and one that it took from the cluster.
     #[test]
     fn a_setting_names_its_source_and_the_nodes_that_run_with_another_value() {
@@ -226,7 +334,7 @@ mod tests {
             let [first, second] = nodes.map(|(file, cluster)| SettingsStatus {
                 from_file: values(file),
                 from_cluster: values(cluster),
-                refused: None,
+                ..SettingsStatus::default()
             });
             let Setting { value, source, others } =
                 setting("k", &json!(3), &values(stored), &[(1, &first), (2, &second)]);

@@ -97,6 +97,11 @@ impl Gateway {
         self.input_bytes
     }
 
+    /// Changes [`GatewayConfig::reply_bytes`].
+    pub fn set_reply_bytes(&mut self, bytes: usize) {
+        self.config.reply_bytes = bytes;
+    }
+
     /// How many connections have been moved to another replica.
     pub fn resumed(&self) -> u64 {
         self.resumed

@@ -217,6 +217,13 @@ pub enum Request {
     Upgrade,
     /// Every member of the cluster knows the dialect of Redis 7.4.
     UpgradeDialect,
+    /// The settings have changed.
+    Tune {
+        /// See [`Config::replicas_min`].
+        replicas_min: usize,
+        /// See [`Config::limits`].
+        limits: Box<Limits>,
+    },
     /// The cluster's users have changed.
     Accounts(Box<super::Accounts>),
     /// A head died while it executed this operation, so the next head must not execute it.

@@ -252,6 +252,10 @@ impl Server {
                 self.close_links(out);
             }
             Request::Accounts(accounts) => self.set_accounts(*accounts),
+            Request::Tune { replicas_min, limits } => {
+                self.config.replicas_min = replicas_min;
+                self.config.limits = *limits;
+            }
             Request::Upgrade => self.is_upgraded = true,
             Request::UpgradeDialect => self.chain.may_upgrade = true,
             Request::Fatal(position) => self.head.remember_fatal(position),

@@ -202,6 +202,13 @@ impl<E: ChainEnvironment> Driver<E> {
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::Upgrade)));
     }
 
+    /// See [`Config::set_writes_min`]. The next round reports to the environment.
+    pub fn set_writes_min(&mut self, count: usize) {
+        self.config.replica.set_writes_min(count);
+        self.report_at = Time::ZERO;
+        self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::WritesMin(count))));
+    }
+
     /// Sets [`StorageOptions::sector_bytes`] for all later writes.
     pub fn set_sector_bytes(&mut self, bytes: u64) {
         self.sink.log.set_sector_bytes(bytes);

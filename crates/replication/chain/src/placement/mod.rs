@@ -143,6 +143,12 @@ impl ChainKey {
         Some(Assignment { nodes: nodes.clone(), length, may_create })
     }
 
+    /// Whether the last complete placement had a single replica.
+    pub fn had_one_replica(self, placement: &Placement) -> bool {
+        let recorded = placement.table.settings.get(&self.key("holders"));
+        recorded.is_some_and(|holders| !holders.contains(','))
+    }
+
     /// The nodes that are known to have files. An import gives them files before the chain has a
     /// view, and the recovery of a cluster discards the view.
     fn holders(self, placement: &Placement) -> impl Iterator<Item = NodeId> {

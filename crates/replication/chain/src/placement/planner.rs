@@ -71,6 +71,11 @@ impl Planner {
         Self { chain, replace_after, used_since, planned_at, absences, avoided_until }
     }
 
+    /// Changes the delay before a replica is replaced. Absences so far count towards it.
+    pub fn set_replace_after(&mut self, replace_after: Duration) {
+        self.replace_after = replace_after;
+    }
+
     /// Records that a client has arrived. An unused chain gets no row.
     pub fn mark_used(&mut self, now: Time) {
         self.used_since.get_or_insert(now);

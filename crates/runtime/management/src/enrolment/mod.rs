@@ -97,7 +97,7 @@ pub struct Shape {
 impl Shape {
     const KEY: &str = "shape";
 
-    fn read(records: &Records) -> Result<Self, EnrolError> {
+    pub(crate) fn read(records: &Records) -> Result<Self, EnrolError> {
         read(records, Section::TRUST, Self::KEY).ok_or_else(not_ready)
     }
 }

@@ -29,7 +29,7 @@ use quorate_runtime::disk::DataDir;
 use quorate_runtime::status::BUILD_LEVEL;
 
 pub(crate) use admission::Admission;
-pub(crate) use registering::keep_registered;
+pub(crate) use registering::{keep_registered, with_published};
 pub(crate) use switch::Switch;
 pub(crate) use uplinks::Uplinks;
 

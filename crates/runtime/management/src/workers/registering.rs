@@ -9,12 +9,33 @@ use quorate_roster::{GroupRow, Placement, Registration, RosterVersion, TableEdit
 use quorate_runtime::level::{ClusterLevel, WORKERS};
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::membership::MembershipHandle;
+use quorate_runtime::tasks::spawn_local;
+use tokio::sync::watch;
 
 const RETRY: Duration = Duration::from_millis(500);
 
+/// Follows a node's registration together with what its services publish.
+pub(crate) fn with_published(
+    fixed: Registration,
+    mut published: watch::Receiver<BTreeMap<String, String>>,
+) -> watch::Receiver<Registration> {
+    let complete = move |published: &BTreeMap<String, String>| {
+        let mut registration = fixed.clone();
+        registration.published.extend(published.clone());
+        registration
+    };
+    let (sender, receiver) = watch::channel(complete(&published.borrow_and_update()));
+    spawn_local(async move {
+        while published.changed().await.is_ok() {
+            sender.send_replace(complete(&published.borrow_and_update()));
+        }
+    });
+    receiver
+}
+
 /// Registers a member, and does so again whenever its row is missing or wrong.
 pub(crate) async fn keep_registered(
-    (node, mut registration): (NodeId, Registration),
+    (node, mut own): (NodeId, watch::Receiver<Registration>),
     groups: BTreeMap<GroupId, GroupRow>,
     mut placement: PlacementWatch,
     (level, has_joined): (ClusterLevel, bool),
@@ -25,6 +46,7 @@ pub(crate) async fn keep_registered(
     // does, and must not replace the row by which the others notice that.
     _ = placement.wait_for(|it| !has_joined || it.roster.version > RosterVersion(0)).await;
     loop {
+        let mut registration = own.borrow_and_update().clone();
         let is_due = |Placement { roster, table }: &Placement| {
             let Some(member) = roster.members.get(&node) else { return false };
             // The roster may know a better address than this node's configuration.
@@ -32,8 +54,9 @@ pub(crate) async fn keep_registered(
             table.nodes.get(&node).is_none_or(|row| row.registration != registration)
                 || groups.keys().any(|group| !table.groups.contains_key(group))
         };
-        if placement.wait_for(is_due).await.is_err() {
-            return;
+        tokio::select! {
+            due = placement.wait_for(is_due) => if due.is_err() { return },
+            Ok(()) = own.changed() => continue,
         }
         let (registration, groups) = (Box::new(registration.clone()), groups.clone());
         _ = membership.edit_table(TableEdit::RegisterMember { node, registration, groups }).await;

@@ -13,6 +13,7 @@ use quorate_roster::{Placement, Registration, Roster, RosterVersion};
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::members::{Connection, Connector, KnownMembers, Links, Rejection};
 use quorate_runtime::tasks::spawn_local;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::Control;
@@ -24,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps a worker connected to the voters.
 pub(crate) struct Uplinks {
-    pub(crate) registration: Registration,
+    pub(crate) registration: watch::Receiver<Registration>,
     pub(crate) connector: Connector,
     pub(crate) known: KnownMembers,
     pub(crate) links: Links,
@@ -59,14 +60,24 @@ impl Uplinks {
     }
 
     async fn keep_dialling(self: Rc<Self>, (voter, address): (NodeId, String)) {
-        let mut random = Random::new(self.registration.incarnation.0 ^ voter.0);
+        let mut own = self.registration.clone();
+        let mut random = Random::new(own.borrow().incarnation.0 ^ voter.0);
         let mut pause_ms = REDIAL_MS;
         loop {
             if let Some(connection) = self.connect(voter, &address).await {
-                let registration = Box::new(self.registration.clone());
+                let registration = Box::new(own.borrow_and_update().clone());
                 let version = self.known.placement().table.version;
                 connection.send(&Control::Register { registration, version });
-                self.links.run(&connection, &|body| self.receive(&connection, &body)).await;
+                let receive = |body| self.receive(&connection, &body);
+                let mut link = std::pin::pin!(self.links.run(&connection, &receive));
+                tokio::select! {
+                    () = &mut link => {}
+                    // Only a link's first message registers a worker.
+                    Ok(()) = own.changed() => {
+                        connection.close();
+                        link.await;
+                    }
+                }
                 if !self.refusals.borrow().contains_key(&voter) {
                     tracing::info!(%voter, "lost the connection to a voter");
                     pause_ms = REDIAL_MS;

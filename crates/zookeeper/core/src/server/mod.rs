@@ -2,6 +2,7 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
+//! | `config` | the settings |
 //! | `connection` | a connection's state and request queue |
 //! | `pipeline` | the states that hold back queued requests |
 //! | `handshake` | session creation and attachment |
@@ -16,6 +17,7 @@
 //! | `watches` | the watch tables |
 //! | `liveness` | session liveness and expiry |
 //! | `rights` | the subtrees that a user of the cluster may use |
+//! | `logins` | connections that log in with a user's token |
 //! | `sasl` | SASL DIGEST-MD5 authentication |
 //! | `statistics` | counters and latencies |
 //! | `time_of_day` | command timestamps |
@@ -36,6 +38,7 @@ mod admin;
 mod admission;
 mod allowlist;
 mod applied;
+mod config;
 mod connection;
 mod disk_full;
 mod dump;
@@ -43,6 +46,7 @@ mod four_letter;
 mod handshake;
 mod json;
 mod liveness;
+mod logins;
 mod messages;
 mod monitor;
 mod pipeline;
@@ -72,19 +76,19 @@ use quorate_contracts::{
 use crate::codec::time_of;
 use crate::command::{Body, Command, ErrorCode, Identity, SessionId};
 use crate::ensemble::{Reconfiguration, config_version};
-use crate::limits::{Limit, Limits};
+use crate::limits::Limit;
 use crate::tree::{CONFIG, Tree};
-use crate::wire::framing::PACKET_BYTES_MAX;
 pub use admin::admin_commands;
 use admission::InFlight;
 pub use allowlist::{OpenWords, Word};
+pub use config::{ServerConfig, Tuning};
 use connection::{Connection, Stage};
 pub use four_letter::HostFacts;
 use liveness::Liveness;
 pub use messages::ServerMessage;
 use monitor::Precision;
 use replies::Replies;
-pub use rights::Rights;
+pub use rights::{Rights, Ungranted};
 pub use statistics::Statistics;
 use time_of_day::{TimeOfDay, dated};
 pub use views::{ClientView, WatchView};
@@ -116,6 +120,20 @@ pub enum ClientRequest {
         connection: ConnectionId,
         /// What its user may do.
         rights: Box<Rights>,
+    },
+    /// A connection that has just been opened may do nothing until it has logged in.
+    Anonymous {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// The driver has verified the token in an anonymous connection's next packet.
+    LoggedIn {
+        /// The connection.
+        connection: ConnectionId,
+        /// What its user may do.
+        rights: Box<Rights>,
+        /// The subject of the user's certificates, so that ACLs know the user by either proof.
+        subject: String,
     },
     /// A packet, without its length prefix.
     Packet {
@@ -178,6 +196,8 @@ pub enum ClientRequest {
     /// The replica has caught up and can serve clients. The driver sends this once, and only if
     /// clients were admitted before the replica had caught up.
     Serving,
+    /// The settings have changed.
+    Tune(Box<Tuning>),
     /// The ensemble has changed.
     Ensemble {
         /// The new content of `/zookeeper/config`.
@@ -223,6 +243,13 @@ pub enum ClientReply {
         /// The connection.
         connection: ConnectionId,
     },
+    /// A request was refused for lack of a grant.
+    Refused {
+        /// The connection.
+        connection: ConnectionId,
+        /// What was refused.
+        what: Box<Ungranted>,
+    },
     /// Change the ensemble. The driver must respond with [`ClientRequest::Reconfigured`].
     Reconfigure {
         /// The request id, which the driver echoes in its response.
@@ -230,102 +257,6 @@ pub enum ClientReply {
         /// The requested change. The client's permissions have already been checked.
         wanted: Reconfiguration,
     },
-}
-
-/// The service's configuration.
-#[derive(Clone, Debug)]
-pub struct ServerConfig {
-    /// This server's id.
-    pub node: NodeId,
-    /// The minimum session timeout, in milliseconds.
-    pub session_timeout_min_ms: u32,
-    /// The maximum session timeout, in milliseconds.
-    pub session_timeout_max_ms: u32,
-    /// The superuser's digest identity in the form `user:hash`, if one is configured.
-    pub super_digest: Option<String>,
-    /// The SASL DIGEST-MD5 password of each user. If the map is empty, SASL authentication always
-    /// fails.
-    pub sasl_passwords: BTreeMap<String, String>,
-    /// The SASL user with superuser rights, if any.
-    pub sasl_super_user: Option<String>,
-    /// The subject of the superuser's certificate, if there is one.
-    pub x509_super_user: Option<String>,
-    /// The four-letter commands that clients may run.
-    pub open_words: OpenWords,
-    /// The maximum number of connections per client address, or 0 for no limit.
-    pub connections_per_address_max: usize,
-    /// The number of queued requests at which a connection is paused.
-    pub requests_in_flight_max: usize,
-    /// A connection is paused when its queued requests reach this size in bytes.
-    pub bytes_in_flight_max: usize,
-    /// When the queued requests of all connections reach this size in bytes, any connection with a
-    /// backlog is paused.
-    pub bytes_in_flight_total_max: usize,
-    /// A slow client's reads are deferred when its unsent replies exceed this many bytes.
-    pub unread_bytes_quiet: usize,
-    /// A slow client is disconnected when its unsent replies exceed this many bytes.
-    pub unread_bytes_max: usize,
-    /// The maximum size of a reply that lists znodes, including the length prefix, or 0 for no
-    /// limit. If a reply exceeded the client's buffer, the client would disconnect and retry
-    /// forever.
-    pub listing_bytes_max: usize,
-    /// The maximum memory that one connection's watches may use, in bytes. New watches are refused
-    /// once this limit is reached.
-    pub watch_bytes_max: usize,
-    /// The limits on all clients together.
-    pub limits: Limits,
-    /// How often the leader checks for expired TTL znodes and for containers that have become
-    /// empty.
-    pub reap_interval: Duration,
-    /// The content of `/zookeeper/config`, one line per server. It is left empty if the addresses
-    /// might be unreachable, because some clients connect only to the addresses listed there.
-    pub ensemble: String,
-    /// The server list for the `conf` command. It is set even if `ensemble` is empty.
-    pub servers: String,
-    /// Whether clients may change the ensemble's membership (ZooKeeper's `reconfigEnabled`).
-    pub reconfig_enabled: bool,
-    /// Whether all reads are linearizable. If this is false, individual clients can still opt in
-    /// (ZK-8).
-    pub linearizable_reads: bool,
-    /// Whether read-only clients are served from local state while there is no quorum.
-    pub read_only_mode: bool,
-    /// `key=value` pairs for the `conf` command.
-    pub conf: Vec<(String, String)>,
-    /// The first request id. Its upper 32 bits are random.
-    pub first_request: RequestId,
-}
-
-impl ServerConfig {
-    /// Creates a configuration with ZooKeeper's defaults, assuming a tick time of two seconds.
-    pub fn new(node: NodeId, first_request: RequestId) -> Self {
-        Self {
-            node,
-            session_timeout_min_ms: 4_000,
-            session_timeout_max_ms: 40_000,
-            super_digest: None,
-            sasl_passwords: BTreeMap::new(),
-            sasl_super_user: None,
-            x509_super_user: None,
-            open_words: OpenWords::default(),
-            connections_per_address_max: 0,
-            requests_in_flight_max: 1_000,
-            bytes_in_flight_max: 4 << 20,
-            bytes_in_flight_total_max: 256 << 20,
-            unread_bytes_quiet: 1 << 20,
-            unread_bytes_max: 16 << 20,
-            listing_bytes_max: PACKET_BYTES_MAX,
-            watch_bytes_max: 64 << 20,
-            limits: Limits::default(),
-            reap_interval: Duration::from_secs(60),
-            ensemble: String::new(),
-            servers: String::new(),
-            reconfig_enabled: false,
-            linearizable_reads: false,
-            read_only_mode: false,
-            conf: Vec::new(),
-            first_request,
-        }
-    }
 }
 
 /// The context of one call to [`Service::step`].
@@ -349,6 +280,8 @@ impl Step<'_> {
 pub struct Server {
     /// Whether any connection has been confined. Otherwise, no request needs a check.
     has_confined: bool,
+    /// How often each session has been attached here since its last login.
+    unproven: BTreeMap<SessionId, u8>,
     config: ServerConfig,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The sessions that are attached to this server.
@@ -428,6 +361,7 @@ impl Server {
         let quorum = read_only::Quorum::new(config.read_only_mode);
         Self {
             has_confined: false,
+            unproven: BTreeMap::new(),
             next_request: config.first_request,
             config,
             connections: BTreeMap::new(),
@@ -492,6 +426,7 @@ impl Server {
     /// Closes a connection after sending pending data.
     fn close(&mut self, connection: ConnectionId, step: &mut Step) {
         if self.connections.contains_key(&connection) {
+            self.end_anonymous_session(connection, step);
             self.forget(connection);
             step.reply(ClientReply::Close { connection });
         }
@@ -745,6 +680,10 @@ impl Server {
                 self.has_confined = true;
                 self.with(connection, |c| c.rights = Some(rights));
             }
+            ClientRequest::Anonymous { connection } => self.await_login(connection),
+            ClientRequest::LoggedIn { connection, rights, subject } => {
+                self.log_in(connection, (rights, subject), step);
+            }
             ClientRequest::Packet { connection, packet } => {
                 self.handle_packet(connection, packet, step);
             }
@@ -753,7 +692,11 @@ impl Server {
                 self.with(connection, |c| c.statistics.received += 1);
                 let answer = if by_administrator {
                     self.answer_word(step.now, word, Precision::Microseconds, step.tree)
+                } else if self.is_anonymous(connection) {
+                    "This command needs a user's certificate.\n".to_owned()
                 } else if !self.is_word_granted(connection, word) {
+                    let what = Box::new(Ungranted::whole(&String::from_utf8_lossy(&word)));
+                    step.reply(ClientReply::Refused { connection, what });
                     "This command needs the grant `zookeeper` without a scope.\n".to_owned()
                 } else if self.exhausted() == Some(Limit::Work) {
                     self.count_refusal(Limit::Work);
@@ -778,11 +721,15 @@ impl Server {
                 self.with(connection, |c| c.half_closed = true);
                 self.close_if_answered(connection, step);
             }
-            ClientRequest::Closed { connection } => self.forget(connection),
+            ClientRequest::Closed { connection } => {
+                self.end_anonymous_session(connection, step);
+                self.forget(connection);
+            }
             ClientRequest::Out { connection } => self.handle_drained(connection, step),
             ClientRequest::Sending { connection } => self.hear_progress(connection),
             ClientRequest::Reading { connection } => self.handle_reading(connection),
             ClientRequest::HostFacts(facts) => self.set_host_facts(*facts, step),
+            ClientRequest::Tune(tuning) => self.tune(step.now, *tuning),
             ClientRequest::Serving => self.quorum.start_serving(),
             ClientRequest::Ensemble { config } => {
                 (self.config.ensemble, self.publish_at) = (config, step.now);

@@ -49,6 +49,11 @@ impl Framer {
         Self { limit, fresh: true }
     }
 
+    /// Changes the limit for the packets that have not been returned yet.
+    pub fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+    }
+
     /// After [`Self::next`] has found no complete frame: the length of the packet that has begun to
     /// arrive, with its prefix.
     pub fn awaited_bytes(input: &[u8]) -> Option<usize> {

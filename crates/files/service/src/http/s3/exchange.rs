@@ -150,9 +150,9 @@ impl<'a> Connected<'a> {
     }
 
     fn take_upload(&mut self) -> Upload {
-        self.upload
-            .take()
-            .unwrap_or_else(|| self.names.api.data_path.upload(self.gateway.settings.replication))
+        self.upload.take().unwrap_or_else(|| {
+            self.names.api.data_path.upload(self.gateway.settings.replication.get())
+        })
     }
 
     /// Waits for the client's next bytes, and meanwhile writes a piece that is overdue. Returns false
@@ -221,6 +221,12 @@ impl Exchange for Connected<'_> {
     fn access_key(&self, id: &str) -> Option<AccessKey> {
         self.peer.login.replace(self.gateway.keys.login(id));
         self.gateway.keys.get(id)
+    }
+
+    fn note_refusal(&self, operation: &str, bucket: &str) {
+        if let Some(login) = &*self.peer.login.borrow() {
+            self.gateway.keys.note_refusal(login, &format!("{operation} {bucket}"), Some(bucket));
+        }
     }
 
     fn random(&self) -> u64 {

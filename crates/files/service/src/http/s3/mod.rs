@@ -46,7 +46,7 @@ impl Gateway {
                 region,
                 domains,
                 scheme,
-                replication: config.replication.into(),
+                replication: u16::from(config.replication).into(),
                 bucket_acl_opens_objects: config.s3.bucket_acl_opens_objects,
                 has_safeguards: Rc::new(move || level.get() >= SAFEGUARDS),
             },
@@ -66,6 +66,7 @@ impl Gateway {
         let must_close = head.headers.contains_key(header::EXPECT) && body.length() == Some(0);
         body.require_minimum_rate();
         peer.login.take();
+        self.settings.replication.set(api.settings().replication);
         let mut exchange = Connected::new(api, self, peer, body);
         let (response, served) = quorate_s3::serve(&mut exchange, head).await;
         let (received, reserved) = exchange.end();

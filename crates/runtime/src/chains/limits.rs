@@ -1,0 +1,103 @@
+//! The settings of a chain that change while it runs, and the default for `min_replicas`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_chain::Published;
+use quorate_roster::Roster;
+use tokio::sync::watch;
+
+use super::Chain;
+use super::protocol::NodeMessage;
+use crate::service::StartContext;
+use crate::tasks::spawn_local;
+
+/// The settings of a chain that can change while it runs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ChainLimits {
+    /// Writes are refused while fewer replicas are serving. By default, they need two as soon as the
+    /// cluster and the chain have grown to that.
+    pub replicas_min: Option<usize>,
+    /// The chain's length, if this node's configuration sets one.
+    pub length: Option<u32>,
+    /// Another node replaces a replica that has been out of the chain for this long.
+    pub replace_after: Duration,
+    /// The memory of the process. The chain's buffers are sized to fit when the process starts.
+    pub memory_bytes: u64,
+    /// The process is restarted if one round of its event loop takes longer.
+    pub busy_max: Duration,
+    /// The service's settings, for [`super::ReplicaContext::settings`].
+    pub settings: Vec<u8>,
+}
+
+impl ChainLimits {
+    /// The replicas that a write needs. `can_have_two` says whether the cluster has grown to that.
+    pub(super) fn replicas_needed(&self, can_have_two: bool) -> usize {
+        self.replicas_min.unwrap_or(if can_have_two && self.length != Some(1) { 2 } else { 1 })
+    }
+}
+
+/// Whether the cluster has a second member. In one from `quorate init`, a member counts once it votes,
+/// because it restarts on its way there.
+pub(super) fn has_two_members(roster: &Roster, is_managed: bool) -> bool {
+    roster.members.values().filter(|member| member.votes || !is_managed).count() > 1
+}
+
+impl Chain {
+    /// Changes the limits, also in the replica's process.
+    pub fn set_limits(&self, limits: ChainLimits) {
+        self.supervisor.limits.send_replace(limits);
+    }
+
+    /// Keeps the node's row and the replica's process in line with the limits and the cluster's size.
+    pub(super) fn follow_limits(&self, node: &StartContext<'_>) {
+        let (supervisor, is_managed) = (self.supervisor.clone(), node.config.managed);
+        let (mut limits, mut route) = (supervisor.limits.subscribe(), self.route());
+        let (mut placement, published) = (node.placement.clone(), node.published.clone());
+        let (key, stored) = (supervisor.name.key(), supervisor.directory.stored());
+        let row = move |limits: &ChainLimits| {
+            let length_min = limits.replicas_needed(true) as u32;
+            key.publish(Published { length: limits.length, length_min, stored })
+        };
+        let mut own = BTreeMap::new();
+        publish(&published, &mut own, row(&limits.borrow()));
+        spawn_local(async move {
+            let mut has_served_twice = false;
+            loop {
+                let (new, cluster) = (limits.borrow().clone(), placement.borrow().clone());
+                publish(&published, &mut own, row(&new));
+                let serving = supervisor.view().map_or(0, |view| view.serving().count());
+                let may_need_two =
+                    has_two_members(&cluster.roster, is_managed) && new.length != Some(1);
+                // A second replica that fails must not lower the minimum again.
+                has_served_twice = may_need_two && (has_served_twice || serving > 1);
+                let is_growing = key.had_one_replica(&cluster) && !has_served_twice;
+                let needed = new.replicas_needed(may_need_two && !is_growing);
+                if supervisor.start.borrow_mut().set_limits(needed, &new) {
+                    let start = Box::new(supervisor.start.borrow().clone());
+                    supervisor.send(&NodeMessage::Limits(start));
+                }
+                supervisor.observer.set_replicas_min(needed);
+                tokio::select! {
+                    Ok(()) = limits.changed() => {}
+                    Ok(()) = placement.changed() => {}
+                    Ok(()) = route.changed() => {}
+                    else => return,
+                }
+            }
+        });
+    }
+}
+
+type Entries = BTreeMap<String, String>;
+
+/// Replaces the chain's `own` entries among those of all services.
+fn publish(all: &watch::Sender<Entries>, own: &mut Entries, new: Entries) {
+    if *own != new {
+        all.send_modify(|all| {
+            all.retain(|key, _| !own.contains_key(key));
+            all.extend(new.clone());
+        });
+        *own = new;
+    }
+}
