@@ -142,7 +142,7 @@ def with_folder(binary):
         wait_until("the first node", lambda: attempt("status").returncode == 0, 90, 0.5)
         Path(place, "words").write_text("hello\n")
         for words in (["zk", "create", "/a", "b"], ["kv", "put", "a", "b"], ["fs", "put", "words", "words"], ["mr", "list"], ["backup", "--to", "backup", "--unencrypted-secrets"],
-                      ["bench", "redis", "--seconds", "1", "--clients", "1", "--reads", "100"], ["config", "set", "files.trash_ms", "0"]):
+                      ["bench", "redis", "--seconds", "1", "--clients", "1", "--reads", "100"], ["config", "set", "files.trash_ms", "0", "hibernate_after_ms", "0"]):
             run(*words)
         site, code = run("dashboard").split("/dashboard/login#link=")
         browser = urllib.request.build_opener(urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=f"{place}/first/admin/ca.pem")),
@@ -154,7 +154,7 @@ def with_folder(binary):
         def settings_of_worker():
             with browser.open(site + "/cluster") as answer:
                 return [(worker["status"] or {}).get("settings", {}).get("from_cluster") for worker in json.load(answer).get("workers", {}).values()]
-        wait_until("a new node with the cluster's settings", lambda: settings_of_worker() == [{"files.trash_ms": 0}], 90, 0.5)
+        wait_until("a new node with the cluster's settings", lambda: settings_of_worker() == [{"files.trash_ms": 0, "hibernate_after_ms": 0}], 90, 0.5)
         assert "--allow-downtime" in attempt("upgrade").stderr
 
 

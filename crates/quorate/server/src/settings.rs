@@ -116,7 +116,11 @@ pub(crate) fn apply_stored(file: &ServeConfig) -> (ServeConfig, Settings) {
         let (config, status) = lock(&in_use).take_up(facts, Key::applies_at_once);
         Update { status, tables: config.with_one_rack().services.into_tables() }
     });
-    (config, Settings { check, update })
+    (config, Settings { check, need_restart, update })
+}
+
+fn need_restart(values: &Values) -> bool {
+    cluster_keys().iter().any(|key| !key.applies_at_once() && values.contains_key(&key.name))
 }
 
 #[cfg(test)]

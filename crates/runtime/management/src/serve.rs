@@ -144,6 +144,7 @@ async fn run(
     let (restart, mut restarts) = (opened.restart.clone(), false);
     if setup.config.managed && opened.records.0.current().version() == 0 {
         spawn_local(settings::adopt_first(
+            setup.cluster_settings.need_restart,
             opened.records.0.clone(),
             data_dir.records(),
             restart.clone(),

@@ -40,6 +40,8 @@ pub type Check = Arc<dyn Fn(&Values, &Values) -> Result<(), String> + Send + Syn
 pub struct Settings {
     /// Judges a change.
     pub check: Check,
+    /// Whether any of these values applies only when a node starts.
+    pub need_restart: fn(&Values) -> bool,
     /// Derives what the running node must use.
     pub update: Arc<dyn Fn(&Facts) -> Update + Send + Sync>,
 }
@@ -84,11 +86,16 @@ pub fn stored(config: &NodeConfig) -> Facts {
     records.map(|records| Facts::new(&records, false)).unwrap_or_default()
 }
 
-/// Restarts a node that has just joined, if the cluster turns out to have settings. The node has
-/// started without records, and `file` is where it stores them.
-pub(crate) async fn adopt_first(records: ClusterRecords, file: PathBuf, restart: Rc<Notify>) {
+/// Restarts a node that has just joined, if the cluster turns out to have settings that need it. The
+/// node has started without records, and `file` is where it stores them.
+pub(crate) async fn adopt_first(
+    need_restart: fn(&Values) -> bool,
+    records: ClusterRecords,
+    file: PathBuf,
+    restart: Rc<Notify>,
+) {
     let mut watch = records.watch();
-    if !watch.wait_for(|it| it.version() > 0).await.is_ok_and(|it| !read(&it).is_empty()) {
+    if !watch.wait_for(|it| it.version() > 0).await.is_ok_and(|it| need_restart(&read(&it))) {
         return;
     }
     // Without the file, the next start would be the same as this one.
