@@ -43,6 +43,20 @@ pub(super) fn has_two_members(roster: &Roster, is_managed: bool) -> bool {
     roster.members.values().filter(|member| member.votes || !is_managed).count() > 1
 }
 
+/// Tells a chain that waits for its second replica from one that has lost it.
+#[derive(Default)]
+struct Growth {
+    has_served_twice: bool,
+}
+
+impl Growth {
+    /// `had_one` says whether the last complete placement had a single replica.
+    fn has_ended(&mut self, may_need_two: bool, had_one: bool, serving: usize) -> bool {
+        self.has_served_twice = may_need_two && (self.has_served_twice || serving > 1);
+        may_need_two && (self.has_served_twice || !had_one)
+    }
+}
+
 impl Chain {
     /// Changes the limits, also in the replica's process.
     pub fn set_limits(&self, limits: ChainLimits) {
@@ -62,17 +76,15 @@ impl Chain {
         let mut own = BTreeMap::new();
         publish(&published, &mut own, row(&limits.borrow()));
         spawn_local(async move {
-            let mut has_served_twice = false;
+            let mut growth = Growth::default();
             loop {
                 let (new, cluster) = (limits.borrow().clone(), placement.borrow().clone());
                 publish(&published, &mut own, row(&new));
                 let serving = supervisor.view().map_or(0, |view| view.serving().count());
                 let may_need_two =
                     has_two_members(&cluster.roster, is_managed) && new.length != Some(1);
-                // A second replica that fails must not lower the minimum again.
-                has_served_twice = may_need_two && (has_served_twice || serving > 1);
-                let is_growing = key.had_one_replica(&cluster) && !has_served_twice;
-                let needed = new.replicas_needed(may_need_two && !is_growing);
+                let had_one = key.had_one_replica(&cluster);
+                let needed = new.replicas_needed(growth.has_ended(may_need_two, had_one, serving));
                 if supervisor.start.borrow_mut().set_limits(needed, &new) {
                     let start = Box::new(supervisor.start.borrow().clone());
                     supervisor.send(&NodeMessage::Limits(start));
@@ -99,5 +111,27 @@ fn publish(all: &watch::Sender<Entries>, own: &mut Entries, new: Entries) {
             all.extend(new.clone());
         });
         *own = new;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_need_two_replicas_once_the_second_has_served() {
+        let mut growth = Growth::default();
+        for (step, may_need_two, had_one, serving, needs_two) in [
+            ("one voter, and a replica on a worker", false, false, 2, false),
+            ("one voter alone", false, true, 1, false),
+            ("a second voter copies the data", true, true, 1, false),
+            ("it serves", true, true, 2, true),
+            ("it fails before the table has recorded it", true, true, 1, true),
+            ("one voter is left", false, true, 1, false),
+            ("another voter copies the data", true, true, 1, false),
+        ] {
+            assert_eq!(growth.has_ended(may_need_two, had_one, serving), needs_two, "{step}");
+        }
+        assert!(Growth::default().has_ended(true, false, 1), "a restart forgets nothing recorded");
     }
 }
