@@ -34,5 +34,6 @@ mod supervisor;
 mod supervisors;
 
 pub use config::{Certificate, Config};
+pub use local_guests::GROUP;
 pub use service::{DESCRIPTOR, WEB};
 pub use status::{GuestStatus, Status};

@@ -24,7 +24,7 @@ use super::process::Process;
 use super::status::{GuestStatus, Status};
 
 /// The Raft group of the registry.
-pub(super) const GROUP: GroupId = GroupId(7);
+pub const GROUP: GroupId = GroupId(7);
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a node that shuts down waits for its replicas' checkpoints.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);

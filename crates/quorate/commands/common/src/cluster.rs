@@ -22,6 +22,9 @@ use crate::target::learn_voters;
 /// The directory in which `quorate up` stores a cluster if `--dir` is not given.
 pub const DEFAULT_DIRECTORY: &str = "quorate-data";
 
+/// The configuration in the directory of a node that `init` or `join` has made.
+pub const NODE_CONFIG: &str = "quorate.toml";
+
 /// The contents of `cluster.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterFile {
@@ -186,14 +189,26 @@ impl ClusterFile {
     }
 }
 
-/// The data directory of a node.
+/// The directory of a node.
 pub fn node_directory(directory: &Path, id: u64) -> PathBuf {
     directory.join(format!("n{id}"))
 }
 
+/// Whether `init` or `join` has made a node, as in a cluster from `quorate up --secure`.
+pub fn is_enrolled(directory: &Path, id: u64) -> bool {
+    node_directory(directory, id).join(NODE_CONFIG).exists()
+}
+
+/// The data directory of a node.
+pub fn node_data(directory: &Path, id: u64) -> PathBuf {
+    let node = node_directory(directory, id);
+    if is_enrolled(directory, id) { node.join("data") } else { node }
+}
+
 /// The configuration file of a node.
 pub fn node_config(directory: &Path, id: u64) -> PathBuf {
-    node_directory(directory, id).join("serve.toml")
+    let name = if is_enrolled(directory, id) { NODE_CONFIG } else { "serve.toml" };
+    node_directory(directory, id).join(name)
 }
 
 /// The little that load generators and testers read from the services' parts of a node's status.

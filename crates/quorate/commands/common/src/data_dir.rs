@@ -10,6 +10,7 @@ use std::path::Path;
 use quorate_runtime::disk::DataDirError;
 use quorate_runtime::os::random_u64;
 
+use crate::cluster::NODE_CONFIG;
 use crate::failure::{Failure, Kind};
 
 pub use owner::{as_owner_of, as_owner_of_all};
@@ -29,9 +30,18 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     std::path::absolute(path)?.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
+/// Whether this is where `init` or `join` has put a node's data.
+pub fn is_managed(data_dir: &Path) -> bool {
+    data_dir.ends_with("data") && data_dir.with_file_name(NODE_CONFIG).exists()
+}
+
+/// The advice for a node from `init` or `join` whose data directory is missing or empty.
+pub const IF_MANAGED_DATA_IS_GONE: &str = "is its disk mounted? If the data is lost for good, empty the node's directory, and run `quorate join TOKEN --replace ID` with a token from `quorate invite`";
+
 /// Builds the failure to report for an unusable data directory.
 pub fn explain_data_dir(what: &str, error: DataDirError) -> Failure {
     let help = match &error {
+        DataDirError::NotFormatted { path } if is_managed(path) => IF_MANAGED_DATA_IS_GONE,
         DataDirError::NotFormatted { .. } => {
             "is `data_dir` right, and is its disk mounted? For a new node, make the directory with `quorate format`. \
              If the node has lost its data for good, remove the member and add a new one"

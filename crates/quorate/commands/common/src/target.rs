@@ -31,7 +31,7 @@ use serde::Deserialize;
 
 use crate::admin::{self, Address};
 use crate::cluster::ports::ADMIN_PORT;
-use crate::cluster::{ClusterFile, Role};
+use crate::cluster::{ClusterFile, DEFAULT_DIRECTORY, Role};
 use crate::failure::{Failure, Kind};
 use crate::servers::host_and_port;
 
@@ -93,6 +93,13 @@ pub fn resolve(directory: Option<&Path>) -> Result<Resolved, Failure> {
         Some(file) if file.admin_folder.is_none() => Ok(Resolved::Up(file)),
         _ => found(Target::of_directory(directory)?),
     }
+}
+
+/// The directory of `quorate up` for a command without `--dir`: `./quorate-data`, or that of a
+/// secure cluster that runs here.
+pub fn up_directory() -> Result<PathBuf, Failure> {
+    let running = ClusterFile::locate(None).is_none().then(host::find).transpose()?.flatten();
+    Ok(running.filter(|it| ClusterFile::path(it).exists()).unwrap_or(DEFAULT_DIRECTORY.into()))
 }
 
 /// The selected cluster's name, in a form that is valid in every working directory.

@@ -6,10 +6,11 @@ mod entries;
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::data_dir::{explain_data_dir, is_managed};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
-use quorate_server::{ChainDirectory, DataDir, DataDirError, REDIS_CHAIN, RealDisk};
+use quorate_server::{ChainDirectory, DataDir, DataDirError, NewNode, REDIS_CHAIN, RealDisk};
 use quorate_storage::{GroupReport, Identity, Inspection, Problem, SegmentReport, Start, inspect};
 use serde_json::{Value, json};
 
@@ -38,12 +39,20 @@ Stop all nodes first, and run the same command on each. The original files are k
 #[derive(Args)]
 pub(crate) struct Target {
     /// Node data directory
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", value_parser = data_directory())]
     dir: PathBuf,
 
     /// Print JSON
     #[arg(long)]
     json: bool,
+}
+
+/// Parses a data directory. That of a node from `init` or `join` can be named by the one above it.
+fn data_directory() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().map(|path| {
+        let below = path.join(NewNode::DATA);
+        if !DataDir::is_formatted(&path) && is_managed(&below) { below } else { path }
+    })
 }
 
 impl Log {

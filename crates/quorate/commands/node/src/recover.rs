@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli_data::RevisionOptions;
 use quorate_contracts::{ClusterId, GroupId};
-use quorate_server::{LogEnd, RecoverError, Recovery, ServeConfig, Survivor, rejoin};
+use quorate_runtime::catalog::{Backup, Descriptor};
+use quorate_server::{CATALOG, LogEnd, RecoverError, Recovery, ServeConfig, Survivor, rejoin};
 use serde_json::{Value, json};
 
 use crate::serve::read_config;
@@ -53,9 +54,13 @@ impl Recover {
             Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
         })?;
         config.take_stored_role();
-        let explained = |error| explain(&config, error);
+        as_owner_of(&config.data_dir, || self.recover(&config))
+    }
+
+    fn recover(&self, config: &ServeConfig) -> Result<Done, Failure> {
+        let explained = |error| explain(config, error);
         if let Some(cluster) = self.join {
-            let done = rejoin(&config, quorate_server::CATALOG, cluster).map_err(explained)?;
+            let done = rejoin(config, CATALOG, cluster).map_err(explained)?;
             let (node, cluster) = (config.node, format!("{:x}", cluster.0));
             let value =
                 json!({ "node": node, "new_cluster": cluster, "old_files": done.old_files });
@@ -66,8 +71,8 @@ impl Recover {
             );
             return Ok(Done::Yes);
         }
-        let survivor = Survivor::open(&config, quorate_server::CATALOG).map_err(explained)?;
-        let mut plan = Plan::new(&self.config, &config, &survivor);
+        let survivor = Survivor::open(config, CATALOG).map_err(explained)?;
+        let mut plan = Plan::new(&self.config, config, &survivor);
         if let Some(given_up) = &self.give_up {
             plan.done =
                 Some(survivor.skipping(self.revisions.gap()).recover(given_up).map_err(explained)?);
@@ -84,6 +89,8 @@ fn cluster_id(text: &str) -> Result<ClusterId, std::num::ParseIntError> {
 /// The planned or completed recovery.
 struct Plan {
     config: PathBuf,
+    /// Whether `init` or `join` has made the node.
+    is_managed: bool,
     node: u64,
     data_dir: PathBuf,
     cluster: u64,
@@ -97,6 +104,7 @@ impl Plan {
         let others = survivor.members().iter().filter(|(id, _)| id.0 != config.node);
         Self {
             config: file.to_path_buf(),
+            is_managed: config.managed,
             node: config.node,
             data_dir: config.data_dir.clone(),
             cluster: survivor.cluster().0,
@@ -156,17 +164,25 @@ Nothing was changed. To do it:
     fn next_steps(&self, others: &str, recovery: &Recovery) -> String {
         let files: Vec<String> =
             recovery.old_files.iter().map(|file| file.display().to_string()).collect();
+        let cluster = recovery.cluster.0;
+        let replace = match self.is_managed {
+            true => "quorate invite        on this host, once for each new voter. Run `quorate join TOKEN` on the new host;
+                        on a lost member's host, move its directory away first"
+                .to_owned(),
+            false => format!(
+                "quorate member add HOST:PORT          for each new member; prints the next steps there. Move a lost member's
+                                        directory away, and make a new one with `quorate format --cluster {cluster:x}`"
+            ),
+        };
         format!(
             "\nDone: node {node} is the only member of cluster {cluster:x}; members {others} are given up.
 
 What to do next:
-  quorate serve --config {config}
+  quorate serve --config {config}    as the node's user; with the package, `systemctl start quorate`
   quorate recover --config FILE --join {cluster:x}    on each stopped worker, which keeps its chunks; then start it
-  quorate member add HOST:PORT          for each new member; prints the next steps there. Move a lost member's
-                                        directory away, and make a new one with `quorate format --cluster {cluster:x}`
+  {replace}
   rm -r {files}    the old files, once everything works",
             node = self.node,
-            cluster = recovery.cluster.0,
             config = self.config.display(),
             files = files.join(" "),
         )
@@ -200,7 +216,12 @@ fn name_of(group: GroupId) -> String {
         GroupId::SYSTEM => "system".to_owned(),
         GroupId::COORDINATION => "coordination".to_owned(),
         GroupId::KEY_VALUE => "key/value".to_owned(),
-        other => other.to_string(),
+        quorate_runtime::views::GROUP => "views".to_owned(),
+        quorate_server::GUESTS_GROUP => "guests".to_owned(),
+        other => {
+            let has = |it: &&Descriptor| matches!(it.backup, Backup::Group(own, _) if own == other);
+            CATALOG.services().find(has).map_or_else(|| other.to_string(), |it| it.name.into())
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use quorate_cli::data_dir::{explain_data_dir, random_id};
+use quorate_cli::data_dir::{as_owner_of, explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_server::{
@@ -128,8 +128,8 @@ impl Format {
         let dir = absolute(&dir);
         let what = format!("make {} a data directory", dir.display());
         let cluster = self.cluster(&what)?;
-        DataDir::format(&dir, ClusterId(cluster), NodeId(node))
-            .map_err(|error| explain_data_dir(&what, error))?;
+        let format = || DataDir::format(&dir, ClusterId(cluster), NodeId(node));
+        as_owner_of(&dir, || format().map_err(|error| explain_data_dir(&what, error)))?;
         tell(&format!("{} is node {node} of cluster {cluster:x}", dir.display()));
         Ok(Done::Yes)
     }

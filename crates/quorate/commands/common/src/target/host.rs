@@ -10,11 +10,9 @@ use serde::Deserialize;
 use super::trust::Caller;
 use super::{USER_FILE, processes};
 use crate::admin::INSTALLED_CONFIG;
-use crate::cluster::ClusterFile;
+use crate::cluster::{ClusterFile, NODE_CONFIG};
 use crate::failure::{Failure, Kind};
 
-/// The configuration in a node's directory.
-pub(super) const CONFIG: &str = "quorate.toml";
 /// Where `init` and `join` put a node, without the package and with it.
 pub(super) const DEFAULT_DIRECTORY: &str = "quorate-node";
 const PACKAGE_DIRECTORY: &str = "/var/lib/quorate";
@@ -51,7 +49,7 @@ impl Node {
 
 /// Whether this is a node's directory, or one that the caller may not enter.
 pub(super) fn is_node(directory: &Path) -> bool {
-    let config = directory.join(CONFIG);
+    let config = directory.join(NODE_CONFIG);
     !directory.join(USER_FILE).exists() && (config.exists() || is_closed(&config))
 }
 
@@ -85,9 +83,9 @@ fn of_another_user(directory: &Path) -> Failure {
 /// working directory comes first, then the package's node, and then any node that runs.
 pub(super) fn find() -> Result<Option<PathBuf>, Failure> {
     let caller = Caller::current();
-    let here = [".", DEFAULT_DIRECTORY].map(|it| Path::new(it).join(CONFIG));
+    let here = [".", DEFAULT_DIRECTORY].map(|it| Path::new(it).join(NODE_CONFIG));
     let here = here.iter().filter_map(|it| Node::of(it)).filter(|it| caller.trusts(&it.directory));
-    let installed = [INSTALLED_CONFIG.into(), Path::new(PACKAGE_DIRECTORY).join(CONFIG)];
+    let installed = [INSTALLED_CONFIG.into(), Path::new(PACKAGE_DIRECTORY).join(NODE_CONFIG)];
     if let Some(node) = here.chain(installed.iter().filter_map(|it| Node::of(it))).next() {
         return Ok(Some(node.directory));
     }
@@ -111,7 +109,7 @@ pub(super) fn find() -> Result<Option<PathBuf>, Failure> {
             let help = format!("if it is the cluster that you mean, add --cluster {directory}");
             return Err(Failure::new(Kind::Usage, WHAT, cause, help));
         }
-        if config.ends_with(CONFIG) && (config.is_relative() || is_closed(&config)) {
+        if config.ends_with(NODE_CONFIG) && (config.is_relative() || is_closed(&config)) {
             return Err(of_another_user(config.parent().unwrap_or(&config)));
         }
     }

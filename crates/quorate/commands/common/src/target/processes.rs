@@ -5,8 +5,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::host::{CONFIG, DEFAULT_DIRECTORY};
+use super::host::DEFAULT_DIRECTORY;
 use super::trust::Caller;
+use crate::cluster::NODE_CONFIG;
 
 /// A process whose command line is that of a node.
 pub(super) struct Process {
@@ -59,7 +60,7 @@ fn config_in(words: &[&str]) -> Option<PathBuf> {
     match *arguments.iter().find(is_verb)? {
         "serve" => value("--config").map(PathBuf::from),
         "init" | "join" => {
-            Some(Path::new(value("--dir").unwrap_or(DEFAULT_DIRECTORY)).join(CONFIG))
+            Some(Path::new(value("--dir").unwrap_or(DEFAULT_DIRECTORY)).join(NODE_CONFIG))
         }
         _ => None,
     }

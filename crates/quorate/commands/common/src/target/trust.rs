@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use super::host::CONFIG;
 use super::processes::Process;
+use crate::cluster::NODE_CONFIG;
 
 const ROOT: u32 = 0;
 /// Debian and Red Hat give lower ids to system accounts.
@@ -51,7 +51,7 @@ impl Caller {
     pub(super) fn trusts(&self, directory: &Path) -> bool {
         let step = |path: &Path| {
             let found = path.metadata().ok()?;
-            let holds_node = path.join(CONFIG).exists();
+            let holds_node = path.join(NODE_CONFIG).exists();
             Some(Step {
                 owner: found.uid(),
                 is_world_writable: found.mode() & 0o002 != 0,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, value_parser};
-use quorate_cli::data_dir::random_id;
+use quorate_cli::data_dir::{as_owner_of_all, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::terminal::{counted, printable};
 use quorate_contracts::{ClusterId, NodeId};
@@ -166,15 +166,16 @@ impl Restore {
         if has_users(&first.records) {
             say("the cluster's users are left out; `quorate init --from` restores them too");
         }
-        let (cluster, nodes) =
-            (random_id(what)?, ids.iter().copied().map(NodeId).zip(self.to.clone()));
-        let mut new =
-            Bootstrap::begin(ClusterId(cluster), &Vec::from_iter(nodes)).map_err(explain_found)?;
-        if first.records.list(Section::SETTINGS).next().is_some() {
-            new.add_records(&first.records.filtered(|it| it == Section::SETTINGS))
-                .map_err(explain_found)?;
-        }
-        first.write(&mut new).and_then(|()| new.seal()).map_err(explain_found)?;
+        let cluster = random_id(what)?;
+        let nodes: Vec<_> = ids.iter().copied().map(NodeId).zip(self.to.clone()).collect();
+        let mut write = || {
+            let mut new = Bootstrap::begin(ClusterId(cluster), &nodes)?;
+            if first.records.list(Section::SETTINGS).next().is_some() {
+                new.add_records(&first.records.filtered(|it| it == Section::SETTINGS))?;
+            }
+            first.write(&mut new).and_then(|()| new.seal())
+        };
+        as_owner_of_all(&self.to, || write().map_err(explain_found))?;
         Ok((cluster, ids))
     }
 

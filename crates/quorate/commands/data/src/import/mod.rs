@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin;
-use quorate_cli::data_dir::{explain_data_dir, random_id};
+use quorate_cli::data_dir::{as_owner_of_all, explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::servers::listed_address;
 use quorate_contracts::{ClusterId, GroupId, NodeId};
@@ -272,17 +272,20 @@ fn found_cluster(
 ) -> Result<u64, Failure> {
     let cluster = random_id("create a cluster")?;
     let numbered: Vec<(NodeId, PathBuf)> = (1..).map(NodeId).zip(directories.to_vec()).collect();
-    let mut foundation = Bootstrap::begin(ClusterId(cluster), &numbered).map_err(explain_found)?;
-    if let Some(tree) = tree {
-        foundation.add(GroupId::COORDINATION, tree).map_err(explain_found)?;
-    }
-    if let Some(store) = store {
-        foundation.add(GroupId::KEY_VALUE, store).map_err(explain_found)?;
-    }
-    if let Some(redis) = redis {
-        foundation.add_chain(REDIS_CHAIN, redis).map_err(explain_found)?;
-    }
-    foundation.seal().map_err(explain_found)?;
+    let write = || {
+        let mut foundation = Bootstrap::begin(ClusterId(cluster), &numbered)?;
+        if let Some(tree) = tree {
+            foundation.add(GroupId::COORDINATION, tree)?;
+        }
+        if let Some(store) = store {
+            foundation.add(GroupId::KEY_VALUE, store)?;
+        }
+        if let Some(redis) = redis {
+            foundation.add_chain(REDIS_CHAIN, redis)?;
+        }
+        foundation.seal()
+    };
+    as_owner_of_all(directories, || write().map_err(explain_found))?;
     Ok(cluster)
 }
 

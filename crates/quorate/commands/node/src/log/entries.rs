@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_cli::data_dir::explain_data_dir;
+use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
 use quorate_cli::failure::{Done, Failure, Kind, print, tell};
 use quorate_contracts::{Entry, EntryId, LogIndex, Proposal, Term};
 use quorate_redis::{EntryText, NotSkipped, describe_entry, skip_operations};
@@ -14,7 +14,7 @@ use serde_json::json;
 #[derive(Args)]
 pub(crate) struct Entries {
     /// Node data directory
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", value_parser = super::data_directory())]
     dir: PathBuf,
 
     /// Number of entries to show
@@ -29,7 +29,7 @@ pub(crate) struct Entries {
 #[derive(Args)]
 pub(crate) struct Skip {
     /// Data directory of a stopped node
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", value_parser = super::data_directory())]
     dir: PathBuf,
 
     /// The entry, as `quorate log entries` shows it
@@ -103,6 +103,10 @@ impl Entries {
 
 impl Skip {
     pub(super) fn run(self) -> Result<Done, Failure> {
+        as_owner_of(&self.dir, || self.skip())
+    }
+
+    fn skip(&self) -> Result<Done, Failure> {
         let what = &format!("skip entry {} in {}", self.entry, self.dir.display());
         let node =
             DataDir::identity_of(&self.dir).map_err(|it| super::explain(&self.dir, what, it))?;
