@@ -31,8 +31,8 @@ struct Arguments {
     #[command(subcommand)]
     verb: Verb,
 
-    /// The cluster to use: any node's admin address, a user's folder, or the directory of
-    /// `quorate up` [default: QUORATE_CLUSTER]
+    /// The cluster to use: any node's admin address, a user's folder, or the directory of a voter or
+    /// of `quorate up` [default: QUORATE_CLUSTER, or quorate-data, or this host's node]
     #[arg(long, global = true, value_name = "HOST[:PORT]|DIR")]
     cluster: Option<String>,
 
@@ -95,7 +95,7 @@ enum Verb {
     /// Inspect and verify a node's log files, or skip a fatal Redis command in them
     #[command(subcommand)]
     Log(node::Log),
-    /// Restart a node or transfer leadership in a local cluster
+    /// Drain or remove a node, transfer leadership to it, or restart one of `quorate up`
     #[command(subcommand)]
     Node(node::Node),
     /// List, add and remove members of a running cluster

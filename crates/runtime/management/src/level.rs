@@ -42,7 +42,7 @@ pub(crate) fn start(data_dir: &DataDir, client: MemberClient) -> io::Result<Clus
 }
 
 /// Gives a new cluster this build's level.
-pub(crate) fn bootstrap(data_dir: &std::path::Path) -> io::Result<()> {
+pub fn bootstrap(data_dir: &std::path::Path) -> io::Result<()> {
     write_atomically(&data_dir.join("level"), format!("{BUILD_LEVEL}\n").as_bytes())
 }
 

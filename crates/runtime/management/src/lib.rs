@@ -30,3 +30,5 @@ pub mod settings;
 mod test_support;
 pub mod timekeeping;
 mod workers;
+
+pub use level::bootstrap as bootstrap_level;

@@ -7,17 +7,18 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use quorate_cli::admin::text_of;
 use quorate_cli::cluster::{
-    ClusterFile, DEFAULT_DIRECTORY, NodeEntry, Role, ask_status, node_config, node_directory,
+    ClusterFile, NodeEntry, Role, ask_status, node_config, node_data, node_directory,
 };
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::operate::Subject;
 use quorate_cli::process::is_alive;
+use quorate_cli::target::{select, up_directory};
 use quorate_server::ServicesStatus;
 
 use crate::drain::{Drain, Remove};
 use crate::up::{NotStarted, did_not_start, start};
 
-/// Start, drain and remove individual nodes
+/// Drain or remove a node, transfer leadership to it, or restart one of `quorate up`
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
 pub enum Node {
@@ -41,9 +42,9 @@ pub enum Node {
 
 #[derive(Args)]
 pub(crate) struct Target {
-    /// Cluster directory
-    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
-    dir: PathBuf,
+    /// Directory of `quorate up` [default: quorate-data, or that of a running `quorate up --secure`]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
 
     /// Node ID
     #[arg(long, value_name = "ID")]
@@ -84,13 +85,17 @@ fn lead(node: &Subject) -> Result<Done, Failure> {
 impl Target {
     fn start(self) -> Result<Done, Failure> {
         let what = format!("start node {}", self.id);
-        let directory = self.dir.canonicalize().map_err(|error| {
-            Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")
-        })?;
+        let directory =
+            self.dir.map_or_else(up_directory, Ok)?.canonicalize().map_err(|error| {
+                Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")
+            })?;
         // Two commands for the same node take turns, so that the second one sees the first's process.
         let turn =
             File::open(node_directory(&directory, self.id)).ok().filter(|it| it.lock().is_ok());
         let cluster = ClusterFile::read(&directory)?;
+        if cluster.admin_folder.is_some() {
+            select(Some(directory.display().to_string()));
+        }
         let up = cluster.up_pid.filter(|pid| is_alive(*pid));
         let Some(entry) = cluster.nodes.iter().find(|node| node.id == self.id) else {
             let cause = format!("the cluster in {} has no such node", directory.display());
@@ -128,7 +133,7 @@ impl Target {
 /// The process that runs a node: the recorded one, or else the one that holds its data directory.
 /// The command line tells the node from another process that has reused its id.
 fn running_process(directory: &Path, entry: &NodeEntry) -> Option<u32> {
-    let lock = std::fs::read_to_string(node_directory(directory, entry.id).join("lock"));
+    let lock = std::fs::read_to_string(node_data(directory, entry.id).join("lock"));
     let holder = lock.ok().and_then(|text| text.trim().parse().ok());
     let config = node_config(directory, entry.id);
     let runs_node = |pid: &u32| match std::fs::read(format!("/proc/{pid}/cmdline")) {

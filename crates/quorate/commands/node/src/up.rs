@@ -1,8 +1,10 @@
 //! `quorate up`: runs a cluster on this machine, with one child process per node.
 
 mod announce;
+mod enrolment;
 mod roles;
 pub(crate) mod s3;
+mod secure;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,13 +19,15 @@ use clap::Args;
 use quorate_cli::admin;
 use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{
-    ClusterFile, DEFAULT_DIRECTORY, Role, ask_status, node_config, node_directory,
+    ClusterFile, DEFAULT_DIRECTORY, NodeEntry, Role, ask_status, is_enrolled, node_config,
+    node_directory,
 };
-use quorate_cli::data_dir::{create_private, explain_data_dir, random_id};
+use quorate_cli::data_dir::{create_private, explain_data_dir, random_id, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::operate::REMOVED;
 use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
+use quorate_management::bootstrap_level;
 use quorate_server::{
     DashboardEdits, DataDir, LockError, NodeStatus, ServeConfig, ServicesStatus, absolute,
     lock_file,
@@ -39,6 +43,7 @@ use crate::serve::read_config;
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate up
+  quorate up --secure                        with TLS and users, as `init` and `join` make it
   quorate up --dir /tmp/demo --nodes 5 --port-offset 1000
   quorate up --workers 6 --racks 3           add nodes that store files and run jobs, without Raft state
   quorate up --edit                          allow editing znodes and keys in the dashboard
@@ -77,9 +82,14 @@ pub struct Up {
     #[arg(long)]
     playground: bool,
 
-    /// Allow anyone with access to the dashboard to edit znodes and keys
+    /// Allow anyone with access to the dashboard to edit znodes and keys; with --secure, only admins
     #[arg(long)]
     edit: bool,
+
+    /// Create the cluster as `init` and `join` do: with TLS on every port, users and an
+    /// administrator's folder. It stays secure when it is restarted
+    #[arg(long)]
+    secure: bool,
 }
 
 fn nodes(text: &str) -> Result<u16, String> {
@@ -103,6 +113,10 @@ impl Up {
     pub fn run(self, note: Option<&str>) -> Result<Done, Failure> {
         let directory = self.make_directory()?;
         let _lock = lock(&directory)?;
+        let stored = ClusterFile::read(&directory).unwrap_or_default();
+        if self.secure || is_enrolled(&directory, 1) {
+            return secure::run(&self, &directory, &stored, note);
+        }
         let mut base = match &self.config {
             Some(path) => read_config(path)?,
             None => ServeConfig::default(),
@@ -111,7 +125,6 @@ impl Up {
             base.dashboard_edits = DashboardEdits::Everybody;
         }
         require_admin_credentials(&base)?;
-        let stored = ClusterFile::read(&directory).unwrap_or_default();
         let layout = self.choose_ports(&directory, &base, &stored)?;
         let mut cluster = self.prepare(&directory, &base, &layout, &stored)?;
         if let Some(address) = layout.conflict {
@@ -125,9 +138,7 @@ impl Up {
         }
         layout.moves.iter().for_each(|moved| say(moved));
         let mut playground = self.open_playground(&directory, &cluster, &layout)?;
-        let stop = Stop::heed([SIGINT, SIGTERM]).map_err(|error| {
-            Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there enough memory?")
-        })?;
+        let stop = heed_signals()?;
         let mut children = Children::default();
         for entry in &mut cluster.nodes {
             let child = start(&directory, entry.id, None)?;
@@ -136,7 +147,7 @@ impl Up {
         }
         cluster.up_pid = Some(std::process::id());
         cluster.write(&directory)?;
-        if children.wait_until_serving(&directory, &cluster, &stop)? {
+        if children.wait_until_serving(&directory, &cluster.nodes, &stop)? {
             tell(&announce::text(&directory, &cluster, &layout));
             note.into_iter().for_each(say);
             if let Some(playground) = &playground {
@@ -216,6 +227,16 @@ impl Up {
         })
     }
 
+    /// The nodes, with their ports and racks.
+    fn entries(&self, layout: &Layout, stored: &ClusterFile) -> Vec<NodeEntry> {
+        let mut entries = layout.entries();
+        for (index, entry) in entries.iter_mut().enumerate() {
+            let rack = self.racks.map(|racks| format!("r{}", index % usize::from(racks) + 1));
+            entry.rack = rack.or_else(|| stored.nodes.get(index)?.rack.clone());
+        }
+        entries
+    }
+
     /// Creates the data directories for a new cluster, and writes every node's configuration.
     fn prepare(
         &self,
@@ -230,11 +251,7 @@ impl Up {
             let help = "leave out `member_tls` and `etcd_tls`, or --playground";
             return Err(Failure::new(Kind::Usage, "open the playground", cause, help));
         }
-        let mut entries = layout.entries();
-        for (index, entry) in entries.iter_mut().enumerate() {
-            let rack = self.racks.map(|racks| format!("r{}", index % usize::from(racks) + 1));
-            entry.rack = rack.or_else(|| stored.nodes.get(index)?.rack.clone());
-        }
+        let mut entries = self.entries(layout, stored);
         let workers = self.workers.unwrap_or(stored.workers);
         if workers < stored.workers || (workers > 0 && self.playground) {
             let cause = format!("it holds a cluster with {} workers", stored.workers);
@@ -269,6 +286,9 @@ impl Up {
                     false => DataDir::open(&node, NodeId(entry.id)).map(drop),
                 };
             usable.map_err(|error| explain_data_dir(&what, error))?;
+            if there == 0 {
+                bootstrap_level(&node).map_err(|error| unwritable(&node, error))?;
+            }
             let config = local_config(&base, directory, entry, &entries);
             config.check().map_err(|error| {
                 let help = "docs/running/configuration.md lists the keys";
@@ -283,6 +303,12 @@ impl Up {
         entries.iter_mut().zip(&stored.nodes).for_each(|(entry, old)| entry.role = old.role);
         Ok(ClusterFile { nodes: entries, up_pid: None, workers, admin_folder: None })
     }
+}
+
+fn heed_signals() -> Result<Stop, Failure> {
+    Stop::heed([SIGINT, SIGTERM]).map_err(|error| {
+        Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there enough memory?")
+    })
 }
 
 /// Whether a node was first started as a worker.
@@ -376,11 +402,11 @@ impl Children {
     fn wait_until_serving(
         &mut self,
         directory: &Path,
-        cluster: &ClusterFile,
+        nodes: &[NodeEntry],
         stop: &Stop,
     ) -> Result<bool, Failure> {
         let began = Instant::now();
-        for entry in &cluster.nodes {
+        for entry in nodes {
             // Check the pid, because a node from another cluster may be listening on this port.
             while !ask_status::<ServicesStatus>(entry.admin)
                 .is_ok_and(|status| is_ready(&status, began.elapsed()) && status.pid == entry.pid)

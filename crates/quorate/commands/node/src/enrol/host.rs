@@ -39,6 +39,10 @@ pub(super) struct Host {
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=i64::from(OFFSET_MAX)))]
     port_offset: u16,
 
+    /// Listen only on this address (used by `quorate up --secure`)
+    #[arg(long, value_name = "IP", hide = true)]
+    listen: Option<IpAddr>,
+
     /// The node's failure domain
     #[arg(long, value_name = "NAME")]
     rack: Option<String>,
@@ -160,7 +164,11 @@ impl Host {
             tls: &directory.tls(),
             applicant,
             welcome,
-            listen: if is_v6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() },
+            listen: self.listen.unwrap_or(if is_v6 {
+                Ipv6Addr::UNSPECIFIED.into()
+            } else {
+                Ipv4Addr::UNSPECIFIED.into()
+            }),
             port_offset: self.port_offset,
             rack: self.rack.as_deref(),
         })

@@ -59,6 +59,50 @@ fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<Str
     commands
 }
 
+/// The text for a cluster with users. `admin` is the administrator's folder.
+pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path) -> String {
+    let nodes = &cluster.nodes;
+    let mut text = format!(
+        "{} nodes serve with TLS, with their data in {}\n",
+        nodes.len(),
+        directory.display()
+    );
+    for node in nodes {
+        text += &format!("  n{}  pid {:<8} ", node.id, node.pid);
+        let on_members = [("zookeeper", node.zookeeper_tls), ("etcd", node.etcd)];
+        let on_members = on_members.into_iter().filter(|_| node.role != Role::Worker);
+        let on_all = [
+            ("redis", node.redis),
+            ("webhdfs", node.webhdfs),
+            ("s3", node.s3),
+            ("admin", Some(node.admin)),
+        ];
+        text.extend(
+            on_members.chain(on_all).filter_map(|(name, at)| Some(format!("  {name} {}", at?))),
+        );
+        text += "\n";
+    }
+    let first = &nodes[0];
+    let commands = path_command().into_iter().chain([
+        format!(
+            ". {}   # the administrator's credentials, also for etcdctl and zkCli.sh",
+            quoted(&admin.join("env"))
+        ),
+        "quorate status".into(),
+        "quorate kv put greeting hello".into(),
+        "quorate user add ann --grant etcd:/ann/   # writes her folder to ./ann".into(),
+        "quorate dashboard   # prints a link that logs in".into(),
+        format!("kill -9 {}   # crash node {}", first.pid, first.id),
+        format!("quorate node start --dir {} --id {}", quoted(directory), first.id),
+    ]);
+    format!(
+        "{text}\nEvery port asks for a user's credentials; {} shows how to connect clients.\n\
+         Try this in another terminal:\n  {}\nCtrl-C stops the cluster; its data stays.",
+        admin.join("README.txt").display(),
+        commands.collect::<Vec<_>>().join("\n  ")
+    )
+}
+
 /// Returns a shell command that makes `quorate` refer to this binary, or `None` if it already does.
 fn path_command() -> Option<String> {
     let own = std::env::current_exe().ok()?;

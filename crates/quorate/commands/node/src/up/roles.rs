@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_cli::cluster::{ClusterFile, ask_admin, node_directory};
+use quorate_cli::cluster::{ClusterFile, ask_admin, node_data};
 use quorate_cli::failure::say;
 use quorate_cli::operate::RoleList;
 use quorate_server::DataDir;
@@ -25,7 +25,7 @@ impl RoleWatch {
         }
         self.checked = Some(Instant::now());
         let cluster = ClusterFile::read(directory).ok()?;
-        let stored = |id| DataDir::roster_at(&node_directory(directory, id));
+        let stored = |id| DataDir::roster_at(&node_data(directory, id));
         let informed = cluster
             .members()
             .filter(|node| stored(node.id).is_some_and(|it| it.version.0 > self.version));
