@@ -98,6 +98,13 @@ impl<'a> ChunkHealth<'a> {
         self.good.iter().chain(&self.leaving).copied().filter(|server| server.is_live())
     }
 
+    /// Whether a drain waits for the chunk to be sealed, and sealing harms no upload. Only a chunk
+    /// that small uploads share has committed bytes while it is written, and they are written again if
+    /// necessary. A large upload commits at its end, and would fail.
+    pub(super) fn is_open_on_draining_server(&self) -> bool {
+        !self.chunk.sealed && self.chunk.length > 0 && self.holders().any(|it| it.draining)
+    }
+
     pub(super) fn is_misplaced(&self) -> bool {
         let able = self.servers.able(&self.servers.summary.emptiest);
         let good = || self.good.iter().copied();

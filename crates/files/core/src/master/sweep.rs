@@ -138,6 +138,9 @@ impl Sweep {
         if !health.chunk.sealed {
             self.check_lease(cluster, id);
         }
+        if health.is_open_on_draining_server() {
+            list(&mut self.finding.to_seal, id);
+        }
         if health.chunk.live_bytes == 0 {
             return;
         }
@@ -158,17 +161,23 @@ impl Sweep {
     }
 
     /// Schedules a freed chunk's replicas for deletion after a grace period and any backup, or
-    /// immediately if the server needs the space (GFS-6).
+    /// immediately if the server needs the space (GFS-6). A draining server need not wait either, if
+    /// another one keeps the chunk for its readers.
     fn inspect_orphan(&mut self, cluster: &ClusterState<'_>, id: ChunkId) {
         let since = self.found.orphans.get(&id).copied().unwrap_or(cluster.now);
         let is_due = cluster.now.since(since) >= cluster.config.collect_after
             && !cluster.names.is_leased(id);
-        for (server, _) in cluster.servers.holders(id).filter(|(server, _)| server.is_live()) {
+        let holders = || cluster.servers.holders(id).filter(|(server, _)| server.is_live());
+        for (server, replica) in holders() {
             if self.finding.orphans.len() < TRACKED_MAX {
                 self.finding.orphans.insert(id, since);
             }
             let is_full = server.is_working() && !server.takes_chunks();
-            self.finding.add_surplus(server, id, is_due || is_full);
+            let is_spare = server.draining
+                && holders().any(|(other, kept)| {
+                    other.takes_chunks() && (kept.growing || kept.length >= replica.length)
+                });
+            self.finding.add_surplus(server, id, is_due || is_full || is_spare);
         }
     }
 }

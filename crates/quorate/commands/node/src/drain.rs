@@ -8,6 +8,8 @@ use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::operate::{DrainProgress, Subject};
 use serde_json::json;
 
+/// Longer than the lease of an abandoned upload's chunk (60 s) and its grace period (30 s) together.
+const STALL_TIMEOUT_S: u64 = 120;
 const POLL: Duration = Duration::from_millis(500);
 /// The shortest interval between two lines of progress.
 const SHOW_EVERY: Duration = Duration::from_secs(2);
@@ -26,7 +28,7 @@ pub(crate) struct Drain {
     no_wait: bool,
 
     /// Stop waiting if nothing has moved for this many seconds. The drain continues
-    #[arg(long, value_name = "S", default_value_t = 60)]
+    #[arg(long, value_name = "S", default_value_t = STALL_TIMEOUT_S)]
     stall_timeout: u64,
 
     /// Print JSON
@@ -114,7 +116,7 @@ impl Drain {
                 let cause = format!("nothing has moved for {seconds} s; it holds {left}{down}");
                 let help = format!(
                     "each replica needs another node that is up and has room, and {others} are not \
-                     draining: add a worker, or wait for running tasks; {stays}"
+                     draining: add a worker, or wait for running tasks, uploads and backups; {stays}"
                 );
                 (Kind::Unknown, cause, help)
             }

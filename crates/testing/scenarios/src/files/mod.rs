@@ -12,7 +12,7 @@
 //! | `audit` | what the disks must hold |
 //! | `faults`, `run` | fault injection, and the phases of a run |
 //! | `scale`, `stock` | a lost rack in a large cluster, and its disks |
-//! | `cases`, `disk_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
+//! | `cases`, `disk_cases`, `drain_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
 
 mod audit;
 #[cfg(test)]
@@ -21,6 +21,8 @@ mod clients;
 mod deployment;
 #[cfg(test)]
 mod disk_cases;
+#[cfg(test)]
+mod drain_cases;
 mod faults;
 mod host;
 mod io;

@@ -18,7 +18,7 @@ use crate::RunOptions;
 const N4: NodeId = NodeId(4);
 
 /// Three voters with this many disks each, and workers from n4 on, spread over the racks.
-fn cluster(voter_disks: u64, workers: u64, racks: u64, config: &Config) -> Case {
+pub(super) fn cluster(voter_disks: u64, workers: u64, racks: u64, config: &Config) -> Case {
     let config = |at: u64| Config { rack: format!("r{}", at % racks), ..config.clone() };
     let voters = (0..3).map(|at| Host::new(config(at), voter_disks));
     Case::of(voters.chain((0..workers).map(|at| Host::worker(config(at), 1))).collect())
@@ -29,12 +29,12 @@ impl Case {
         self.health().servers.iter().map(|server| server.chunks).collect()
     }
 
-    fn holdings(&self, node: NodeId) -> Option<u64> {
+    pub(super) fn holdings(&self, node: NodeId) -> Option<u64> {
         let master = self.site.world.replica(N1).unwrap();
         master.service().holdings(self.site.world.clock(N1), master.machine(), node)
     }
 
-    fn set_draining(&mut self, node: NodeId) {
+    pub(super) fn set_draining(&mut self, node: NodeId) {
         self.site.change_topology(|it| it.nodes.get_mut(&node).unwrap().is_draining = true);
     }
 }

@@ -1,0 +1,73 @@
+//! Tests that a drain waits for no timer, and harms no upload or reader.
+
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_files::Config;
+
+use super::cases::{Case, DONE};
+use super::deployment::quick_config;
+use super::io::Response;
+use super::model::noise;
+use super::operation::create;
+use super::worker_cases::cluster;
+
+const N4: NodeId = NodeId(4);
+const SMALL: usize = 100;
+const LARGE: usize = 100_000;
+
+/// Creates a cluster in which no lease or grace period ends during a test.
+fn patient(workers: u64) -> Case {
+    let hour = Duration::from_secs(3_600);
+    cluster(0, workers, 1, &Config { lease: hour, collect_after: hour, ..quick_config() })
+}
+
+fn drain(case: &mut Case) -> Option<u64> {
+    case.wait(1_000);
+    assert_eq!(case.holdings(N4), Some(1));
+    case.set_draining(N4);
+    case.wait(6_000);
+    case.holdings(N4)
+}
+
+/// GFS-7
+#[test]
+fn a_drain_waits_neither_for_an_open_chunk_nor_for_a_freed_one() {
+    for (what, workers, length, is_emptied) in [
+        ("an open chunk without live bytes, as a job leaves it", 4, SMALL, true),
+        ("an open chunk that no other server lacks", 3, SMALL, false),
+        ("an open chunk that must be copied", 4, SMALL, false),
+        ("a freed chunk", 4, LARGE, true),
+    ] {
+        let mut case = patient(workers);
+        assert_eq!(case.write(4, "/a", create(true), length), DONE);
+        if is_emptied {
+            assert_eq!(case.write(4, "/a", create(true), 0), DONE);
+        }
+        assert_eq!(drain(&mut case), Some(0), "{what}");
+        assert_eq!(case.write(4, "/b", create(true), SMALL), DONE, "{what}");
+        assert!(case.has("/a", if is_emptied { 0 } else { length }), "{what}");
+        assert!(case.has("/b", SMALL), "{what}");
+    }
+}
+
+#[test]
+fn a_drain_waits_for_a_running_upload() {
+    let mut case = patient(4);
+    let mut upload = [case.begin(4, "/a", create(true), noise(LARGE))];
+    assert_eq!(drain(&mut case), Some(1));
+    case.site.news.push((upload[0].id, Response::More));
+    assert_eq!(case.drive(&mut upload, 1_000), [DONE]);
+    case.wait(6_000);
+    assert_eq!(case.holdings(N4), Some(0));
+    assert!(case.has("/a", LARGE));
+}
+
+/// GFS-6: a reader or a backup may still need it.
+#[test]
+fn a_drain_keeps_the_only_replica_of_a_freed_chunk() {
+    let mut case = patient(1);
+    assert_eq!(case.write(4, "/a", create(true), LARGE), DONE);
+    assert_eq!(case.write(4, "/a", create(true), 0), DONE);
+    assert_eq!(drain(&mut case), Some(1));
+}
