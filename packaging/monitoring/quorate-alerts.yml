@@ -83,11 +83,11 @@ groups:
           summary: "the certificate of {{ $labels.instance }} for {{ $labels.table }} has expired: new connections fail"
           description: "Replace the files. The node reloads them automatically."
       - alert: QuorateCertificateEnds
-        expr: 0 < quorate_certificate_expiry_seconds - time() < 1209600
+        expr: min by (job, kind, name) (quorate_expiry_seconds) - time() < 2592000
         labels: {severity: warning}
         annotations:
-          summary: "the certificate of {{ $labels.instance }} for {{ $labels.table }} expires within two weeks"
-          description: "Replace the files. The node reloads them automatically."
+          summary: "the certificate of {{ $labels.kind }} {{ $labels.name }} expires within 30 days, or has expired"
+          description: "`quorate status` says how to renew it."
       - alert: QuorateCertificateRefused
         expr: quorate_certificate_refused == 1
         for: 5m

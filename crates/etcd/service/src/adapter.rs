@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorate_contracts::{GroupId, Histogram, StateMachine};
 use quorate_etcd::messages::etcdserverpb::AlarmType;
-use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Server, StreamId};
+use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Rights, Server, StreamId};
 use quorate_etcd::store::Store;
 use quorate_etcd::{Held, Refusal};
 use quorate_node::ClientAdapter;
@@ -20,6 +21,7 @@ use quorate_runtime::query::{LISTED_MAX, PendingQuery, Query};
 use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::ask_all;
+use quorate_runtime::users::Refusals;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
@@ -29,6 +31,7 @@ use super::connections::CallerView;
 use super::jwt::Signed;
 use super::message::{Caller, GroupMessage, Listener, Packed, StreamResponse};
 use super::status::Status;
+use super::users::note_refusal;
 use super::{dashboard, passwords};
 
 /// The front end of the key/value group.
@@ -54,6 +57,9 @@ pub(super) struct EtcdAdapter {
     draining: bool,
     /// Set while a majority contradicts this node's store. Calls and streams are refused.
     is_quarantined: bool,
+    refusals: Refusals,
+    /// The rights of the watch streams of the cluster's users.
+    watchers: BTreeMap<StreamId, Arc<Rights>>,
 }
 
 impl EtcdAdapter {
@@ -63,6 +69,7 @@ impl EtcdAdapter {
         signed: Option<Signed>,
         control: Rc<Control>,
         meters: Meters,
+        refusals: Refusals,
     ) -> Self {
         Self {
             queue,
@@ -78,6 +85,8 @@ impl EtcdAdapter {
             stream_response: Vec::new(),
             draining: false,
             is_quarantined: false,
+            refusals,
+            watchers: BTreeMap::new(),
         }
     }
 
@@ -90,6 +99,9 @@ impl EtcdAdapter {
             }
             GroupMessage::Call { mut context, request, caller } => {
                 self.recognize(&mut context);
+                if let Some(rights) = &context.rights {
+                    note_refusal(&self.refusals, rights, rights.ungranted(&request));
+                }
                 let call = self.next_call;
                 self.next_call = CallId(call.0 + 1);
                 self.calls.insert(call, (now, caller));
@@ -102,11 +114,20 @@ impl EtcdAdapter {
                 }
                 let mut context = watcher?;
                 self.recognize(&mut context);
+                self.watchers.extend(context.rights.clone().map(|rights| (stream, rights)));
                 Some(ClientRequest::WatchOpened { stream, context })
             }
             GroupMessage::Asked(mut request) => {
                 match &mut request {
-                    ClientRequest::StreamClosed { stream } => drop(self.streams.remove(stream)),
+                    ClientRequest::StreamClosed { stream } => {
+                        self.streams.remove(stream);
+                        self.watchers.remove(stream);
+                    }
+                    ClientRequest::Watch { stream, request } => {
+                        if let Some(rights) = self.watchers.get(stream) {
+                            note_refusal(&self.refusals, rights, rights.ungranted_watch(request));
+                        }
+                    }
                     ClientRequest::KeepAlive { context, .. } => self.recognize(context),
                     _ => {}
                 }

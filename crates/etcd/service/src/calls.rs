@@ -207,8 +207,10 @@ impl Calls {
 
     fn identify_caller(&self, fields: &Fields) -> Result<Context, Refusal> {
         let certified = self.user.as_ref().map(|CertifiedUser(name)| name.to_string());
-        let context = grpc::context(fields.iter())?;
-        let context = Context { certified, rights: self.client.rights.borrow().clone(), ..context };
+        let mut context = Context { certified, ..grpc::context(fields.iter())? };
+        if let Some(admission) = &*self.client.admission.borrow() {
+            context = admission.identify(fields.text(":path").unwrap_or_default(), context)?;
+        }
         self.client.record_credentials(&context);
         Ok(context)
     }

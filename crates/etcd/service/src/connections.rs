@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_etcd::server::{Context, Rights};
+use quorate_etcd::server::Context;
+
+use super::admission::Admission;
 
 /// The open connections, oldest first.
 #[derive(Default)]
@@ -33,8 +35,8 @@ pub(super) struct Client {
     last: Cell<&'static str>,
     /// The credentials of the most recent call.
     context: RefCell<Context>,
-    /// What the cluster has granted the client, if it has users.
-    pub(super) rights: RefCell<Option<Arc<Rights>>>,
+    /// Finds the user of each call, if the cluster has users.
+    pub(super) admission: RefCell<Option<Arc<Admission>>>,
 }
 
 /// A guard that keeps a client in the list until the guard is dropped.
@@ -78,7 +80,7 @@ impl Connections {
             streams: Cell::default(),
             last: Cell::default(),
             context: RefCell::default(),
-            rights: RefCell::default(),
+            admission: RefCell::default(),
         });
         self.open.borrow_mut().insert(number, client.clone());
         self.total.fetch_add(1, Ordering::Relaxed);
@@ -112,10 +114,15 @@ impl Client {
         self.outstanding.get() + self.streams.get()
     }
 
-    /// Attaches the client's rights to a request for the gateway.
+    /// Whether the cluster has users, and this connection has served none of them.
+    pub(super) fn is_stranger(&self) -> bool {
+        self.admission.borrow().as_ref().is_some_and(|admission| !admission.is_known())
+    }
+
+    /// Lets the gateway find the user of a request.
     pub(super) fn confine<B>(&self, mut request: hyper::Request<B>) -> hyper::Request<B> {
-        if let Some(rights) = self.rights.borrow().clone() {
-            request.extensions_mut().insert(rights);
+        if let Some(admission) = self.admission.borrow().clone() {
+            request.extensions_mut().insert(admission);
         }
         request
     }

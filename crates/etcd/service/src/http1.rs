@@ -82,8 +82,9 @@ async fn answer(
     let _call = client.begin_call("HTTP", false);
     let ((head, body), open) = (request.into_parts(), api.stopping.open_response());
     let upload = match &answered {
-        Some(answered) => answered.whole(Upload::Http1(body), api).await,
-        None => Ok(Upload::Http1(body)),
+        // The gateway reads a stranger's request, and only if it is a short login.
+        Some(answered) if !client.is_stranger() => answered.whole(Upload::Http1(body), api).await,
+        _ => Ok(Upload::Http1(body)),
     };
     let response = match upload {
         Ok(upload) => {

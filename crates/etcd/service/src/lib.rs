@@ -20,11 +20,12 @@
 //! | `grpc`, `gateway` | calls as gRPC and as JSON |
 //! | `unary`, `streams` | dispatching calls by method |
 //! | `ranges`, `snapshots` | large ranges in chunks; the state as a database file |
-//! | `locks`, `lock_queue` | server-side locks and elections, and their queue |
+//! | `locks` | runs the calls of locks and elections |
 //! | `maintenance`, `cluster` | member status and leadership transfer; membership changes |
 //! | `dashboard`, `status` | the dashboard's page; `/status` |
 //! | `users` | the grants of the cluster's users |
 //! | `api`, `group_handle` | the handlers' shared state, and their handle to the group |
+//! | `admission` | finds the user of the cluster who makes a call |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `archive` | old versions of keys in temporary files |
 //! | `relay`, `message` | messages between connections and the front, also across threads |
@@ -38,6 +39,7 @@
 //! `quorate_etcd` implements the semantics of the calls.
 
 mod adapter;
+mod admission;
 mod api;
 mod archive;
 mod archive_page;
@@ -61,7 +63,6 @@ mod incoming;
 mod json;
 mod jwt;
 mod listen;
-mod lock_queue;
 mod locks;
 mod maintenance;
 mod message;

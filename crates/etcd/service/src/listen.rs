@@ -4,6 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -12,14 +13,16 @@ use quorate_runtime::budget::Meter;
 use quorate_runtime::net::{Accepted, Limit, Port, PortOptions, Progress};
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::Remote;
-use quorate_runtime::tls::{CertificateLoader, TlsError, common_name};
+use quorate_runtime::tls::{CertificateLoader, ClientTls, TlsError, common_name};
+use quorate_runtime::users::Lobby;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
+use super::admission::{Admission, GRANT};
 use super::api::Api;
 use super::calls::{Calls, CertifiedUser};
 use super::config::Config;
 use super::connection_state::{ConnectionState, READ_TIMEOUT};
-use super::{http1, http2, users};
+use super::{http1, http2};
 
 /// The number of bytes needed to distinguish the HTTP/2 preface from any HTTP/1.1 method.
 const METHOD_BYTES: usize = 3;
@@ -37,9 +40,13 @@ pub(crate) fn options(
     config: &Config,
     loader: &mut CertificateLoader,
     connections: Meter,
+    has_users: bool,
 ) -> Result<PortOptions, TlsError> {
     let protocols = || vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    let load = |tls| loader.acceptor("etcd_tls", tls, move |it| it.alpn_protocols = protocols());
+    let load = |tls: &ClientTls| {
+        let tls = tls.admitting_tokens(has_users);
+        loader.acceptor("etcd_tls", &tls, move |it| it.alpn_protocols = protocols())
+    };
     Ok(PortOptions {
         tls: config.tls.as_ref().map(load).transpose()?,
         also_plain: config.also_plain,
@@ -51,17 +58,24 @@ pub(crate) fn options(
 }
 
 /// Distributes connections among the threads, until the task is aborted. If `names_users` is set, a
-/// certificate's common name identifies the user.
-pub(crate) async fn accept(apis: Vec<Remote<Api>>, port: Port, names_users: bool) {
+/// certificate's common name identifies the user. Only with a `lobby` can a user of the cluster log in
+/// with a token.
+pub(crate) async fn accept(
+    apis: Vec<Remote<Api>>,
+    port: Port,
+    names_users: bool,
+    lobby: Option<Lobby>,
+) {
     let mut apis = apis.iter().cycle();
     port.accept(|accepted| {
         let Some(api) = apis.next() else { return };
-        api.run(move |api| drop(spawn_local(set_up(api.clone(), accepted, names_users))));
+        let lobby = lobby.clone();
+        api.run(move |api| drop(spawn_local(set_up(api.clone(), accepted, names_users, lobby))));
     })
     .await;
 }
 
-async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool) {
+async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool, lobby: Option<Lobby>) {
     let peer = accepted.peer;
     let Some((stream, _slot)) = accepted.into_stream().await else { return };
     let name = stream.peer_certificate().filter(|_| names_users).and_then(common_name);
@@ -71,12 +85,20 @@ async fn set_up(api: Rc<Api>, accepted: Accepted, names_users: bool) {
         return serve(api, stream, progress, peer, name, None).await;
     };
     let certificate = stream.peer_certificate().map(|der| &der[..]);
-    let Some((rights, revoked)) = users::admit(users, certificate, peer) else { return };
+    let Some(entry) = users.admit(certificate, GRANT.name, peer, lobby.as_ref()) else { return };
+    let (admission, eviction) = Admission::new(users.clone(), peer, entry);
+    let admission = Arc::new(admission);
+    let evicted = async {
+        let Some(eviction) = eviction else { return false };
+        eviction.wait().await;
+        true
+    };
     // In a task of its own, the connection does not poll for the revocation with each request.
-    let mut served = spawn_local(serve(api, stream, progress, peer, name, Some(rights)));
+    let mut served = spawn_local(serve(api, stream, progress, peer, name, Some(admission.clone())));
     tokio::select! {
         _ = &mut served => {}
-        () = revoked => served.abort(),
+        () = admission.revoked() => served.abort(),
+        true = evicted => served.abort(),
     }
 }
 
@@ -87,13 +109,13 @@ pub(super) async fn serve<S>(
     progress: Progress,
     peer: SocketAddr,
     user: Option<CertifiedUser>,
-    rights: Option<std::sync::Arc<quorate_etcd::server::Rights>>,
+    admission: Option<Arc<Admission>>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let connection = api.connected.register(peer);
     let client = connection.client();
-    client.rights.replace(rights);
+    client.admission.replace(admission);
     let mut first = BytesMut::with_capacity(FIRST_BYTES);
     // Wait without a timeout, because Go's client may keep a new connection in its pool before
     // sending the first request.

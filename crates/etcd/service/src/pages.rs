@@ -82,6 +82,12 @@ pub(super) async fn route(api: Rc<Api>, request: Request<Upload>) -> Response<Bo
 async fn page(api: &Api, path: &str, request: &Request<Upload>) -> Response<Body> {
     let is_known = matches!(path, "/health" | "/version") || probes::is_probe(path);
     let query = request.uri().query().unwrap_or_default();
+    // Clients ask for the version before they log in, and load balancers cannot log in.
+    if !matches!(path, "/health" | "/version")
+        && let Err(refusal) = gateway::check_user(request)
+    {
+        return gateway::refused(&refusal.into());
+    }
     match path {
         // etcd accepts any method here.
         "/metrics" => metrics::answer(api).await,

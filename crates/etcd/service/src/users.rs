@@ -1,42 +1,55 @@
-//! Admits the cluster's users, checks the grants that maintenance calls need, and writes
-//! administrative calls to the audit log.
-
-use std::net::SocketAddr;
-use std::sync::Arc;
+//! Logs the cluster's users in, checks the grants that maintenance calls need, and notes
+//! administrative calls and refusals.
 
 use quorate_etcd::Refusal;
 use quorate_etcd::command::AuthChange;
 use quorate_etcd::grpc::Status;
-use quorate_etcd::server::{Context, Request, Response, Rights};
-use quorate_runtime::users::{ADMIN, AuditEntry, BACKUP, GrantKind, Login, MEMBERS, UserWatch};
+use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_etcd::server::{Context, Request, Response, Rights, Ungranted};
+use quorate_runtime::users::{ADMIN, AuditEntry, BACKUP, Grant, MEMBERS, Refusals};
 
+use super::admission::{GRANT, is_anonymous};
 use super::api::Api;
 
-/// The grant that admits a user. Its scopes are prefixes, for which any text will do.
-pub(crate) const GRANT: GrantKind = GrantKind { name: "etcd", check_scope: Some(|_| Ok(())) };
+/// Notes a request that a user's prefixes do not cover.
+pub(super) fn note_refusal(refusals: &Refusals, rights: &Rights, refused: Option<Ungranted>) {
+    if let Some(Ungranted { action, prefix }) = refused {
+        let grant = Grant::narrowed(GRANT.name, prefix.as_deref());
+        refusals.record(&rights.user, GRANT.name, &action, grant);
+    }
+}
 
-/// Checks a new connection. Returns its rights, and a future that completes when they change.
-pub(super) fn admit(
-    users: &UserWatch,
-    certificate: Option<&[u8]>,
-    peer: SocketAddr,
-) -> Option<(Arc<Rights>, impl Future<Output = ()> + use<>)> {
-    let (login, users) = (users.admit(certificate, GRANT.name, peer)?, users.clone());
-    let Login { user, .. } = &login;
-    let rights = Rights {
-        user: user.name.clone(),
-        number: user.number,
-        prefixes: user.scope(GRANT.name)?.into_parts(),
-        may_back_up: user.has(BACKUP),
-        may_change_members: user.has(MEMBERS),
-        is_admin: user.is_admin(),
-    };
-    Some((Arc::new(rights), async move {
-        users.revoked(&login, &[GRANT.name, BACKUP, MEMBERS, ADMIN]).await
-    }))
+/// The least grant that passes a check.
+fn grant_for(has_grant: fn(&Rights) -> bool) -> &'static str {
+    match () {
+        () if has_grant(&Rights { may_back_up: true, ..Rights::default() }) => BACKUP,
+        () if has_grant(&Rights { may_change_members: true, ..Rights::default() }) => MEMBERS,
+        () => ADMIN,
+    }
 }
 
 impl Api {
+    /// Answers `Authenticate` if it is about a user of the cluster. A client with a certificate can
+    /// also log in as one of the store's own users.
+    pub(super) async fn log_in(
+        &self,
+        context: &Context,
+        request: &pb::AuthenticateRequest,
+    ) -> Result<Option<Response>, Status> {
+        let Some(users) = &self.info.users else { return Ok(None) };
+        let Some(login) = users.current().by_password(&request.name, &request.password) else {
+            return if is_anonymous(context) { Err(Refusal::AuthFailed.into()) } else { Ok(None) };
+        };
+        if login.user.scope(GRANT.name).is_none() {
+            users.refusals().record(&login.user.name, GRANT.name, "log in", GRANT.name.into());
+            return Err(Refusal::PermissionDenied.into());
+        }
+        let (node, group) = self.node_status().await?;
+        let header = self.info.header(group.term, node.services.get::<crate::Status>().revision);
+        let token = request.password.clone();
+        Ok(Some(Response::Authenticate(pb::AuthenticateResponse { header, token })))
+    }
+
     /// Fails unless the caller is an administrator of the store. A user of the cluster must also
     /// pass `has_grant`, and the action then goes to the audit log.
     pub(super) async fn check_grant(
@@ -59,6 +72,9 @@ impl Api {
         let Some((rights, users)) = context.rights.as_ref().zip(self.info.users.as_ref()) else {
             return Ok(());
         };
+        if !has_grant(rights) {
+            users.refusals().record(&rights.user, GRANT.name, action, grant_for(has_grant).into());
+        }
         let (user, action) = (rights.user.clone(), format!("etcd {action}"));
         let entry =
             |outcome: &str| AuditEntry { user, from: None, action, outcome: outcome.into() };

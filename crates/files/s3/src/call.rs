@@ -92,6 +92,14 @@ impl<E: Exchange> Call<'_, E> {
         self.execute(operation).await
     }
 
+    /// The error for a request that may not use a bucket.
+    pub(crate) fn refuse(&self, bucket: &str) -> Error {
+        if self.identity.key.is_some() {
+            self.exchange.note_refusal(self.operation, bucket);
+        }
+        denied()
+    }
+
     pub(crate) async fn authorize(&mut self, needs: Access) -> Result<()> {
         let is_for_service = self.request.bucket.is_empty() && self.request.key.is_empty();
         self.access = match &self.identity.key {
@@ -99,7 +107,7 @@ impl<E: Exchange> Call<'_, E> {
             _ if needs == Access::Owner => Access::Private,
             _ => Box::pin(self.public_access()).await?,
         };
-        (self.access >= needs).then_some(()).ok_or_else(denied)?;
+        (self.access >= needs).then_some(()).ok_or_else(|| self.refuse(&self.request.bucket))?;
         if let Some(owner) = self.request.header("x-amz-expected-bucket-owner") {
             ensure!(
                 Box::pin(self.bucket()).await?.owner == owner,

@@ -1,12 +1,11 @@
 //! The `[files.s3]` table of the configuration, and the file of access keys.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::config::ConfigError;
-use quorate_s3::AccessKey;
+use quorate_runtime::users::{Credential, CredentialFile, Grant, User, listed_user};
 use serde::{Deserialize, Serialize};
 
 const SECRET_BYTES_MIN: usize = 8;
@@ -49,53 +48,48 @@ impl S3Config {
     }
 }
 
-pub(crate) type Keys = BTreeMap<String, AccessKey>;
-
-pub(crate) fn read_keys(path: &Path) -> Result<Keys, ConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
-    text.and_then(|text| parse_keys(&text)).map_err(|why| {
-        ConfigError::Invalid(format!("`keys` of `[files.s3]`, {}: {why}", path.display()))
-    })
+/// Opens the file of access keys.
+pub(crate) fn read_keys(path: &Path) -> Result<CredentialFile, ConfigError> {
+    CredentialFile::open(path, user_of_line)
+        .map_err(|error| ConfigError::Invalid(format!("`keys` of `[files.s3]`, {error}")))
 }
 
-/// An error never quotes a line, because it may hold a secret.
-fn parse_keys(text: &str) -> Result<Keys, String> {
-    let mut keys = Keys::new();
-    for (number, line) in
-        (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with('#'))
-    {
-        let mut words = line.split_whitespace().map(str::to_owned);
-        let Some(id) = words.next() else { continue };
-        let secret = words.next().filter(|secret| secret.len() >= SECRET_BYTES_MIN);
-        let secret = secret.ok_or(format!(
-            "line {number} needs a secret of at least {SECRET_BYTES_MIN} characters"
-        ))?;
-        let (user, buckets) = (words.next().unwrap_or(id.clone()), Vec::from_iter(words));
-        if !buckets.iter().all(|name| is_bucket_name(name)) {
-            return Err(format!("line {number} has an invalid name of a bucket"));
-        }
-        let buckets = (!buckets.is_empty()).then_some(buckets);
-        if keys.insert(id, AccessKey { secret, user, buckets }).is_some() {
-            return Err(format!("line {number} repeats an id"));
-        }
+fn user_of_line(words: &[&str]) -> Result<User, String> {
+    let (id, secret, rest) = match words {
+        [id, secret, rest @ ..] if secret.len() >= SECRET_BYTES_MIN => (id, secret, rest),
+        _ => return Err(format!("a key needs a secret of at least {SECRET_BYTES_MIN} characters")),
+    };
+    let (name, buckets) = rest.split_first().unwrap_or((id, &[]));
+    if !buckets.iter().all(|bucket| is_bucket_name(bucket)) {
+        return Err("the name of a bucket is invalid".into());
     }
-    Ok(keys)
+    let scopes = buckets.iter().copied().map(Some).chain(buckets.is_empty().then_some(None));
+    let grants = scopes.map(|bucket| Grant::narrowed("s3", bucket)).collect();
+    let [access_key, secret_key] = [id, secret].map(|word| word.to_string());
+    Ok(listed_user(name, grants, Credential { access_key, secret_key, ..Credential::default() }))
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_runtime::users::{Scope, parse_credentials};
+
     use super::*;
 
     #[test]
     fn a_key_may_name_a_user_and_buckets() {
-        let keys = parse_keys("# keys\n\nall 12345678\nfew 12345678 ann logs web\n").unwrap();
-        assert_eq!((&*keys["all"].user, &keys["all"].buckets), ("all", &None));
-        assert_eq!(
-            (&*keys["few"].user, &keys["few"].buckets),
-            ("ann", &Some(vec!["logs".into(), "web".into()]))
-        );
+        let text = "# keys\n\nall 12345678\nfew 12345678 ann logs web\nweb 12345678 ann web";
+        let users = parse_credentials(text, user_of_line).unwrap();
+        let only = |buckets: &str| Scope::Only(buckets.split(' ').map(Into::into).collect());
+        for (id, name, scope) in [
+            ("all", "all", Scope::All),
+            ("few", "ann", only("logs web")),
+            ("web", "ann", only("web")),
+        ] {
+            let user = users.by_access_key(id).unwrap().user;
+            assert_eq!((&*user.name, user.scope("s3")), (name, Some(scope)));
+        }
         for text in ["id", "id short", "id 12345678 ann a,b", "id 12345678\nid 12345678"] {
-            assert!(parse_keys(text).is_err(), "{text}");
+            assert!(parse_credentials(text, user_of_line).is_err(), "{text}");
         }
     }
 }

@@ -11,6 +11,7 @@
 //! | `gateway` | relays the clients while the node holds no replica |
 //! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `output` | bounds the unsent output of all clients |
+//! | `refusals` | tells the node what its users were denied |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page that shows the chain |
 
@@ -21,6 +22,7 @@ mod gateway;
 mod limits;
 mod output;
 mod process;
+mod refusals;
 mod replica;
 mod service;
 mod sockets;

@@ -40,11 +40,6 @@ fn anybody(role: Role) -> Caller {
     Caller { role, name: ANYBODY.to_owned(), user: None }
 }
 
-fn caller_of(login: &Login) -> Caller {
-    let role = if login.user.is_admin() { Role::Admin } else { Role::Viewer };
-    Caller { role, name: login.user.name.clone(), user: Some(login.user.clone()) }
-}
-
 impl Access {
     pub(crate) fn new(
         config: &NodeConfig,
@@ -143,8 +138,10 @@ pub(crate) async fn authorize(
     let origin = request.extensions().get::<Arc<Origin>>().cloned();
     let peer = request.extensions().get::<ConnectInfo<Peer>>().map(|info| &info.0);
     let login = access.login(request.headers(), origin.as_deref());
-    let mut caller =
-        login.as_ref().map(caller_of).or_else(|| access.caller(request.headers(), peer));
+    let mut caller = login
+        .as_ref()
+        .map(|it| Caller::of(&it.user))
+        .or_else(|| access.caller(request.headers(), peer));
     if !access.is_guarded() {
         caller = Some(access.local_caller(origin, &path).await);
     }
@@ -158,6 +155,10 @@ pub(crate) async fn authorize(
     };
     if let Some(text) = access.objection(&caller, need, needed_role(&method, &path, web)) {
         audit::refuse(users, (&caller.name, need), &request);
+        if let (Some(users), Some(user), Need::Grant(grant)) = (users, &caller.user, need) {
+            let action = format!("{method} {path}");
+            users.refusals().record(&user.name, "admin port", &action, grant.into());
+        }
         return refuse(&text, access.is_guarded() && caller.name == ANYBODY);
     }
     let name = caller.name.clone();

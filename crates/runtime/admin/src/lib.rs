@@ -290,7 +290,12 @@ async fn give_health(State(admin): State<AdminHandle>) -> Response {
 
 async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
     let status = admin.status().await?;
-    let text = admin.ask(TIMEOUT, async move |node| node.services.metrics(&status).await).await?;
+    let text = admin.ask(TIMEOUT, async move |node| {
+        let mut expiries = quorate_runtime::status::Metrics::default();
+        expiries.add_expiries(&node.reporter.client().expiries());
+        node.services.metrics(&status).await + &expiries.to_string()
+    });
+    let text = text.await?;
     let text = text + &backup::metrics(&admin.records().current());
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }

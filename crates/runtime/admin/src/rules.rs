@@ -79,6 +79,9 @@ const RULES: &[Rule] = &[
     // Users may renew their own credentials.
     Rule::any("/users/{name}/rotate", Need::User),
     Rule::any("/users/{name}/keep", Need::User),
+    Rule::any("/users/{name}/renew", Need::User),
+    Rule::any("/users/{name}/renewed", Need::User),
+    Rule::get("/users/{name}/refusals", Need::User),
 ];
 
 pub(crate) fn is_read(method: &Method) -> bool {

@@ -8,6 +8,11 @@
 //! | `POST /users/NAME/grant`, `.../revoke` | `grants` | changes a user's grants |
 //! | `POST /users/NAME/rotate` | `days` | adds a credential, and answers with its secrets |
 //! | `POST /users/NAME/keep` | `id` | ends all credentials but this one, or but the newest |
+//! | `POST /users/NAME/renew` | `days`, `token_sha256` | adds a certificate to the credential with this token, and answers with it |
+//! | `POST /users/NAME/renewed` | `id`, `certificate_sha256` | says that the user has stored that certificate |
+//! | `GET /users/NAME/refusals` | | lists what the nodes have lately refused the user |
+//!
+//! The users that voters keep for their hosts are neither listed nor changed here.
 
 use std::time::Duration;
 
@@ -18,10 +23,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use quorate_runtime::config::Caller;
-use quorate_runtime::records::{RecordError, Section};
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::records::{Issued, RecordError, Section};
 use quorate_runtime::users::{
-    ADMIN, Credential, Grant, GrantKind, Login, Secrets, User, Users, check_name, new_user,
-    put_user, read_users,
+    ADMIN, Certificate, Credential, Grant, GrantKind, Login, Refusal, Secrets, User, Users,
+    check_name, new_user, put_user, read_users,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,7 +35,8 @@ use serde_json::{Value, json};
 use crate::{AdminHandle, AuditDetail, Web, error_response, json_response};
 
 const DAYS_MAX: u64 = 3_650;
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(20);
+const NODES_TIMEOUT: Duration = Duration::from_secs(20);
+const WITHDRAWN: &str = "this credential is not valid any more";
 
 pub(crate) fn routes(web: &[&Web], is_enforced: bool) -> Router<AdminHandle> {
     let of_services = web.iter().flat_map(|web| web.grants.iter().copied());
@@ -41,6 +48,9 @@ pub(crate) fn routes(web: &[&Web], is_enforced: bool) -> Router<AdminHandle> {
         .route("/users/{name}/revoke", post(revoke))
         .route("/users/{name}/rotate", post(rotate))
         .route("/users/{name}/keep", post(keep))
+        .route("/users/{name}/renew", post(renew))
+        .route("/users/{name}/renewed", post(renewed))
+        .route("/users/{name}/refusals", get(refusals))
         .route_layer(Extension(Kinds(is_enforced.then_some(kinds))))
 }
 
@@ -78,6 +88,8 @@ struct Body {
     grants: Vec<Grant>,
     days: Option<u64>,
     id: String,
+    token_sha256: String,
+    certificate_sha256: String,
 }
 
 /// A request about the user `name`, from an administrator or from that user.
@@ -123,6 +135,9 @@ impl Call {
         let stored = records.update(|records| {
             let users = read_users(records);
             let old = users.by_name(name).map(|user| User::clone(user));
+            if let Some(node) = old.as_ref().and_then(User::host) {
+                return Err(RecordError::Refused(format!("{node} keeps this user for its host")));
+            }
             let new = edit(old, &users).map_err(RecordError::Refused)?;
             if users.is_last_admin(name) && !new.as_ref().is_some_and(User::is_admin) {
                 return Err(RecordError::Refused(format!(
@@ -153,25 +168,58 @@ impl Call {
         format!("there is no user {:?}", self.name)
     }
 
-    async fn issue(&self) -> Result<(Secrets, Credential), Error> {
+    /// Changes the credential that `is_meant` accepts.
+    async fn change_credential(
+        &self,
+        is_meant: impl Fn(&Credential) -> bool,
+        edit: impl Fn(&mut Credential) -> Result<(), String>,
+    ) -> Result<Option<User>, Error> {
+        self.change(|user| {
+            self.check_login(user)?;
+            let meant = user.credentials.iter_mut().find(|it| is_meant(it));
+            edit(
+                meant.ok_or_else(|| {
+                    format!("{WITHDRAWN}; `quorate user rotate` issues a new one")
+                })?,
+            )
+        })
+        .await
+    }
+
+    /// A node that lags may have accepted a credential that has been withdrawn.
+    fn check_login(&self, user: &User) -> Result<(), String> {
+        let is_valid = |it: &Login| user.credentials.iter().any(|own| own.id == it.credential().id);
+        if self.login.iter().all(is_valid) { Ok(()) } else { Err(WITHDRAWN.into()) }
+    }
+
+    async fn issue_certificate(&self) -> Result<Issued, Error> {
         let days = self.body.days.unwrap_or(365);
         if !(1..=DAYS_MAX).contains(&days) {
             return Err(invalid(format!("a certificate lasts from 1 to {DAYS_MAX} days")));
         }
         check_name(&self.name).map_err(invalid)?;
-        let issued =
-            self.admin.records().issue_user(&self.name, Duration::from_secs(days * 86_400)).await?;
+        Ok(self.admin.records().issue_user(&self.name, Duration::from_secs(days * 86_400)).await?)
+    }
+
+    async fn issue(&self) -> Result<(Secrets, Credential), Error> {
+        let issued = self.issue_certificate().await?;
         Secrets::generate(issued).map_err(|error| RecordError::Refused(error.to_string()).into())
     }
 
     /// Lets the services prepare for a user. A failure is only a warning, since the grants are stored.
     async fn prepare(&self, user: Option<User>) -> Option<String> {
         let user = user?;
-        let prepared = self
-            .admin
-            .ask(PREPARE_TIMEOUT, async move |node| node.services.prepare_for(&user).await);
+        let prepared = self.admin.ask(NODES_TIMEOUT, async move |node| {
+            node.services.prepare_for(&user).await.map_err(|error| error.to_string())?;
+            match node.reporter.status().await {
+                Some(own) if own.is_worker() => {
+                    node.reporter.client().prepare_on_voter(&user).await
+                }
+                _ => Ok(()),
+            }
+        });
         let cause = match prepared.await {
-            Ok(prepared) => prepared.err()?.to_string(),
+            Ok(prepared) => prepared.err()?,
             Err(_) => "a service did not answer in time".into(),
         };
         Some(format!("{cause}; repeat the grants with `quorate user grant`"))
@@ -198,7 +246,8 @@ fn describe(User { name, grants, credentials, .. }: &User) -> Value {
 
 async fn list(call: Call) -> Response {
     let users = read_users(&call.admin.records().current());
-    json_response(StatusCode::OK, users.iter().map(|user| describe(user)).collect::<Value>())
+    let listed = users.iter().filter(|user| user.host().is_none());
+    json_response(StatusCode::OK, listed.map(|user| describe(user)).collect::<Value>())
 }
 
 async fn add(call: Call) -> Answer {
@@ -239,10 +288,7 @@ async fn rotate(call: Call) -> Answer {
     let (secrets, credential) = call.issue().await?;
     let in_use = call.login.as_ref().map(|login| login.credential().id.as_str());
     let rotated = call.change(|user| {
-        // A node that lags may have accepted a credential that has been withdrawn.
-        if in_use.is_some_and(|id| user.credentials.iter().all(|valid| valid.id != id)) {
-            return Err("this credential is not valid any more".into());
-        }
+        call.check_login(user)?;
         user.rotate(credential.clone(), in_use);
         Ok(())
     });
@@ -256,4 +302,53 @@ async fn keep(call: Call) -> Answer {
     });
     let user = kept.await?;
     call.answer(user.as_ref(), None, None)
+}
+
+async fn renew(call: Call) -> Answer {
+    let issued = call.issue_certificate().await?;
+    let new = Certificate {
+        sha256: issued.fingerprint.clone(),
+        expires_unix_s: issued.expires_unix_s,
+        issuer: issued.issuer.clone(),
+    };
+    let is_meant = |it: &Credential| it.token_sha256 == call.body.token_sha256;
+    let offered = call.change_credential(is_meant, |credential| {
+        credential.offer(new.clone(), unix_ms() / 1_000);
+        Ok(())
+    });
+    let credentials = offered.await?.map(|user| user.credentials).unwrap_or_default();
+    let id = credentials.into_iter().find(is_meant).map(|credential| credential.id);
+    let body = json_response(StatusCode::OK, json!({ "id": id, "issued": issued }));
+    Ok(([(header::CACHE_CONTROL, "no-store")], body).into_response())
+}
+
+async fn renewed(call: Call) -> Answer {
+    let Body { id, certificate_sha256, .. } = &call.body;
+    let adopted = call.change_credential(|it| it.id == *id, |it| it.adopt(certificate_sha256));
+    call.answer(adopted.await?.as_ref(), None, None)
+}
+
+async fn refusals(call: Call) -> Answer {
+    if read_users(&call.admin.records().current()).by_name(&call.name).is_none() {
+        return Err(Error(StatusCode::NOT_FOUND, call.missing()));
+    }
+    let name = call.name.clone();
+    let asked = call
+        .admin
+        .ask(NODES_TIMEOUT, async move |node| node.reporter.client().refusals(&name).await);
+    let by_node = match asked.await {
+        Ok(by_node) => by_node,
+        Err(unavailable) => return Ok(unavailable.into_response()),
+    };
+    let unanswered: Vec<_> = by_node.iter().filter(|it| it.1.is_none()).map(|it| *it.0).collect();
+    let mut all: Vec<Refusal> = by_node.into_values().flatten().flatten().collect();
+    all.sort_by_key(|it| std::cmp::Reverse(it.unix_ms));
+    let mut merged: Vec<Refusal> = Vec::new();
+    for refusal in all {
+        match merged.iter_mut().find(|newer| newer.repeats(&refusal)) {
+            Some(newer) => newer.count += refusal.count,
+            None => merged.push(refusal),
+        }
+    }
+    Ok(json_response(StatusCode::OK, json!({ "refusals": merged, "unanswered": unanswered })))
 }

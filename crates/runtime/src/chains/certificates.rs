@@ -33,7 +33,7 @@ impl Peers {
         match tls.client_certificate {
             ClientCertificate::None => Self::AnonymousClients,
             ClientCertificate::Want => Self::AnyClients,
-            ClientCertificate::Need => Self::CertifiedClients,
+            ClientCertificate::Need | ClientCertificate::Always => Self::CertifiedClients,
         }
     }
 

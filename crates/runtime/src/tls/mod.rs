@@ -60,9 +60,19 @@ pub enum ClientCertificate {
     None,
     /// A certificate is optional, but must be valid if sent.
     Want,
-    /// A valid certificate is required.
+    /// A valid certificate is required. Where a user of the cluster can log in with a token, that
+    /// will also do, since a token can fetch a certificate anyway.
     #[default]
     Need,
+    /// A valid certificate is required even of a user with a token.
+    Always,
+}
+
+impl ClientCertificate {
+    /// Whether the handshake fails without a certificate.
+    pub fn is_needed(self) -> bool {
+        matches!(self, Self::Need | Self::Always)
+    }
 }
 
 /// Mutual TLS between members (`[member_tls]`).
@@ -100,6 +110,15 @@ impl ClientTls {
     pub fn used_by(&self, table: &'static str) -> CertificateUse {
         let Self { certificate, key, ca, .. } = self.clone();
         CertificateUse { table, certificate, key, ca, dialled_as: None }
+    }
+
+    /// The settings for a port that checks its clients itself if the cluster has users.
+    pub fn admitting_tokens(&self, has_users: bool) -> Self {
+        let client_certificate = match self.client_certificate {
+            ClientCertificate::Need if has_users => ClientCertificate::Want,
+            other => other,
+        };
+        Self { client_certificate, ..self.clone() }
     }
 
     /// Checks that the files can be loaded and that the key matches the certificate.

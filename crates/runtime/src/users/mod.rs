@@ -1,13 +1,19 @@
 //! The cluster's users, as every service sees them. They are stored among the cluster's records.
 
 mod audit;
+mod file;
+mod lobby;
+mod refusals;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 pub use audit::{Audit, AuditEntry};
+pub use file::{CredentialFile, ParseLine, listed_user, parse_credentials};
+pub use lobby::{Eviction, Lobby, Seat};
 pub use quorate_users::*;
+pub use refusals::{Refusal, Refusals};
 
 use crate::config::NodeConfig;
 use crate::log_rate_limit::LogRateLimit;
@@ -22,7 +28,16 @@ pub struct UserWatch {
     /// The users, and the version of the section that they were read from.
     parsed: Arc<Mutex<(u64, Arc<Users>)>>,
     audit: Audit,
-    refusals: Arc<Mutex<LogRateLimit<()>>>,
+    refusals: Refusals,
+    strangers: Arc<Mutex<LogRateLimit<()>>>,
+}
+
+/// How a connection has been admitted.
+pub enum Entry {
+    /// By a user's certificate.
+    User(Login),
+    /// It may do nothing but log in.
+    Anonymous(Seat, Eviction),
 }
 
 impl UserWatch {
@@ -34,7 +49,8 @@ impl UserWatch {
             is_enforced: config.managed,
             parsed: Arc::default(),
             audit,
-            refusals: Arc::default(),
+            refusals: Refusals::default(),
+            strangers: Arc::default(),
         }
     }
 
@@ -48,6 +64,11 @@ impl UserWatch {
         &self.audit
     }
 
+    /// What this node has lately refused its users.
+    pub fn refusals(&self) -> &Refusals {
+        &self.refusals
+    }
+
     /// The users as far as this node knows them.
     pub fn current(&self) -> Arc<Users> {
         let (mut parsed, records) = (lock(&self.parsed), self.records.current());
@@ -58,19 +79,43 @@ impl UserWatch {
         parsed.1.clone()
     }
 
-    /// Admits a connection by its certificate in DER, if that is a user's with this grant. A refusal
-    /// is logged, because the client only sees its connection close.
-    pub fn admit(&self, der: Option<&[u8]>, grant: &str, peer: SocketAddr) -> Option<Login> {
-        let login = der.and_then(|der| self.current().by_certificate(der));
-        let cause = match &login {
-            Some(login) if login.user.scope(grant).is_some() => return Some(login.clone()),
-            Some(login) => format!("{} lacks the grant `{grant}`", login.user.name),
-            None => format!("`{grant}` needs the current certificate of a user"),
-        };
-        if let Some(more) = lock(&self.refusals).admit(Instant::now(), peer.ip(), ()) {
-            tracing::warn!(%peer, more = std::num::NonZero::new(more), "refused a client: {cause}");
+    /// Admits a connection by its certificate in DER, if that is a user's with this grant. One without
+    /// a certificate waits in the lobby, which a port has only with TLS. A refusal is logged, because
+    /// the client only sees its connection close.
+    pub fn admit(
+        &self,
+        der: Option<&[u8]>,
+        grant: &str,
+        peer: SocketAddr,
+        lobby: Option<&Lobby>,
+    ) -> Option<Entry> {
+        if let (None, Some(lobby)) = (der, lobby) {
+            let (seat, eviction) = lobby.enter();
+            return Some(Entry::Anonymous(seat, eviction));
         }
-        None
+        let login = der.and_then(|der| self.current().by_certificate(der));
+        self.admit_login(login, grant, peer).map(Entry::User)
+    }
+
+    /// Admits a client that has shown a credential, if that is valid and its user has this grant.
+    pub fn admit_login(
+        &self,
+        login: Option<Login>,
+        grant: &str,
+        peer: SocketAddr,
+    ) -> Option<Login> {
+        let Some(login) = login else {
+            if let Some(more) = lock(&self.strangers).admit(Instant::now(), peer.ip(), ()) {
+                let cause = format!("`{grant}` needs the current certificate or token of a user");
+                tracing::warn!(%peer, more = std::num::NonZero::new(more), "refused a client: {cause}");
+            }
+            return None;
+        };
+        if login.user.scope(grant).is_none() {
+            self.refusals.record(&login.user.name, grant, "log in", grant.into());
+            return None;
+        }
+        Some(login)
     }
 
     /// Waits until the users satisfy a condition.
@@ -135,6 +180,7 @@ impl Secrets {
             expires_unix_s,
             access_key: access_key.clone(),
             secret_key: secret_key.clone(),
+            other_certificates: Vec::new(),
         };
         Ok((
             Self { id, token, access_key, secret_key, certificate, key, ca, expires_unix_s },

@@ -49,6 +49,12 @@ impl GrantKind {
 }
 
 impl Grant {
+    /// The grant with this scope, or without one if the text cannot be a scope.
+    pub fn narrowed(name: &str, scope: Option<&str>) -> Self {
+        let scope = scope.filter(|scope| check_text(scope).is_ok());
+        Self { name: name.into(), scope: scope.map(Into::into) }
+    }
+
     /// Refuses a grant that none of `kinds` can enforce.
     pub fn check(&self, kinds: &[GrantKind]) -> Result<(), String> {
         let Some(kind) = kinds.iter().find(|kind| kind.name == self.name) else {

@@ -18,4 +18,4 @@ mod user;
 
 pub use grant::{ADMIN, BACKUP, Grant, GrantKind, MEMBERS, STATUS, Scope, is_below};
 pub use table::{Login, Users};
-pub use user::{Credential, User, check_name, digest, host_user_name};
+pub use user::{Certificate, Credential, User, check_name, digest, host_user_name};

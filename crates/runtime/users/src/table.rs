@@ -29,15 +29,25 @@ impl Login {
     }
 }
 
+/// A credential from a file has only some of the proofs, and leaves the others empty.
+fn index(logins: &mut BTreeMap<String, Login>, proof: &str, login: &Login) {
+    if !proof.is_empty() {
+        logins.insert(proof.into(), login.clone());
+    }
+}
+
 impl FromIterator<User> for Users {
     fn from_iter<I: IntoIterator<Item = User>>(users: I) -> Self {
         let mut table = Self::default();
         for user in users.into_iter().map(Arc::new) {
             for (position, credential) in user.credentials.iter().enumerate() {
                 let login = Login { user: user.clone(), position };
-                table.by_token.insert(credential.token_sha256.clone(), login.clone());
-                table.by_certificate.insert(credential.certificate_sha256.clone(), login.clone());
-                table.by_access_key.insert(credential.access_key.clone(), login);
+                let others = credential.other_certificates.iter().map(|it| &it.sha256);
+                for certificate in others.chain([&credential.certificate_sha256]) {
+                    index(&mut table.by_certificate, certificate, &login);
+                }
+                index(&mut table.by_token, &credential.token_sha256, &login);
+                index(&mut table.by_access_key, &credential.access_key, &login);
             }
             table.by_name.insert(user.name.clone(), user);
         }
@@ -66,6 +76,11 @@ impl Users {
         self.by_token.get(&digest(token.as_bytes())).cloned()
     }
 
+    /// The login of a client that sends a user's name, and that user's token as the password.
+    pub fn by_password(&self, name: &str, token: &str) -> Option<Login> {
+        self.by_token(token).filter(|login| login.user.name == name)
+    }
+
     /// The owner of a certificate in DER, whose key the client has proved to have.
     pub fn by_certificate(&self, der: &[u8]) -> Option<Login> {
         self.by_certificate.get(&digest(der)).cloned()
@@ -89,8 +104,9 @@ impl Users {
         now.is_some_and(|now| grants.iter().all(|it| now.user.scope(it) == login.user.scope(it)))
     }
 
-    /// Whether nobody else could manage users if this one ceased to be an administrator.
+    /// Whether no other person could manage users if this one ceased to be an administrator.
     pub fn is_last_admin(&self, name: &str) -> bool {
-        self.iter().filter(|user| user.is_admin()).map(|user| user.name.as_str()).eq([name])
+        let admins = self.iter().filter(|user| user.is_admin() && user.host().is_none());
+        admins.map(|user| user.name.as_str()).eq([name])
     }
 }

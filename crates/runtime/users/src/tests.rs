@@ -17,6 +17,7 @@ fn credential(id: &str) -> Credential {
         expires_unix_s: 1,
         access_key: format!("key {id}"),
         secret_key: "secret".into(),
+        other_certificates: Vec::new(),
     }
 }
 
@@ -139,4 +140,57 @@ fn a_stored_record_is_read_and_written_alike() {
     let ann: User = serde_json::from_str(stored).unwrap();
     assert!(ann.has("jobs") && !format!("{ann:?}").contains("hush"));
     assert_eq!(serde_json::to_string(&ann).unwrap(), stored);
+}
+
+fn certificate(id: &str, expires_unix_s: u64) -> Certificate {
+    let sha256 = digest(format!("certificate {id}").as_bytes());
+    Certificate { sha256, expires_unix_s, issuer: "new CA".into() }
+}
+
+#[test]
+fn a_renewal_ends_no_login_and_counts_only_once_its_certificate_is_stored() {
+    let mut ann = user("ann", "jobs", "1");
+    let before = Users::from_iter([ann.clone()]).by_token("token 1").unwrap();
+    let valid = |ann: &User| {
+        let users = Users::from_iter([ann.clone()]);
+        assert!(users.upholds(&before, &["jobs"]) && users.by_access_key("key 1").is_some());
+        ["1", "lost", "2"]
+            .map(|id| users.by_certificate(format!("certificate {id}").as_bytes()).is_some())
+    };
+    (0..20).for_each(|_| ann.credentials[0].offer(certificate("lost", 5), 0));
+    assert_eq!(ann.credentials[0].other_certificates.len(), 8);
+    assert_eq!((valid(&ann), &*ann.credentials[0].issuer), ([true, true, false], ""));
+    assert!(ann.credentials[0].adopt(&certificate("2", 9).sha256).is_err());
+    ann.credentials[0].offer(certificate("2", 9), 0);
+    (0..2).for_each(|_| ann.credentials[0].adopt(&certificate("2", 9).sha256).unwrap());
+    let Credential { issuer, expires_unix_s, .. } = &ann.credentials[0];
+    assert_eq!((valid(&ann), &**issuer, *expires_unix_s), ([true; 3], "new CA", 9));
+    ann.credentials[0].offer(certificate("3", 12), 2);
+    assert_eq!(valid(&ann), [false, true, true], "an expired certificate is forgotten");
+}
+
+/// The record of level 6. Older builds need its other fields, and skip those that they do not know.
+#[test]
+fn a_renewed_record_keeps_its_format() {
+    const RECORD: &str = r#"{"name":"ann","number":7,"grants":["jobs"],"credentials":[{"id":"1","token_sha256":"t","certificate_sha256":"c2","expires_unix_s":9,"issuer":"b","access_key":"k","secret_key":"s","other_certificates":[{"sha256":"c1","expires_unix_s":1,"issuer":"a"}]}]}"#;
+    let user: User = serde_json::from_str(RECORD).unwrap();
+    assert_eq!(serde_json::to_string(&user).unwrap(), RECORD);
+}
+
+#[test]
+fn the_administrator_of_a_host_does_not_replace_the_last_one() {
+    let host = user(&host_user_name(quorate_contracts::NodeId(1)), "admin", "1");
+    let mut all = vec![host, user("ann", "admin", "2")];
+    assert!(Users::from_iter(all.clone()).is_last_admin("ann"));
+    all.push(user("bob", "admin", "3"));
+    assert!(!Users::from_iter(all).is_last_admin("ann"));
+}
+
+#[test]
+fn a_password_is_the_token_of_the_named_user_and_an_empty_proof_is_none() {
+    let mut bob = user("bob", "", "2");
+    bob.credentials[0].access_key.clear();
+    let users = Users::from_iter([user("ann", "", "1"), bob]);
+    assert!(users.by_password("ann", "token 1").is_some());
+    assert!(users.by_password("ann", "token 2").or(users.by_access_key("")).is_none());
 }

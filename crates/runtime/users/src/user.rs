@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::mem::replace;
 
 use quorate_contracts::{NodeId, hex};
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use crate::grant::{ADMIN, Grant, GrantKind, Scope};
 
 const NAME_BYTES_MAX: usize = 32;
 const GRANTS_MAX: usize = 64;
+const OTHER_CERTIFICATES_MAX: usize = 8;
 const HOST_PREFIX: &str = "root@n";
 /// Names to which services or clients give a meaning of their own.
 const RESERVED: [&str; 3] = ["default", "quorate", "anybody"];
@@ -29,7 +31,7 @@ pub struct User {
 }
 
 /// The proofs of a user's name that were issued together.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
     /// Tells the credential from all others. It is no secret.
     pub id: String,
@@ -46,6 +48,44 @@ pub struct Credential {
     pub access_key: String,
     /// The secret half. It is stored, because checking a signature needs it.
     pub secret_key: String,
+    /// Further valid certificates, oldest first: those that a renewal has replaced, and those that
+    /// it has not yet seen stored. Older builds ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_certificates: Vec<Certificate>,
+}
+
+/// A certificate of a [`Credential`], which describes the fields.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "`Credential` describes them")]
+pub struct Certificate {
+    pub sha256: String,
+    pub expires_unix_s: u64,
+    pub issuer: String,
+}
+
+impl Credential {
+    /// Begins a renewal: the certificate becomes valid beside those that have not expired.
+    pub fn offer(&mut self, new: Certificate, now_s: u64) {
+        let others = &mut self.other_certificates;
+        others.retain(|it| it.expires_unix_s >= now_s);
+        others.drain(..others.len().saturating_sub(OTHER_CERTIFICATES_MAX - 1));
+        others.push(new);
+    }
+
+    /// Ends a renewal, once the user has stored the certificate. The previous one stays valid.
+    pub fn adopt(&mut self, sha256: &str) -> Result<(), String> {
+        if self.certificate_sha256 == sha256 {
+            return Ok(());
+        }
+        let at = self.other_certificates.iter().position(|it| it.sha256 == sha256);
+        let new = self.other_certificates.remove(at.ok_or("this certificate is not valid")?);
+        self.other_certificates.push(Certificate {
+            sha256: replace(&mut self.certificate_sha256, new.sha256),
+            expires_unix_s: replace(&mut self.expires_unix_s, new.expires_unix_s),
+            issuer: replace(&mut self.issuer, new.issuer),
+        });
+        Ok(())
+    }
 }
 
 impl fmt::Debug for Credential {

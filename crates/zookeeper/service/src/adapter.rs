@@ -177,6 +177,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
             ClientReply::Write { connection, .. }
             | ClientReply::TellWhenOut { connection }
             | ClientReply::Close { connection }
+            | ClientReply::Refused { connection, .. }
             | ClientReply::Pause { connection }
             | ClientReply::Resume { connection } => connection,
         };

@@ -7,6 +7,7 @@
 //! | `budget` | the limits that follow from the service's share of the node |
 //! | `adapter` | passes requests to the group and routes its replies |
 //! | `clients` | client connections |
+//! | `users` | the logins and refusals of the cluster's users |
 //! | `sockets`, `relay` | writing replies to connections, also across threads |
 //! | `status`, `metrics` | `/status` and Prometheus metrics |
 //! | `admin`, `commands` | the commands of ZooKeeper's AdminServer |
@@ -28,6 +29,7 @@ mod relay;
 mod service;
 mod sockets;
 mod status;
+mod users;
 
 pub use config::Config;
 pub use service::{DESCRIPTOR, PORT, TLS_PORT, WEB};

@@ -67,6 +67,9 @@ impl Sockets {
             ClientReply::Close { .. } => self.close(connection),
             ClientReply::Pause { .. } => client.pause(true),
             ClientReply::Resume { .. } => client.pause(self.draining),
+            ClientReply::Refused { what, .. } => {
+                client.visitor.iter().for_each(|visitor| visitor.note_refusal(&what));
+            }
             ClientReply::Reconfigure { .. } => {}
         }
     }

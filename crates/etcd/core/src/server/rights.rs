@@ -69,10 +69,15 @@ pub(super) struct Confined<'a> {
     number: u32,
 }
 
+impl Rights {
+    pub(super) fn confined(&self) -> Option<Confined<'_>> {
+        Some(Confined { prefixes: self.prefixes.as_ref()?, number: self.number })
+    }
+}
+
 impl Context {
     pub(super) fn confined(&self) -> Option<Confined<'_>> {
-        let rights = self.rights.as_ref()?;
-        Some(Confined { prefixes: rights.prefixes.as_ref()?, number: rights.number })
+        self.rights.as_ref()?.confined()
     }
 
     pub(super) fn is_admin(&self) -> bool {

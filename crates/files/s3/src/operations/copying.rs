@@ -10,7 +10,7 @@ use quorate_namespace::objects::{
 };
 
 use crate::acl::{self, BucketAcl};
-use crate::call::{Call, denied};
+use crate::call::Call;
 use crate::checksums::{self, Digests};
 use crate::conditions::{self, is_modified, parse_range};
 use crate::error::{Code, Result, ensure, error};
@@ -152,10 +152,12 @@ impl<E: Exchange> Call<'_, E> {
         let open = ObjectAsk::Open { key: key.clone(), span };
         let found = host::ask(&*self.exchange, &bucket, open).await.map_err(|error| {
             let is_missing = matches!(error.code, Code::NoSuchBucket | Code::NoSuchKey);
-            if is_missing && !is_granted { denied() } else { error }
+            if is_missing && !is_granted { self.refuse(&bucket) } else { error }
         });
         answer!(ObjectAnswer::Opened(opened) = found?);
-        (is_granted || acl::is_public(&opened)).then_some(()).ok_or_else(denied)?;
+        (is_granted || acl::is_public(&opened))
+            .then_some(())
+            .ok_or_else(|| self.refuse(&bucket))?;
         let holds = is_modified(&self.request, "x-amz-copy-source-", &opened.object)?;
         ensure!(holds, PreconditionFailed, "At least one of the preconditions did not hold");
         Ok(Source { bucket, key, opened: *opened })

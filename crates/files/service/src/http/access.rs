@@ -14,7 +14,7 @@ use quorate_runtime::tls::ClientCertificate;
 use quorate_runtime::users::{Login, Scope, User, UserWatch, Users};
 use quorate_webhdfs::{ANONYMOUS, Request};
 
-use super::scope::GRANT;
+use super::scope::{GRANT, SERVICE};
 use crate::config::Config;
 
 /// The owner of files that the node's own services create.
@@ -96,6 +96,7 @@ impl Access {
     ) -> Result<(Caller, Arc<User>), &'static str> {
         cross_origin_error(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
         let token = request.token().map(str::to_owned).or_else(|| token_of(&head.headers));
+        let refusals = users.refusals();
         let users = users.current();
         let user = if peer.needs_grant {
             token.and_then(|token| users.by_name(self.grants.borrow().get(&token)?).cloned())
@@ -106,7 +107,10 @@ impl Access {
             login.map(|login| login.user)
         };
         let user = user.ok_or("the token or the certificate of a current user is required")?;
-        user.scope(GRANT.name).ok_or("the user does not have the grant `files`")?;
+        if user.scope(GRANT.name).is_none() {
+            refusals.record(&user.name, SERVICE, "log in", GRANT.name.into());
+            return Err("the user does not have the grant `files`");
+        }
         let mut caller = self.caller(&user.name);
         caller.superuser |= user.is_admin();
         match request.doas() {

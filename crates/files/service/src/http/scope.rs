@@ -2,12 +2,15 @@
 //! in addition. The namespace has no links, so a path's text says where it leads.
 
 use quorate_namespace::{Ask, Change, Edit};
-use quorate_runtime::users::{GrantKind, Scope, User, is_below};
+use quorate_runtime::users::{Grant, GrantKind, Refusals, Scope, User, is_below};
 use quorate_webhdfs::{Operation, QueryReply, Response};
 
 /// The grant that admits a user. Its scopes are directories.
 pub(crate) const GRANT: GrantKind =
     GrantKind { name: "files", check_scope: Some(Scope::check_path) };
+
+/// The service's name in a user's refusals.
+pub(super) const SERVICE: &str = "webhdfs";
 
 /// The directories that are made for a user. The home is also where jobs stage their files.
 pub(crate) fn directories(user: &User) -> Vec<String> {
@@ -17,38 +20,63 @@ pub(crate) fn directories(user: &User) -> Vec<String> {
 }
 
 /// Replaces an operation that leaves the user's directories by a refusal.
-pub(super) fn confine(operation: Operation, user: &User) -> Operation {
+pub(super) fn confine(operation: Operation, user: &User, refusals: &Refusals) -> Operation {
     if user.has(GRANT.name) {
         return operation;
     }
     let tops = directories(user);
-    if stays_in(&operation, &tops) {
-        return operation;
-    }
+    let Some(outside) = outside(&operation, &tops) else { return operation };
+    let verb =
+        if matches!(outside, Outside::Read(_) | Outside::List(_)) { "read" } else { "change" };
+    let (path, directory) = match outside {
+        Outside::List(path) | Outside::Make(path) => (path, path),
+        Outside::Read(path) | Outside::Change(path) => {
+            (path, path.rsplit_once('/').map_or("", |it| it.0))
+        }
+        Outside::Anywhere => ("any path", ""),
+    };
+    let scope = Some(directory).filter(|it| Scope::check_path(it).is_ok());
+    let grant = Grant::narrowed(GRANT.name, scope);
+    refusals.record(&user.name, SERVICE, &format!("{verb} {path}"), grant);
     let text =
         format!("Permission denied: the grants of {} cover only {}", user.name, tops.join(", "));
     Operation::Respond(Response::denied(&text))
 }
 
-fn stays_in(operation: &Operation, tops: &[String]) -> bool {
-    let owns = |path: &String| tops.iter().any(|top| is_below(path, top));
+/// How an operation leaves a user's directories.
+#[derive(Clone, Copy)]
+enum Outside<'a> {
+    Read(&'a str),
+    List(&'a str),
+    Change(&'a str),
+    Make(&'a str),
+    Anywhere,
+}
+
+fn outside<'a>(operation: &'a Operation, tops: &[String]) -> Option<Outside<'a>> {
+    let foreign = |path: &'a String| tops.iter().all(|top| !is_below(path, top)).then_some(&**path);
     match operation {
         // Clients check that the ancestors of a path exist before they create it.
-        Operation::Query(query, QueryReply::Status) if query.ask == Ask::Status => {
-            owns(&query.path) || tops.iter().any(|top| is_below(top, &query.path))
+        Operation::Query(query, QueryReply::Status)
+            if query.ask == Ask::Status && tops.iter().any(|top| is_below(top, &query.path)) =>
+        {
+            None
         }
+        Operation::List(query) => foreign(&query.path).map(Outside::List),
         Operation::Query(query, _)
-        | Operation::List(query)
         | Operation::Open(query)
         | Operation::Checksum(query)
         | Operation::Locations(query, _)
         | Operation::Fsck(query)
-        | Operation::CheckReplica(query, _) => owns(&query.path),
+        | Operation::CheckReplica(query, _) => foreign(&query.path).map(Outside::Read),
         Operation::Edit(edit, _) | Operation::Upload(edit, _) | Operation::Record(edit, _) => {
-            owns(&edit.path) && other_paths(edit).is_some_and(|paths| paths.iter().all(owns))
+            let Some(others) = other_paths(edit) else { return Some(Outside::Anywhere) };
+            let makes = matches!(edit.change, Change::MakeDirectory { .. });
+            let path = foreign(&edit.path).or_else(|| others.iter().find_map(foreign));
+            path.map(if makes { Outside::Make } else { Outside::Change })
         }
-        Operation::Respond(_) | Operation::Health | Operation::Capacity => true,
-        Operation::Drain { .. } => false,
+        Operation::Respond(_) | Operation::Health | Operation::Capacity => None,
+        Operation::Drain { .. } => Some(Outside::Anywhere),
     }
 }
 
@@ -109,7 +137,7 @@ mod tests {
             let context = Context { caller, unix_ms: 0, tls: true, host: "h", settings };
             let operation =
                 Request::parse(method, &format!("/webhdfs/v1{target}")).operation(context);
-            assert_eq!(stays_in(&operation, &["/d/app".into()]), expected, "{target}");
+            assert_eq!(outside(&operation, &["/d/app".into()]).is_none(), expected, "{target}");
         }
     }
 }

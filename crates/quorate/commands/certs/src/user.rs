@@ -2,6 +2,8 @@
 
 mod connection;
 mod reach;
+mod refusals;
+mod renew;
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +29,8 @@ const HELP: &str = "Grants:
 
 Examples:
   quorate user add shop --grant 'redis:shop:*' --grant etcd:/shop/
-  quorate user rotate shop --cluster shop";
+  quorate user refusals shop
+  quorate user renew shop --cluster shop";
 
 /// Add users, and grant them access to services
 #[derive(Args)]
@@ -59,6 +62,15 @@ enum Verb {
     Grant(Grants),
     /// Take grants from a user; a service without a scope means all its scopes
     Revoke(Grants),
+    /// Show what the nodes have lately refused a user, and the grants that would allow it
+    Refusals {
+        /// User name
+        #[arg(value_parser = name)]
+        name: String,
+    },
+    /// Replace only the certificate, the CAs and the addresses in a user's folder, also after the
+    /// certificate has expired; users can do this for themselves
+    Renew(Issue),
     /// Replace a user's credentials; users can do this for themselves
     Rotate {
         #[command(flatten)]
@@ -163,6 +175,8 @@ impl User {
             Verb::Revoke(it) => {
                 it.run(&cluster, "revoke").inspect(|_| note(&it.grants, of_revoking))?
             }
+            Verb::Refusals { name } => refusals::show(&cluster, name)?,
+            Verb::Renew(issue) => issue.renew(&cluster)?,
             Verb::Rotate { issue, finish: true, .. } => keep(&cluster, &issue.name, "")?,
             Verb::Rotate { issue, keep_old, .. } => issue.run(&cluster, None, !keep_old)?,
             Verb::Remove { name } => remove(&cluster, name)?,
@@ -228,11 +242,16 @@ impl Grants {
 }
 
 impl Issue {
+    /// The folder of the user who runs the command, if the command is about that user.
+    fn own_folder<'a>(&self, cluster: &'a Connection) -> Option<&'a Path> {
+        cluster.folder().filter(|path| UserFolder::owner(path).as_ref() == Some(&self.name))
+    }
+
     /// Adds a user with these grants, or else rotates its credentials. The old ones end only once
     /// the new ones are on disk.
     fn run(&self, cluster: &Connection, grants: Option<&[String]>, ends_old: bool) -> Output {
         let Self { name, days, .. } = self;
-        let own = cluster.folder().filter(|path| UserFolder::owner(path).as_ref() == Some(name));
+        let own = self.own_folder(cluster);
         let path =
             self.to.as_deref().or(own.filter(|_| grants.is_none())).unwrap_or(Path::new(name));
         let unwritten = |error: std::io::Error, help: &str| {

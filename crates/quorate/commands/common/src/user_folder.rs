@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use quorate_runtime::records::Issued;
 pub use quorate_runtime::users::Secrets;
 use serde_json::{Value, json};
 
 /// The file that marks a user's folder.
 const MARKER: &str = "user.json";
+const S3_ENVIRONMENT: &str = "s3.env";
 
 /// A user's folder.
 pub struct UserFolder {
@@ -54,6 +56,16 @@ impl UserFolder {
         Ok(Self { path: path.canonicalize()?, name: name.into() })
     }
 
+    /// Opens the folder of this user, and reads its token.
+    pub fn open(path: &Path, name: &str) -> io::Result<(Self, String)> {
+        fs::read(path.join(MARKER))?;
+        if Self::owner(path).is_none_or(|owner| owner != name) {
+            return Err(io::Error::other(format!("this is not a folder of {name}")));
+        }
+        let token = fs::read_to_string(path.join("token"))?.trim().to_owned();
+        Ok((Self { path: path.canonicalize()?, name: name.into() }, token))
+    }
+
     /// The folder's absolute path.
     pub fn path(&self) -> &Path {
         &self.path
@@ -61,29 +73,66 @@ impl UserFolder {
 
     /// Writes all files. Each one is replaced in one step, and is on disk afterwards.
     pub fn write(&self, secrets: &Secrets, ports: &Ports) -> io::Result<()> {
-        let Secrets { token, certificate, key, ca, .. } = secrets;
+        let Secrets { token, certificate, key, ca, access_key, secret_key, .. } = secrets;
+        self.write_certificate([certificate, key, ca], ports)?;
+        self.replace("token", &format!("{token}\n"))?;
+        let keys = format!(
+            "export AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n",
+            quoted(access_key),
+            quoted(secret_key)
+        );
+        self.replace(S3_ENVIRONMENT, &self.s3_environment(&keys, ports))?;
+        File::open(&self.path)?.sync_all()
+    }
+
+    /// Like [`Self::write`], but keeps the token and the S3 keys.
+    pub fn renew(&self, issued: &Issued, ports: &Ports) -> io::Result<()> {
+        self.write_certificate([&issued.certificate, &issued.key, &issued.ca], ports)?;
+        match fs::read_to_string(self.path.join(S3_ENVIRONMENT)) {
+            Ok(old) => {
+                let is_key = |line: &&str| {
+                    line.contains("AWS_ACCESS_KEY_ID=") || line.contains("AWS_SECRET_ACCESS_KEY=")
+                };
+                let keys: String = old.lines().filter(is_key).flat_map(|it| [it, "\n"]).collect();
+                self.replace(S3_ENVIRONMENT, &self.s3_environment(&keys, ports))?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        File::open(&self.path)?.sync_all()
+    }
+
+    fn write_certificate(
+        &self,
+        [certificate, key, ca]: [&str; 3],
+        ports: &Ports,
+    ) -> io::Result<()> {
         let user = json!({ "format": 1, "name": self.name, "admin": ports.admin });
         let files = [
             (MARKER, format!("{user:#}\n")),
-            ("ca.pem", ca.clone()),
-            ("user.pem", certificate.clone()),
-            ("user.key", key.clone()),
+            ("ca.pem", ca.into()),
             ("keystore.pem", format!("{key}{certificate}")),
-            ("token", format!("{token}\n")),
+            ("user.pem", certificate.into()),
+            ("user.key", key.into()),
             ("env", self.environment(ports)),
-            ("s3.env", self.s3_environment(secrets, ports)),
             ("README.txt", self.instructions(ports, |_| true)),
         ];
-        for (name, text) in files {
-            let (path, draft) = (self.path.join(name), self.path.join(format!(".{name}.new")));
-            _ = fs::remove_file(&draft);
-            let mut file =
-                OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(draft, path)?;
+        files.iter().try_for_each(|(name, text)| self.replace(name, text))
+    }
+
+    /// A file keeps its owner and its mode, so that the application can still read it.
+    fn replace(&self, name: &str, text: &str) -> io::Result<()> {
+        let path = self.path.join(name);
+        let draft = self.path.join(format!(".{name}.new"));
+        _ = fs::remove_file(&draft);
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+        if let Some(old) = path.symlink_metadata().ok().filter(fs::Metadata::is_file) {
+            fchown(&file, Some(old.uid()), Some(old.gid()))?;
+            file.set_permissions(old.permissions())?;
         }
-        File::open(&self.path)?.sync_all()
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(draft, path)
     }
 
     /// Shell code that finds the folder. In bash and zsh, that also works after it has been moved.
@@ -117,16 +166,13 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
         )
     }
 
-    fn s3_environment(&self, secrets: &Secrets, ports: &Ports) -> String {
+    fn s3_environment(&self, keys: &str, ports: &Ports) -> String {
         let url = |address| {
             format!("export AWS_ENDPOINT_URL={}\n", quoted(&format!("https://{address}")))
         };
         format!(
-            "{}export AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n\
-             export AWS_CA_BUNDLE=\"$QUORATE_CLUSTER/ca.pem\"\n{}",
+            "{}{keys}export AWS_CA_BUNDLE=\"$QUORATE_CLUSTER/ca.pem\"\n{}",
             self.locate(),
-            quoted(&secrets.access_key),
-            quoted(&secrets.secret_key),
             ports.clients.get("s3").and_then(|all| all.first()).map(url).unwrap_or_default(),
         )
     }
@@ -147,7 +193,7 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
         lines.extend(served("files", "webhdfs").map(|_| "quorate fs ls".into()));
         lines.extend(served("s3", "s3").map(|_| format!(". {} && aws s3 ls", file("s3.env"))));
         format!(
-            "Use it:\n  {}\nRenew it before its certificate expires:\n  quorate user rotate {}\n",
+            "Use it:\n  {}\nRenew it before its certificate expires:\n  quorate user renew {}\n",
             lines.join("\n  "),
             quoted(&self.name)
         )

@@ -3,6 +3,7 @@
 mod budgets;
 mod chain;
 mod digests;
+mod expiries;
 mod files;
 pub(crate) mod guests;
 pub(crate) mod tables;
@@ -219,7 +220,7 @@ fn as_json(rows: &[Row]) -> Value {
             }
         })
         .collect();
-    json!({ "nodes": nodes })
+    json!({ "nodes": nodes, "expiries": expiries::near(rows) })
 }
 
 #[cfg(test)]
@@ -273,6 +274,20 @@ mod tests {
         let mut alone = row(true, Some(1));
         alone.status.as_mut().unwrap().groups[0].voters = vec![0, 1, 2];
         assert!(!is_redundant(&[alone]), "two members were not asked");
+    }
+
+    #[test]
+    fn an_expiry_is_announced_once_and_stops_nothing() {
+        let mut rows = [row(true, Some(1)), row(true, Some(1))];
+        let expiry =
+            json!({ "kind": "user", "name": "shop", "until_unix_s": 260_000, "remedy": "renew" });
+        for status in rows.iter_mut().flat_map(|row| &mut row.status) {
+            status.expiries = vec![serde_json::from_value(expiry.clone()).unwrap()];
+        }
+        let advice = "the certificate of user shop expires in 3 days: renew";
+        assert_eq!(tables::text(&rows, false).matches(advice).count(), 1);
+        assert_eq!(as_json(&rows)["expiries"], json!([expiry]));
+        assert!(is_well(&rows) && is_redundant(&rows));
     }
 
     /// Two out of three voters form a majority, regardless of how many observers are down.

@@ -16,6 +16,8 @@ pub struct Accounts {
     /// Maps a password's SHA-256, in hexadecimal, to the text from [`Granted::describe`].
     by_password: BTreeMap<String, String>,
     users: BTreeSet<String>,
+    /// The names of the users who may not use Redis, by the SHA-256 of their passwords.
+    outsiders: BTreeMap<String, String>,
 }
 
 impl Accounts {
@@ -24,6 +26,15 @@ impl Accounts {
         let user = Granted::describe(name, id, patterns);
         self.users.insert(user.clone());
         self.by_password.insert(sha256.into(), user);
+    }
+
+    /// Adds a credential of a user who may not use Redis, so that a denial can name the user.
+    pub fn add_outsider(&mut self, name: &str, sha256: &str) {
+        self.outsiders.insert(sha256.into(), name.into());
+    }
+
+    pub(super) fn outsider(&self, password: &[u8]) -> Option<String> {
+        self.outsiders.get(&hex(&Sha256::digest(password))).cloned()
     }
 
     /// Returns the password's owner. The name may be `default`, for clients that send none.

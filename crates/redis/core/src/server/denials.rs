@@ -32,6 +32,14 @@ struct Entry {
     updated_ms: i64,
 }
 
+impl super::Server {
+    /// The entries of `ACL LOG`, the newest first: each one's id, its count, and its reason,
+    /// context, object and user.
+    pub fn denials(&self) -> impl Iterator<Item = (i64, i64, &[Vec<u8>; 4])> {
+        self.denials.entries.iter().map(|entry| (entry.id, entry.count, &entry.what))
+    }
+}
+
 impl Turn<'_> {
     /// Checks that the connection's user may run a command, and logs a denial.
     pub(super) fn check_permissions(

@@ -263,7 +263,10 @@ impl Turn<'_> {
         };
         let known = known.map(str::to_owned);
         if known.is_none() {
-            self.log_denial("auth", b"AUTH", user);
+            match self.server.config.accounts.as_ref().and_then(|it| it.outsider(password)) {
+                Some(outsider) => self.log_denial("command", b"auth", outsider.as_bytes()),
+                None => self.log_denial("auth", b"AUTH", user),
+            }
         }
         self.connection.user =
             known.ok_or("WRONGPASS invalid username-password pair or user is disabled.")?;

@@ -18,6 +18,7 @@ use quorate_runtime::membership::AskAddress;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::Certificates;
+use quorate_runtime::users::UserWatch;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -84,6 +85,7 @@ pub struct MemberClient {
     /// This node's own groups.
     pub inbox: Inbox,
     pub(crate) certificates: Certificates,
+    pub(crate) users: UserWatch,
     pub(crate) calls: RequestQueue<calls::CallInput>,
     /// A connected voter, unless this node is one.
     pub(crate) relay: Rc<Cell<Option<NodeId>>>,
@@ -93,7 +95,8 @@ impl MemberClient {
     /// This node's status with its certificates, or `None` if the node is shutting down.
     pub(super) async fn status(&self) -> Option<NodeStatus> {
         let status = self.inbox.status().await?;
-        Some(NodeStatus { certificates: self.certificates.status(), ..status })
+        let expiries = self.announced_expiries();
+        Some(NodeStatus { certificates: self.certificates.status(), expiries, ..status })
     }
 
     /// Fetches every member's status in parallel. It leaves out the workers.

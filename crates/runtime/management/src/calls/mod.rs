@@ -5,7 +5,9 @@
 //! status or dashboard data and transferring leadership.
 
 mod client;
+mod expiries;
 mod reporter;
+pub(crate) mod users;
 mod workers;
 
 use std::cell::RefCell;
@@ -60,6 +62,10 @@ pub(crate) enum MemberRequest {
     Relay(NodeId, Bytes),
     /// Carries a worker's request of the module `records`.
     Records(Bytes),
+    /// Returns what the receiver has lately refused the user with this name, as JSON.
+    Refusals(String),
+    /// Asks a voter to prepare its services for a user, whose record this is in JSON.
+    Prepare(Bytes),
 }
 
 /// Answers the requests of another module.
@@ -70,6 +76,7 @@ pub(crate) type Handler = Rc<dyn Fn(Bytes) -> LocalFuture<'static, Outcome>>;
 pub(crate) struct Handlers {
     pub(crate) roles: Handler,
     pub(crate) records: Handler,
+    pub(crate) prepare: Handler,
 }
 
 /// The result of a call.
@@ -101,6 +108,8 @@ wire_format!(enum MemberRequest {
     16 => Roles(request),
     20 => Relay(to, request),
     21 => Records(request),
+    30 => Refusals(user),
+    31 => Prepare(user),
 });
 wire_format!(struct Cursor { incarnation, through_ms });
 
@@ -131,7 +140,8 @@ impl MemberRequest {
                 Ok(request) => reporter.client().pass_on(to, request).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             },
-            Self::Roles(_) | Self::Records(_) => {
+            Self::Refusals(user) => in_json(Some(reporter.client().users.refusals().of(&user))),
+            Self::Roles(_) | Self::Records(_) | Self::Prepare(_) => {
                 Outcome::Failed("only another node can ask this".into())
             }
             Self::Ping => Outcome::Done(Bytes::new()),
@@ -268,11 +278,12 @@ impl Calls {
     fn run(&self, ticket: Ticket, body: &Bytes, timeout_ms: u32) {
         let (ask, reporter, queue) =
             (MemberRequest::from_bytes(body), self.reporter.clone(), self.queue.clone());
-        let Handlers { roles, records } = self.handlers.clone();
+        let Handlers { roles, records, prepare } = self.handlers.clone();
         spawn_local(async move {
             let outcome = match ask {
                 Ok(MemberRequest::Roles(request)) => in_time(timeout_ms, roles(request)).await,
                 Ok(MemberRequest::Records(request)) => in_time(timeout_ms, records(request)).await,
+                Ok(MemberRequest::Prepare(user)) => in_time(timeout_ms, prepare(user)).await,
                 Ok(ask) => in_time(timeout_ms, ask.run(&reporter)).await,
                 Err(error) => Outcome::Failed(error.to_string()),
             };

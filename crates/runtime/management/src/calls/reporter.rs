@@ -33,7 +33,7 @@ const TRIPS_EVERY: Duration = Duration::from_millis(500);
 const INTERVAL_PER_WORKER: Duration = Duration::from_millis(20);
 
 /// The status fields that the dashboard uses. No other fields are sent to the browser.
-const USED: [&str; 21] = [
+const USED: [&str; 22] = [
     "id",
     "rack",
     "draining",
@@ -51,6 +51,7 @@ const USED: [&str; 21] = [
     "room",
     "disk_free_bytes",
     "certificates",
+    "expiries",
     "budgets",
     "writes",
     "groups",
@@ -389,7 +390,7 @@ mod tests {
         assert!(
             USED.iter().all(|key| !shown[*key].is_null()
                 || matches!(*key, "certificates" | "disk_free_bytes" | "rejections")
-                || matches!(*key, "rack" | "draining" | "ports")),
+                || matches!(*key, "rack" | "draining" | "ports" | "expiries")),
             "{shown}"
         );
         assert!(shown["answers_us"].is_null() && shown["zxid"].is_null(), "{shown}");

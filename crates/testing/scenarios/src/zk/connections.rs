@@ -168,6 +168,7 @@ impl Connections {
             ClientReply::Close { connection } => self.carry_down(now, connection, Arrived::Gone),
             ClientReply::Pause { .. }
             | ClientReply::Resume { .. }
+            | ClientReply::Refused { .. }
             | ClientReply::Reconfigure { .. } => {}
         }
     }

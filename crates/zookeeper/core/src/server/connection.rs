@@ -49,6 +49,8 @@ pub(super) struct Connection {
     pub(super) identities: Vec<Identity>,
     /// What the cluster has granted the client, if it has users.
     pub(super) rights: Option<Box<super::Rights>>,
+    /// Set until a client without a certificate has logged in.
+    pub(super) anonymous: Option<super::logins::Anonymous>,
     /// The pending SASL challenge. The client has only one attempt to answer it.
     pub(super) sasl: Option<Exchange>,
     /// Packets received before the session was established.
@@ -161,6 +163,7 @@ impl Connection {
             timeout_ms: 0,
             identities: vec![ip],
             rights: None,
+            anonymous: None,
             sasl: None,
             early: Vec::new(),
             waiting: VecDeque::new(),

@@ -61,11 +61,14 @@ impl Server {
         let Ok((header, mut request)) = Request::decode(packet_bytes) else {
             return self.close(connection, step);
         };
+        if self.is_anonymous(connection) {
+            return self.refuse_anonymous(connection, (header, &request), step);
+        }
         if let Request::SetWatches(watches) = &mut request {
             self.retain_granted_watches(connection, watches);
         }
         if !self.is_granted(connection, &request) {
-            return self.reply_error(connection, header, ErrorCode::NoAuth, step);
+            return self.refuse_ungranted(connection, (header, &request), step);
         }
         if let Request::Reconfig(wanted) = &request {
             return self.reconfigure(connection, (header, arrived), wanted, step);

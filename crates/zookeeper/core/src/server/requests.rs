@@ -88,6 +88,9 @@ impl Server {
             Request::Ping | Request::Auth { .. } | Request::Sasl { .. } => {
                 self.answer_at_once(connection, header, &request, step);
             }
+            _ if self.is_anonymous(connection) => {
+                self.refuse_anonymous(connection, (header, &request), step);
+            }
             // The refusal waits for its turn like a read.
             _ if !self.is_granted(connection, &request) => {
                 self.read_in_turn(connection, (packet, Gate::Open), step);
@@ -253,6 +256,8 @@ impl Server {
         step: &mut Step,
     ) {
         let proven = match scheme {
+            // The driver would have logged the connection in if this were a user's token.
+            "digest" if self.is_anonymous(connection) => None,
             "digest" => std::str::from_utf8(data).ok().map(digest_identity).map(Some),
             "ip" => Some(None),
             // This scheme does not add an identity. Clients use it to choose between linearizable

@@ -1,12 +1,17 @@
 //! Confines a connection to what the cluster has granted its user. ACLs apply in addition.
 
-use crate::command::{CreateMode, Op, SessionId};
+use crate::command::{CreateMode, ErrorCode, Op, SessionId};
 use crate::path::parent;
 use crate::tree::{CONFIG, Tree};
-use crate::wire::{Request, SetWatches};
+use crate::wire::{Request, RequestHeader, SetWatches};
 
 use super::allowlist::Word;
-use super::{ConnectionId, Server};
+use super::{ClientReply, ConnectionId, Server, Step};
+
+/// ClickHouse reads these to learn whether its server is a ClickHouse Keeper, and accepts no error
+/// but `NoNode`.
+const KEEPER_PROBES: [&str; 3] =
+    ["/keeper/feature_flags", "/keeper/api_version", "/keeper/availability_zone"];
 
 /// What a user of the cluster may do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,6 +20,30 @@ pub struct Rights {
     pub subtrees: Option<Vec<String>>,
     /// Whether the user may send `reconfig`.
     pub may_change_members: bool,
+}
+
+/// A request that a user's grants do not cover.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Ungranted {
+    /// What the user tried.
+    pub action: String,
+    /// The subtree that allows it, or `None` if it needs the whole tree.
+    pub subtree: Option<String>,
+    /// Whether it needs the right to change members instead.
+    pub changes_members: bool,
+}
+
+impl Ungranted {
+    pub(super) fn whole(action: &str) -> Self {
+        Self { action: action.into(), subtree: None, changes_members: false }
+    }
+
+    fn at(verb: &str, path: &str, subtree: &str) -> Self {
+        const SHOWN_BYTES_MAX: usize = 512;
+        let shown = &path[..path.floor_char_boundary(SHOWN_BYTES_MAX)];
+        let subtree = (subtree != "/" && subtree.len() <= SHOWN_BYTES_MAX).then(|| subtree.into());
+        Self { subtree, ..Self::whole(&format!("{verb} {shown}")) }
+    }
 }
 
 fn is_below(path: &str, top: &str) -> bool {
@@ -53,6 +82,64 @@ impl Rights {
             | Op::Check { path, .. } => self.owns(path),
             Op::Multi(ops) => ops.iter().all(|op| self.allows_op(op)),
             Op::BadFlags | Op::Refused(_) | Op::Sync { .. } | Op::CloseSession => true,
+        }
+    }
+
+    fn explain_op(&self, op: &Op<'_>) -> Option<Ungranted> {
+        match op {
+            _ if self.allows_op(op) => None,
+            // A grant creates its path, so it should name the parent of what the user creates.
+            Op::Create { path, mode, .. } => {
+                let above = parent(path).unwrap_or(path);
+                let is_top = above == "/" && *mode == CreateMode::Persistent;
+                Some(Ungranted::at("create", path, if is_top { path } else { above }))
+            }
+            Op::Delete { path, .. } => Some(Ungranted::at("delete", path, path)),
+            Op::SetData { path, .. } | Op::SetAcl { path, .. } => {
+                Some(Ungranted::at("change", path, path))
+            }
+            Op::Check { path, .. } => Some(Ungranted::at("check", path, path)),
+            Op::Multi(ops) => ops.iter().find_map(|op| self.explain_op(op)),
+            _ => None,
+        }
+    }
+
+    /// Says why [`Self::allows`] has refused a request.
+    fn explain(&self, request: &Request<'_>) -> Option<Ungranted> {
+        match request {
+            Request::Exists { path, .. }
+            | Request::GetData { path, .. }
+            | Request::GetAcl { path } => Some(Ungranted::at("read", path, path)),
+            Request::GetChildren { path, .. }
+            | Request::GetAllChildrenNumber { path }
+            | Request::ListAfter { path, .. } => Some(Ungranted::at("list", path, path)),
+            Request::AddWatch { path, .. } => Some(Ungranted::at("watch", path, path)),
+            Request::MultiRead(reads) => {
+                let (_, path) = reads.iter().find(|(_, path)| !self.may_read(path))?;
+                Some(Ungranted::at("read", path, path))
+            }
+            Request::Write(op) => self.explain_op(op),
+            Request::Multi(ops) => ops.iter().find_map(|(_, op)| self.explain_op(op)),
+            Request::Reconfig(_) => {
+                Some(Ungranted { changes_members: true, ..Ungranted::whole("reconfig") })
+            }
+            _ => None,
+        }
+    }
+
+    /// The error that lets an application go on after a request outside its subtrees. It reveals
+    /// no more than [`Self::may_probe`] does.
+    fn harmless_error(&self, request: &Request<'_>, tree: &Tree) -> Option<ErrorCode> {
+        match request {
+            Request::Exists { path, .. } | Request::GetData { path, .. } => {
+                KEEPER_PROBES.contains(path).then_some(ErrorCode::NoNode)
+            }
+            // Clients create each ancestor of their path, and expect some to exist.
+            Request::Write(Op::Create { path, mode: CreateMode::Persistent, .. }) => {
+                (self.may_probe(path) && tree.znode(path).is_some())
+                    .then_some(ErrorCode::NodeExists)
+            }
+            _ => None,
         }
     }
 
@@ -104,6 +191,21 @@ impl Server {
 
     pub(super) fn is_granted(&self, connection: ConnectionId, request: &Request<'_>) -> bool {
         !self.has_confined || self.rights(connection).is_none_or(|it| it.allows(request))
+    }
+
+    pub(super) fn refuse_ungranted(
+        &mut self,
+        connection: ConnectionId,
+        (header, request): (RequestHeader, &Request<'_>),
+        step: &mut Step,
+    ) {
+        let rights = self.rights(connection);
+        let harmless = rights.and_then(|rights| rights.harmless_error(request, step.tree));
+        if let Some(what) = rights.filter(|_| harmless.is_none()).and_then(|it| it.explain(request))
+        {
+            step.reply(ClientReply::Refused { connection, what: Box::new(what) });
+        }
+        self.reply_error(connection, header, harmless.unwrap_or(ErrorCode::NoAuth), step);
     }
 
     /// Leaves out the watches that a reconnecting client has lost the grant for.
@@ -165,6 +267,11 @@ mod tests {
             (Request::AddWatch { path: "/t", mode: 1 }, false),
         ] {
             assert_eq!(rights.allows(&request), expected, "{request:?}");
+            if !expected {
+                let subtrees = rights.explain(&request).unwrap().subtree;
+                let subtrees = subtrees.map(|more| vec!["/t/app".into(), more]);
+                assert!(Rights { subtrees, ..rights.clone() }.allows(&request), "{request:?}");
+            }
         }
     }
 }

@@ -379,3 +379,63 @@ fn a_revocation_ends_only_the_sessions_that_hold_an_ephemeral_in_the_subtree() {
         assert_eq!(response.map(|it| it.timeout_ms > 0), Some(continues), "{lock}");
     }
 }
+
+/// Opens a connection without a certificate, which creates a session or attaches to one.
+fn anonymous(
+    bench: &mut Bench,
+    session: Option<&ConnectResponse>,
+) -> (Client, Option<ConnectResponse>) {
+    let client = bench.open(0);
+    bench.tell(0, ClientRequest::Anonymous { connection: client.connection });
+    let request = ConnectRequest {
+        timeout_ms: 6_000,
+        session: session.map_or(0, |it| it.session),
+        password: session.map_or([0; 16], |it| it.password).to_vec(),
+        ..Default::default()
+    };
+    (client, bench.join(client, &request))
+}
+
+fn log_in(bench: &mut Bench, Client { connection, .. }: Client, subtree: &str) {
+    let rights = Rights { subtrees: Some(vec![subtree.into()]), may_change_members: false };
+    let subject = "CN=ann".into();
+    bench.tell(0, ClientRequest::LoggedIn { connection, rights: Box::new(rights), subject });
+    bench.settle();
+}
+
+#[test]
+fn an_anonymous_connection_gets_nothing_and_leaves_no_session() {
+    let mut bench = Bench::new(1);
+    for hangs_up in [true, false] {
+        let (client, _) = anonymous(&mut bench, None);
+        bench.read(client, 1, opcode::EXISTS, "/", true);
+        create_open(&mut bench, client, 2, "/a", CreateMode::Ephemeral);
+        assert_eq!(bench.story(client), ["1 error -102", "2 error -102"]);
+        if hangs_up {
+            bench.hang_up(client)
+        } else {
+            bench.auth(client, "ann:wrong")
+        }
+        bench.settle();
+        assert_eq!(bench.tree(0).sessions().len(), 0);
+    }
+}
+
+#[test]
+fn a_lock_outlives_reconnections_only_with_a_login_that_covers_it() {
+    for (subtree, reconnections, is_held) in
+        [(Some("/a"), 9, true), (None, 3, true), (None, 4, false), (Some("/b"), 1, false)]
+    {
+        let mut bench = Bench::new(1);
+        let (mut client, session) = anonymous(&mut bench, None);
+        log_in(&mut bench, client, "/a");
+        create_open(&mut bench, client, 1, "/a", CreateMode::Ephemeral);
+        for _ in 0..reconnections {
+            bench.hang_up(client);
+            client = anonymous(&mut bench, session.as_ref()).0;
+            subtree.into_iter().for_each(|subtree| log_in(&mut bench, client, subtree));
+        }
+        bench.settle();
+        assert_eq!(bench.tree(0).znode("/a").is_some(), is_held, "{subtree:?} {reconnections}");
+    }
+}

@@ -190,6 +190,7 @@ impl Bench {
                 ServiceOutput::Reply(ClientReply::Reconfigure { id, wanted }) => {
                     self.reconfigures.push((at, id, wanted));
                 }
+                ServiceOutput::Reply(ClientReply::Refused { .. }) => {}
                 ServiceOutput::Propose(proposal) => self.proposed.push(proposal),
                 ServiceOutput::Tell { to, message } => {
                     self.messages.push((NodeId(at as u64 + 1), to, message));

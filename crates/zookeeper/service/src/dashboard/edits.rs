@@ -1,6 +1,7 @@
-//! Znode edits from the dashboard. Each edit uses its own short-lived session.
+//! Znode edits from the dashboard, and the paths of grants. Each edit uses its own short-lived session.
 
 use std::cell::Cell;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -67,6 +68,31 @@ impl DashboardClient {
         in_time(async move { dashboard_client.make(edit?, &author).await })
     }
 
+    /// Creates a znode and its ancestors with an open ACL, except for those that exist.
+    pub(crate) async fn create_path(&self, path: &str) -> Result<(), String> {
+        let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        for end in path.match_indices('/').skip(1).map(|(at, _)| at).chain([path.len()]) {
+            let path = &path[..end];
+            let exists = request(1, opcode::EXISTS, |out| {
+                out.str(path);
+                out.bool(false);
+            });
+            let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
+            let create = Op::Create { path, data: Some(&[]), acl, mode: CreateMode::Persistent };
+            let create = request(1, opcode::CREATE2, |out| create.encode_request(out));
+            let cause = match self.exchange(create, own).await {
+                Ok(_) | Err(EditError::Moved) => continue,
+                Err(EditError::Refused(cause)) => cause,
+                Err(_) => "the outcome is unknown".into(),
+            };
+            // The parent's ACL can forbid creating a znode that exists already.
+            if self.exchange(exists, own).await.is_err() {
+                return Err(format!("cannot create the znode {path}: {cause}"));
+            }
+        }
+        Ok(())
+    }
+
     async fn make(&self, edit: Edit, author: &Author) -> EditResult {
         match edit {
             Edit::Create { path, data } => {
@@ -90,15 +116,19 @@ impl DashboardClient {
         }
     }
 
-    /// Opens a session, sends one request and closes the session.
     async fn local(&self, opcode: i32, op: &Op<'_>, author: &Author) -> EditResult {
+        self.exchange(request(1, opcode, |out| op.encode_request(out)), author.address).await
+    }
+
+    /// Opens a session, sends one request and closes the session.
+    async fn exchange(&self, packet: Bytes, from: SocketAddr) -> EditResult {
         let connection = ConnectionId(self.next_visit.get());
         self.next_visit.set(connection.0 + 1);
         let (sender, receiver) = mpsc::unbounded_channel();
         self.queue.push(GroupMessage::LocalConnection { connection, output: sender });
         let mut local =
             LocalConnection { connection, queue: &self.queue, receiver, rest: Bytes::new() };
-        let (peer, port) = (author.address.ip(), author.address.port());
+        let (peer, port) = (from.ip(), from.port());
         let mut secret = [0; 16];
         getrandom::fill(&mut secret).map_err(|error| EditError::Refused(error.to_string()))?;
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate: None };
@@ -114,7 +144,7 @@ impl DashboardClient {
         if ConnectResponse::decode(&greeting).map_or(0, |response| response.session) == 0 {
             return Err(no_session());
         }
-        local.send(request(1, opcode, |out| op.encode_request(out)));
+        local.send(packet);
         let answer = local.answer().await;
         local.send(request(2, opcode::CLOSE_SESSION, |_| {}));
         local.answer().await;

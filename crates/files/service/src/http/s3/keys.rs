@@ -1,17 +1,13 @@
-//! Looks up access keys, among the cluster's users and in a file. A change to the file applies within a second.
+//! Looks up access keys, among the cluster's users and in a file.
 
-use std::cell::RefCell;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::config::ConfigError;
-use quorate_runtime::users::{GrantKind, Login, UserWatch};
+use quorate_runtime::users::{CredentialFile, Grant, GrantKind, Login, UserWatch};
 use quorate_s3::AccessKey;
 
-use crate::s3_config::{Keys, read_keys};
-
-const READ_EVERY: Duration = Duration::from_secs(1);
+use crate::s3_config::read_keys;
 
 /// The grant that admits a user. Its scopes are buckets.
 pub(crate) const GRANT: GrantKind = GrantKind { name: "s3", check_scope: Some(check_bucket) };
@@ -22,19 +18,22 @@ fn check_bucket(name: &str) -> Result<(), String> {
 
 pub(crate) struct Keyring {
     users: UserWatch,
-    file: Option<PathBuf>,
-    /// The file's keys, and when they were read.
-    read: RefCell<(Keys, Instant)>,
+    file: Option<CredentialFile>,
 }
 
 impl Keyring {
     pub(crate) fn open(file: Option<PathBuf>, users: UserWatch) -> Result<Self, ConfigError> {
-        let keys = file.as_deref().map(read_keys).transpose()?.unwrap_or_default();
-        Ok(Self { users, file, read: RefCell::new((keys, Instant::now())) })
+        Ok(Self { users, file: file.as_deref().map(read_keys).transpose()? })
     }
 
     pub(super) fn get(&self, id: &str) -> Option<AccessKey> {
-        self.of_user(id).or_else(|| self.of_file(id))
+        let login = self.login(id).or_else(|| self.file.as_ref()?.current().by_access_key(id))?;
+        let Some(scope) = login.user.scope(GRANT.name) else {
+            self.note_refusal(&login, "log in", None);
+            return None;
+        };
+        let secret = login.credential().secret_key.clone();
+        Some(AccessKey { secret, user: login.user.name.clone(), buckets: scope.into_parts() })
     }
 
     /// The user of the cluster who has this key.
@@ -42,22 +41,8 @@ impl Keyring {
         self.users.current().by_access_key(id)
     }
 
-    fn of_user(&self, id: &str) -> Option<AccessKey> {
-        let login = self.login(id)?;
-        let buckets = login.user.scope(GRANT.name)?.into_parts();
-        let secret = login.credential().secret_key.clone();
-        Some(AccessKey { secret, user: login.user.name.clone(), buckets })
-    }
-
-    fn of_file(&self, id: &str) -> Option<AccessKey> {
-        let (file, (keys, read_at)) = (self.file.as_ref()?, &mut *self.read.borrow_mut());
-        if read_at.elapsed() >= READ_EVERY {
-            *read_at = Instant::now();
-            match read_keys(file) {
-                Ok(new) => *keys = new,
-                Err(error) => tracing::warn!(%error, "the former access keys stay in use"),
-            }
-        }
-        keys.get(id).cloned()
+    pub(super) fn note_refusal(&self, login: &Login, action: &str, bucket: Option<&str>) {
+        let grant = Grant::narrowed(GRANT.name, bucket.filter(|name| is_bucket_name(name)));
+        self.users.refusals().record(&login.user.name, GRANT.name, action, grant);
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
 }
 
 fn asks(tls: Option<&ClientTls>) -> bool {
-    tls.is_some_and(|tls| tls.client_certificate == ClientCertificate::Need)
+    tls.is_some_and(|tls| tls.client_certificate.is_needed())
 }
 
 fn ports(config: &ServeConfig) -> Vec<Port> {

@@ -4,8 +4,9 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
+use quorate_cli::data_dir::IF_MANAGED_DATA_IS_GONE;
 use quorate_contracts::NodeId;
-use quorate_server::{CATALOG, ClientCertificate, DataDir, DataDirError, EtcdJwt, ServeConfig};
+use quorate_server::{CATALOG, DataDir, DataDirError, EtcdJwt, ServeConfig};
 
 use super::{AS_THE_NODE, Findings};
 
@@ -60,6 +61,9 @@ fn data_directory(found: &mut Findings, config: &ServeConfig) {
             let what =
                 format!("{path} belongs to node {}, not to {}", identity.node.0, config.node);
             found.bad(what, "check `node` and `data_dir`");
+        }
+        Err(error @ DataDirError::NotFormatted { .. }) if config.managed => {
+            found.bad(error.to_string(), IF_MANAGED_DATA_IS_GONE);
         }
         Err(DataDirError::NotFormatted { .. }) if !config.data_dir.exists() => {
             found.ok(format!(
@@ -137,8 +141,7 @@ fn exposure(found: &mut Findings, config: &ServeConfig) {
 /// Returns the security measure that the admin port would still need if it were exposed, if any.
 fn lack_of_administrators(config: &ServeConfig) -> Option<&'static str> {
     let Some(tls) = &config.admin_tls else { return Some("without TLS") };
-    let asks =
-        config.admin_asks_for_credentials() || tls.client_certificate == ClientCertificate::Need;
+    let asks = config.admin_asks_for_credentials() || tls.client_certificate.is_needed();
     if asks { None } else { Some("without authentication") }
 }
 
@@ -164,7 +167,7 @@ fn secrecy(found: &mut Findings, path: &Path) {
 #[cfg(test)]
 mod tests {
     use quorate_contracts::ClusterId;
-    use quorate_server::ClientTls;
+    use quorate_server::{ClientCertificate, ClientTls};
 
     use super::super::would_be;
     use super::*;

@@ -46,6 +46,7 @@ pub(super) fn in_detail(rows: &[Row], all: All, colours: bool) -> String {
         let more = remarks.split_off(REMARKS_MAX - 1).len();
         remarks.push(format!("and {more} more warnings; --workers shows them all"));
     }
+    remarks.extend(super::expiries::advice(rows));
     if !failing.is_empty() || !remarks.is_empty() {
         text += "\n";
     }

@@ -4,7 +4,7 @@ import { bytes } from "./dom.js";
 import { groupNames, leading, membersOf, serviceTitle } from "./members.js";
 
 const DAY_S = 86_400;
-/** Warn this many days before a certificate expires, as the alert rules do. */
+/** Warn this many days before a node's certificate expires. */
 const SOON_DAYS = 14;
 /** A host's clock is wrong if it is further from the cluster's time, as in the alert rules. */
 const CLOCK_TOLERANCE_MS = 5_000;
@@ -130,6 +130,10 @@ function certificates(cluster, now_s) {
     told.set(word + text, { ...known, nodes: [...known.nodes, node] });
   };
   for (const node of cluster.nodes) {
+    for (const { kind, name, until_unix_s: until, remedy } of node.expiries ?? []) {
+      const when = until < now_s ? "has expired" : "expires within 30 days";
+      if (kind !== "node") note(node, "warn", "certificate expires", `the certificate of ${kind} ${name} ${when}.`, `To go on using it, ${remedy}.`);
+    }
     for (const { table, until_unix_s: until, refused } of node.certificates ?? []) {
       const days = Math.floor((until - now_s) / DAY_S);
       if (refused) note(node, "warn", "certificate refused", `the changed files of ${table} are not used: ${refused}`, "The previous certificate is still in use.");

@@ -1,0 +1,60 @@
+//! The calls about a user: what each node has refused, and preparing the voters' services.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_rpc::{CALLS_MAX, Failure, Outcome};
+use quorate_runtime::service::Services;
+use quorate_runtime::users::{Refusal, User};
+
+use super::{Handler, MemberClient, MemberRequest};
+
+const REFUSALS_TIMEOUT: Duration = Duration::from_secs(2);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Answers [`MemberRequest::Prepare`].
+pub(crate) fn preparer(services: Services) -> Handler {
+    Rc::new(move |json| {
+        let services = services.clone();
+        Box::pin(async move {
+            let prepared = async { services.prepare_for(&serde_json::from_slice(&json)?).await };
+            match prepared.await {
+                Ok(()) => Outcome::Done(Default::default()),
+                Err(error) => Outcome::Failed(error.to_string()),
+            }
+        })
+    })
+}
+
+impl MemberClient {
+    /// Lets a voter prepare the services that a worker does not run.
+    pub async fn prepare_on_voter(&self, user: &User) -> Result<(), String> {
+        let voter = self.relay.get().ok_or("this worker reaches no voter")?;
+        let user = User { credentials: Vec::new(), ..user.clone() };
+        let request = MemberRequest::Prepare(serde_json::json!(user).to_string().into());
+        match self.ask(voter, request, PREPARE_TIMEOUT).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(Failure::Failed(cause))) => Err(format!("{voter}: {cause}")),
+            _ => Err(format!("{voter} did not answer")),
+        }
+    }
+
+    /// What each node has refused a user. A node that is down, or has an older build, gives `None`.
+    pub async fn refusals(&self, user: &str) -> BTreeMap<u64, Option<Vec<Refusal>>> {
+        let mut others: Vec<NodeId> = self.members.roster().members.into_keys().collect();
+        others.extend(self.members.placement().workers().map(|(id, _)| NodeId(id.0)));
+        others.retain(|node| *node != self.own);
+        let mut answers = BTreeMap::from([(self.own.0, Some(self.users.refusals().of(user)))]);
+        // Relayed calls all count against the limit of one peer.
+        for batch in others.chunks(CALLS_MAX / 2) {
+            let ask = |to| self.ask(to, MemberRequest::Refusals(user.into()), REFUSALS_TIMEOUT);
+            for (node, answer) in Vec::from_iter(batch.iter().map(|node| (node, ask(*node)))) {
+                let json = answer.await.ok().and_then(Result::ok);
+                answers.insert(node.0, json.and_then(|json| serde_json::from_slice(&json).ok()));
+            }
+        }
+        answers
+    }
+}

@@ -1,0 +1,82 @@
+//! The certificates that end unless somebody acts.
+
+use serde::{Deserialize, Serialize};
+
+use super::Metrics;
+
+const DAY_S: u64 = 86_400;
+
+/// Whose certificate it is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Holder {
+    /// A CA of the cluster, or one above it.
+    Authority,
+    /// A node that does not renew it.
+    Node,
+    /// A user.
+    User,
+}
+
+/// The end of a certificate.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Expiry {
+    /// When it ends, in Unix seconds.
+    pub until_unix_s: u64,
+    /// The kind of its holder.
+    pub kind: Holder,
+    /// The name of the user, the CA or the node.
+    pub name: String,
+    /// What an operator should do.
+    pub remedy: String,
+}
+
+impl Holder {
+    /// The word in JSON and in metrics.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Authority => "authority",
+            Self::Node => "node",
+            Self::User => "user",
+        }
+    }
+}
+
+impl Expiry {
+    /// How long before its end a certificate is announced. The alert rules use the same time.
+    pub const NOTICE_S: u64 = 30 * DAY_S;
+
+    /// Whether it is time to announce it.
+    pub fn is_near(&self, now_s: u64) -> bool {
+        self.until_unix_s <= now_s + Self::NOTICE_S
+    }
+
+    /// The announcement.
+    pub fn advice(&self, now_s: u64) -> String {
+        let when = match self.until_unix_s.checked_sub(now_s).map(|it| (it + DAY_S / 2) / DAY_S) {
+            None => "has expired".into(),
+            Some(0 | 1) => "expires in a day or less".into(),
+            Some(days) => format!("expires in {days} days"),
+        };
+        format!("the certificate of {} {} {when}: {}", self.kind.word(), self.name, self.remedy)
+    }
+}
+
+impl Metrics {
+    /// Writes a sample for each certificate. No two may have the same holder.
+    pub fn add_expiries(&mut self, expiries: &[Expiry]) {
+        const NAME: &str = "quorate_expiry_seconds";
+        self.head(
+            NAME,
+            "expiry of a certificate that a person must renew, in Unix seconds",
+            "gauge",
+        );
+        for Expiry { kind, name, until_unix_s, .. } in expiries {
+            let name = name.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+            self.plain(
+                &format!("{NAME}{{kind=\"{}\",name=\"{name}\"}}", kind.word()),
+                until_unix_s,
+            );
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Admits the cluster's users: by a certificate, or by a name and a token in `digest` authentication.
+
+use std::cell::{Cell, OnceCell};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use quorate_runtime::users::{
+    AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch,
+};
+use quorate_zk::server::{ClientRequest, ConnectionId, Rights, Ungranted};
+use quorate_zk::wire::{Request, opcode};
+use tokio::sync::Notify;
+
+/// The grant that admits a user of the cluster.
+pub(crate) const GRANT: &str = "zookeeper";
+/// How long a client without a certificate has to log in. A person may type it in `zkCli.sh`.
+const LOGIN_TIME: Duration = Duration::from_secs(30);
+
+/// The client of a connection, in a cluster with users.
+pub(crate) struct Visitor {
+    users: UserWatch,
+    peer: SocketAddr,
+    login: OnceCell<Login>,
+    logged_in: Notify,
+    /// Its place among the connections that have not logged in.
+    seat: Cell<Option<Seat>>,
+    eviction: Cell<Option<Eviction>>,
+}
+
+impl std::fmt::Debug for Visitor {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "the client at {}", self.peer)
+    }
+}
+
+fn rights(login: &Login) -> Box<Rights> {
+    let subtrees = login.user.scope(GRANT).map_or(Some(Vec::new()), Scope::into_parts);
+    Box::new(Rights { subtrees, may_change_members: login.user.has(MEMBERS) })
+}
+
+impl Visitor {
+    pub(super) fn new(users: UserWatch, peer: SocketAddr, entry: Entry) -> Self {
+        let (login, waiting) = match entry {
+            Entry::User(login) => (login.into(), None),
+            Entry::Anonymous(seat, eviction) => (OnceCell::new(), Some((seat, eviction))),
+        };
+        let (seat, eviction) = waiting.unzip();
+        let logged_in = Notify::new();
+        Self { users, peer, login, logged_in, seat: seat.into(), eviction: eviction.into() }
+    }
+
+    pub(super) fn is_anonymous(&self) -> bool {
+        self.login.get().is_none()
+    }
+
+    /// Tells the server what a new connection may do.
+    pub(super) fn confine(&self, connection: ConnectionId) -> ClientRequest {
+        match self.login.get() {
+            Some(login) => ClientRequest::Confined { connection, rights: rights(login) },
+            None => ClientRequest::Anonymous { connection },
+        }
+    }
+
+    /// Looks at a packet before the server does. Returns what the server must be told first.
+    pub(super) fn inspect(&self, connection: ConnectionId, packet: &[u8]) -> Option<ClientRequest> {
+        let opcode = i32::from_be_bytes(packet.get(4..8)?.try_into().ok()?);
+        match self.login.get() {
+            None if opcode == opcode::AUTH => return self.log_in(connection, packet),
+            Some(login) if opcode == opcode::RECONFIG && login.user.has(MEMBERS) => {
+                drop(self.users.audit().record(AuditEntry {
+                    user: login.user.name.clone(),
+                    from: Some(self.peer),
+                    action: "ZooKeeper reconfig".into(),
+                    outcome: "requested".into(),
+                }));
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn log_in(&self, connection: ConnectionId, packet: &[u8]) -> Option<ClientRequest> {
+        let (_, Request::Auth { scheme: "digest", data }) = Request::decode(packet).ok()? else {
+            return None;
+        };
+        let shown = str::from_utf8(data).ok().and_then(|text| text.split_once(':'));
+        let login = shown.and_then(|(name, token)| self.users.current().by_password(name, token));
+        let login = self.users.admit_login(login, GRANT, self.peer)?;
+        let login = self.login.get_or_init(|| login);
+        self.seat.take();
+        self.logged_in.notify_one();
+        let subject = format!("CN={},O=Quorate", login.user.name);
+        Some(ClientRequest::LoggedIn { connection, rights: rights(login), subject })
+    }
+
+    /// Completes when the connection must end: its client has not logged in in time, or has lost
+    /// the rights that the connection has.
+    pub(super) async fn dismissed(&self) {
+        if let Some(eviction) = self.eviction.take() {
+            tokio::select! {
+                () = self.logged_in.notified() => {}
+                () = tokio::time::sleep(LOGIN_TIME) => {}
+                () = eviction.wait() => {}
+            }
+        }
+        if let Some(login) = self.login.get() {
+            self.users.revoked(login, &[GRANT, MEMBERS]).await;
+        }
+    }
+
+    /// Notes a request that the user's grants do not cover.
+    pub(super) fn note_refusal(&self, refused: &Ungranted) {
+        let Some(login) = self.login.get() else { return };
+        let scope = refused.subtree.as_deref().filter(|path| Scope::check_path(path).is_ok());
+        let name = if refused.changes_members { MEMBERS } else { GRANT };
+        let grant = Grant::narrowed(name, scope);
+        self.users.refusals().record(&login.user.name, GRANT, &refused.action, grant);
+    }
+}
