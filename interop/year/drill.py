@@ -89,9 +89,9 @@ def leave_init_behind() -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    logging.getLogger("kazoo").setLevel(logging.CRITICAL)
     logs = (args.logs or Path(tempfile.mkdtemp(prefix="quorate-year-", dir="/tmp"))).resolve()
     logs.mkdir(parents=True, exist_ok=True)
+    logging.basicConfig(filename=logs / "clients.log", format="%(asctime)s %(name)s: %(message)s")
     print(f"the logs are in {logs}", flush=True)
     transcript = Transcript(args.transcript or logs / "transcript.txt")
     cluster = YearCluster(transcript, logs, stage(args.quorate, "new"), args.old and stage(args.old, "old"))
@@ -103,8 +103,6 @@ def main(args: argparse.Namespace) -> int:
         if record.failed:
             break
     record.case("the manual shows every command", commands_are_in_the_manual, cluster)
-    for writer in year.writers:
-        (logs / f"errors-{writer.kind.name}.log").write_text("".join(f"{error}\n" for error in writer.errors))
     return int(record.close())
 
 

@@ -10,6 +10,7 @@ from typing import ClassVar
 
 import boto3
 import redis
+import wall_clock
 from botocore.config import Config
 from kazoo.client import KazooClient
 
@@ -38,6 +39,11 @@ class Store:
     @classmethod
     def value(cls, number: int) -> bytes:
         return hashlib.shake_128(f"{cls.name} {number}".encode()).hexdigest(cls.value_bytes // 2).encode()
+
+    def curl(self, *words: str, given: bytes = b"") -> bytes:
+        return output(
+            "curl", "--silent", "--show-error", "--fail", "--fail-early", "--location", "--noproxy", "*", "--connect-timeout", "5", "--max-time",
+            str(TIMEOUT_S), "--cacert", self.folder / "ca.pem", "--cert", self.folder / "user.pem", "--key", self.folder / "user.key", *words, given=given)
 
     def prepare(self) -> None:
         """Creates what the values go into."""
@@ -85,6 +91,8 @@ class ZooKeeper(Store):
 
 
 class Etcd(Store):
+    """A Go program cannot be given another time of day, so curl replaces etcdctl once days have passed."""
+
     name = "etcd"
 
     def etcdctl(self, *words: str) -> bytes:
@@ -92,11 +100,22 @@ class Etcd(Store):
             "etcdctl", f"--endpoints=https://{self.host}:2379", f"--cacert={self.folder}/ca.pem", f"--cert={self.folder}/user.pem",
             f"--key={self.folder}/user.key", "--command-timeout=15s", *words)
 
+    def gateway(self, call: str, **fields: bytes) -> bytes:
+        body = {name: base64.b64encode(value).decode() for name, value in fields.items()}
+        return self.curl("--data", json.dumps(body), f"https://{self.host}:2379/v3/kv/{call}")
+
     def write(self, number: int) -> None:
-        self.etcdctl("put", f"/shop/{number}", self.value(number).decode())
+        if wall_clock.is_ahead():
+            self.gateway("put", key=f"/shop/{number}".encode(), value=self.value(number))
+        else:
+            self.etcdctl("put", f"/shop/{number}", self.value(number).decode())
 
     def read(self, numbers: list[int]) -> dict[int, bytes]:
-        pairs = json.loads(self.etcdctl("get", "--prefix", "/shop/", "--write-out=json")).get("kvs", [])
+        if wall_clock.is_ahead():
+            reply = self.gateway("range", key=b"/shop/", range_end=b"/shop0")
+        else:
+            reply = self.etcdctl("get", "--prefix", "/shop/", "--write-out=json")
+        pairs = json.loads(reply).get("kvs", [])
         return {int(base64.b64decode(pair["key"]).removeprefix(b"/shop/")): base64.b64decode(pair["value"]) for pair in pairs}
 
 
@@ -149,11 +168,6 @@ class WebHdfs(Store):
 
     name = "WebHDFS"
     value_bytes = 8192
-
-    def curl(self, *words: str, given: bytes = b"") -> bytes:
-        return output(
-            "curl", "--silent", "--show-error", "--fail", "--fail-early", "--location", "--noproxy", "*", "--connect-timeout", "5", "--max-time",
-            str(TIMEOUT_S), "--cacert", self.folder / "ca.pem", "--cert", self.folder / "user.pem", "--key", self.folder / "user.key", *words, given=given)
 
     def url(self, name: int | str, operation: str) -> str:
         return f"https://{self.host}:9870/webhdfs/v1/data/shop/{name}?op={operation}"

@@ -26,6 +26,10 @@ def install() -> NoReturn:
     os.execve(sys.executable, [sys.executable, *sys.argv], os.environ | {VARIABLE: str(FILE), "LD_PRELOAD": LIBRARY})
 
 
+def is_ahead() -> bool:
+    return any(FILE.read_bytes())
+
+
 def set_day(day: int) -> None:
     """The drill begins on day 0."""
     with FILE.open("r+b") as file:

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import logging
 import threading
 import time
 from collections.abc import Callable
@@ -42,6 +43,7 @@ class Writer(threading.Thread):
                         self.stopping.wait(PAUSE_S)
             except Exception as error:  # noqa: BLE001  Each client has its own errors.
                 self.errors.append(f"{host}: {error!r}")
+                logging.getLogger(self.kind.name).warning(self.errors[-1])
 
     def stop(self) -> None:
         self.stopping.set()

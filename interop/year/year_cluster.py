@@ -86,7 +86,10 @@ class YearCluster:
         """Like `admin`, for polling."""
         for host in self.nodes.values():
             assert not host.has_crashed(), f"the node on {host.name} has ended; see {self.logs}/{host.name}.log"
-        return self.seat.run(f"sudo quorate {arguments}{self.admin_flag}")
+        done = self.seat.run(f"sudo quorate {arguments}{self.admin_flag}")
+        if done.returncode != 0:
+            (self.logs / "last-failed-poll.log").write_text(f"{arguments}\n{done.stderr}{done.stdout}")
+        return done
 
     def statuses(self) -> dict[int, Any]:
         """The statuses of the nodes that answer."""
