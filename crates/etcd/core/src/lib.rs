@@ -7,6 +7,7 @@
 //! | [`store`] | the multi-version store as a replicated state machine: keys, leases, users, exactly-once |
 //! | [`command`] | log commands |
 //! | [`server`] | the client-facing service: calls, reads, watches, expiry |
+//! | [`locks`] | server-side locks and elections, as clients of that service |
 //! | [`check`] | request validation |
 //! | [`db`] | import and export of etcd's database file |
 //! | [`grpc`] | gRPC framing for servers and clients |
@@ -25,6 +26,7 @@ pub mod grpc;
 mod ids;
 pub mod json;
 mod limits;
+pub mod locks;
 pub mod messages;
 pub mod methods;
 mod packed;

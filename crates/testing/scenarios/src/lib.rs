@@ -9,6 +9,7 @@
 //! | [`zk`] | the coordination service, with checks of its client guarantees |
 //! | [`lessons`] | bugs reported in other Raft implementations |
 //! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
+//! | [`kv::locks`] | its locks and elections, with clients that cancel, repeat and expire |
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
 //! | [`chain::on_views`] | a chain whose views and leases come from the `views` Raft group on the same hosts |

@@ -1,5 +1,6 @@
 //! Key edits from the dashboard. Each edit is one transaction.
 
+use quorate_etcd::locks::if_equal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::TargetUnion;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as KeyOp;
@@ -12,7 +13,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::super::group_handle::GroupHandle;
-use crate::lock_queue::if_equal;
 
 /// An edit to a key. Each edit specifies the revision that the key is expected to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]

@@ -19,6 +19,7 @@
 //! | `stock` | clients that neither number nor retry their writes |
 //! | `progress_watchers` | watchers of a few keys that resume from progress notifications |
 //! | `lease_owners` | lease renewal and revocation |
+//! | [`locks`] | the scenario for locks and elections |
 //! | [`labs`] | the public tests of MIT 6.824 lab 3 |
 //! | `run` | fault phase, recovery phase and checks |
 
@@ -26,6 +27,7 @@ mod accounts;
 mod clients;
 pub mod labs;
 mod lease_owners;
+pub mod locks;
 mod progress_watchers;
 pub(crate) mod run;
 mod stock;
