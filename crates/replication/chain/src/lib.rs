@@ -24,6 +24,7 @@
 //! | `view_change` | adopts a new view | 2004, section 3.2 |
 //! | `plan`, `reason` | which view a replica proposes next, and why | 2004, section 3.2 |
 //! | `placement` | which nodes run a replica, and when one may leave for good | |
+//! | `supervision` | what a node does for its replica's process: starts, restarts and clients' routes | |
 //! | `rejoining`, `outline` | a newcomer keeps its log, and fetches the rest | |
 //! | `state_transfer`, `copy_stream` | a newcomer copies the tail's state | 2004, section 3.2 |
 //! | `snapshots` | takes and loads snapshots, and replays the log | |
@@ -74,6 +75,7 @@ mod replication;
 mod request;
 mod snapshots;
 mod state_transfer;
+mod supervision;
 mod view_change;
 
 pub use config::Config;
@@ -86,3 +88,7 @@ pub use placement::{
 pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, LeasedView, Status};
+pub use supervision::{
+    ChainRoute, Chore, Deletion, Exit, Needs, Path, Placer, PlacerConfig, Supervisor, Verdict,
+    ViewKnowledge,
+};

@@ -12,11 +12,12 @@ impl Chain {
     /// The number of replicas that have yet to move off a node, or `None` if that is not known at the
     /// moment. Call this on a member.
     pub fn replicas_on(&self, node: NodeId) -> Option<u64> {
-        let (views, state) = (&self.supervisor.views, self.supervisor.state.borrow());
+        let views = &self.supervisor.views;
+        let placer = self.supervisor.placer.borrow();
         let view = views.latest(self.supervisor.name.name);
         let is_member = view.iter().flat_map(|view| &view.members).any(|it| it.node == node);
-        let is_placed = state.assignment.as_ref().is_some_and(|row| row.nodes.contains(&node));
-        let is_known = views.is_current() && (view.is_none() || state.assignment.is_some());
+        let is_placed = placer.assignment().is_some_and(|row| row.nodes.contains(&node));
+        let is_known = views.is_current() && (view.is_none() || placer.assignment().is_some());
         (is_member || is_placed).then_some(1).or(is_known.then_some(0))
     }
 

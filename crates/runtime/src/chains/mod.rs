@@ -11,11 +11,9 @@
 //! | file | process | what it does |
 //! | --- | --- | --- |
 //! | `mod` | node | the interface for services |
-//! | `supervisor` | node | starts, watches and restarts the process |
-//! | `route` | node | where the node sends its clients |
+//! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::Supervisor` decides |
 //! | `gateways` | node | who accepts clients; connections from nodes without a replica |
-//! | `placing` | node | follows the placement table, and runs the planner |
-//! | `proxy` | node | the replica's place in the node's event loop; notices between nodes |
+//! | `proxy` | node | the replica's place in the node's event loop: the placement table, and notices between nodes |
 //! | `holdings` | node | whether the chain still needs a node |
 //! | `limits` | node | the settings that change while the chain runs |
 //! | `backups` | node | takes a snapshot, or fetches one |
@@ -38,10 +36,8 @@ mod holdings;
 mod limits;
 mod marker;
 mod memory;
-mod placing;
 mod protocol;
 mod proxy;
-mod route;
 mod supervisor;
 mod users;
 mod watchdog;
@@ -52,7 +48,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::rc::Rc;
 
-use quorate_chain::{ChainKey, Replica};
+use quorate_chain::{ChainKey, Placer, PlacerConfig, Replica};
 use quorate_contracts::{GroupId, Service, Time};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
@@ -66,17 +62,15 @@ use crate::status::NodeStatus;
 use crate::tasks::spawn_local;
 use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
-use placing::Placing;
-use protocol::{NodeMessage, Start};
+use protocol::Start;
 use proxy::Proxy;
-use supervisor::{Supervisor, Task};
+use supervisor::{Lifecycle, Supervisor, Task};
 
 pub use directory::Directory;
 pub use driver::{ReplicaContext, run_replica};
 pub use limits::ChainLimits;
 pub use marker::{Marker, Operation};
-pub use quorate_chain::{Durability, LENGTH_MAX};
-pub use route::ChainRoute;
+pub use quorate_chain::{ChainRoute, Durability, LENGTH_MAX};
 
 /// A chain's identifiers, which must not change between versions.
 #[derive(Clone, Copy, Debug)]
@@ -251,6 +245,15 @@ impl Chain {
         observer: impl ChainObserver + 'static,
     ) -> io::Result<Self> {
         let (name, log_arguments) = (setup.name, node.config.log_arguments.iter().cloned());
+        let directory = Directory::new(node.data_dir.path(), name);
+        let placer = Placer::new(PlacerConfig {
+            chain: name.key(),
+            node: node.node(),
+            is_worker: node.is_worker(),
+            had_files: directory.exists(),
+            replace_after: setup.limits.replace_after,
+        });
+        let lifecycle = Lifecycle::new(directory.is_being_deleted());
         let supervisor = Rc::new(Supervisor {
             name,
             arguments: [setup.command.to_owned()].into_iter().chain(log_arguments).collect(),
@@ -258,13 +261,15 @@ impl Chain {
             lock: Rc::new(node.data_dir.share_lock()?),
             limits: watch::Sender::new(setup.limits),
             views: node.views.clone(),
-            directory: Directory::new(node.data_dir.path(), name),
+            directory,
             is_worker: node.is_worker(),
             tasks: node.inbox.requests(name.group),
             observer: Box::new(observer),
             changed: Notify::new(),
             stopped: Notify::new(),
-            route: watch::Sender::new(ChainRoute { is_local: true, replicas: Vec::new() }),
+            route: watch::Sender::new(placer.route().clone()),
+            placer: RefCell::new(placer),
+            lifecycle: RefCell::new(lifecycle),
             state: Default::default(),
         });
         let listeners = setup.ports.into_iter().map(|port| Rc::new(port.into_descriptor()));
@@ -309,13 +314,12 @@ impl Chain {
             spawn_local(users::share(node.users.clone(), self.supervisor.clone()));
         }
         let (supervisor, level) = (self.supervisor.clone(), node.level.clone());
-        supervisor.state.borrow_mut().level = level.get();
+        supervisor.set_level(level.get());
         spawn_local(async move {
             loop {
                 let known = supervisor.state.borrow().level;
                 level.reached(known + 1).await;
-                supervisor.state.borrow_mut().level = level.get();
-                supervisor.send(&NodeMessage::Level(level.get()));
+                supervisor.set_level(level.get());
                 supervisor.tasks.push(Task::Refresh);
             }
         });
@@ -333,8 +337,8 @@ impl Chain {
         let tasks = supervisor.tasks.clone();
         let link =
             node.open_link(supervisor.name.group, move |event| tasks.push(Task::Link(event)));
-        let placing = Placing::new(node, supervisor.clone());
-        node.groups.add(Proxy { supervisor, placing, link, is_stopping: false });
+        let proxy = Proxy::new(node, supervisor, link);
+        node.groups.add(proxy);
     }
 
     /// Passes certificates to the replica, now and whenever the node has reloaded them.

@@ -1,5 +1,6 @@
 //! Runs a replica's process while the replica is placed on this node or has files here. Passes its
-//! messages on, restarts it when it ends, and deletes its files once it has left for good.
+//! messages on, restarts it when it ends, and deletes its files once it has left for good. The decisions
+//! are those of `quorate_chain::Supervisor`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -9,9 +10,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorate_chain::Assignment;
+pub(super) use quorate_chain::Supervisor as Lifecycle;
+use quorate_chain::{Assignment, Chore, Deletion, Exit, Needs, Placer, Verdict};
 use quorate_clock::{Reading, Source};
 use quorate_contracts::NodeId;
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
@@ -31,18 +33,11 @@ use crate::event_loop::RequestQueue;
 use crate::level::WORKERS;
 use crate::members::LinkEvent;
 use crate::net::Port;
-use crate::os::{MemoryUse, cluster_time, cpu_ms_of};
+use crate::os::{MemoryUse, boot_clock, cluster_time, cpu_ms_of};
 use crate::status::NodeStatus;
 use crate::tasks::spawn_blocking;
 use crate::views::ViewService;
 
-/// A process that has served and lived this long is restarted without delay.
-const HEALTHY_AFTER: Duration = Duration::from_secs(1);
-/// The delay before a restart doubles between these bounds while processes keep dying.
-const DELAY_MIN: Duration = Duration::from_millis(100);
-const DELAY_MAX: Duration = Duration::from_secs(10);
-/// During a delay of this length, clients are disconnected, so that they try another node.
-const LONG_DELAY: Duration = Duration::from_secs(1);
 /// The number of fatal operations that a new process is told.
 const FATAL_MAX: usize = 16;
 
@@ -71,6 +66,8 @@ pub(super) struct Supervisor {
     pub(super) changed: Notify,
     pub(super) stopped: Notify,
     pub(super) route: watch::Sender<ChainRoute>,
+    pub(super) placer: RefCell<Placer>,
+    pub(super) lifecycle: RefCell<Lifecycle>,
     pub(super) state: RefCell<State>,
 }
 
@@ -80,9 +77,8 @@ pub(super) struct State {
     pub(super) listeners: Vec<Rc<OwnedFd>>,
     /// The nodes that the replica connects to.
     pub(super) members: BTreeMap<NodeId, String>,
-    pub(super) assignment: Option<Assignment>,
-    /// Whether a replica must run even if it has no files.
-    must_run: bool,
+    /// The assignment that the process was last told.
+    assignment: Option<Assignment>,
     /// The epoch in the last update.
     epoch: Option<Epoch>,
     pub(super) level: u32,
@@ -99,15 +95,12 @@ pub(super) struct State {
     process: ProcessStatus,
     /// The CPU time of all earlier processes and of the current one, as last read.
     cpu_ms: (u64, u64),
-    is_stopping: bool,
 }
 
 /// How a process has ended.
 struct Ended {
     reason: String,
-    /// Whether it had been asked to stop.
-    is_graceful: bool,
-    has_retired: bool,
+    exit: Exit,
     operation: Option<Operation>,
 }
 
@@ -126,7 +119,7 @@ impl Supervisor {
         match &state.link {
             Some(link) => link.offer(&NodeMessage::Connection(member), vec![Rc::new(socket)]),
             // The member dials again, in case its table is newer than this node's.
-            None if state.assignment.is_some() && !state.must_run => {}
+            None if state.assignment.is_some() && !self.placer.borrow().must_run() => {}
             None => _ = state.connections.insert(member, Rc::new(socket)),
         }
         self.tasks.push(Task::MarkUsed);
@@ -169,13 +162,18 @@ impl Supervisor {
         }
     }
 
-    /// Adopts what follows from the placement table and the view.
-    pub(super) fn follow(
-        &self,
-        assignment: Option<Assignment>,
-        must_run: bool,
-        members: BTreeMap<NodeId, String>,
-    ) {
+    pub(super) fn set_level(&self, level: u32) {
+        self.state.borrow_mut().level = level;
+        if level >= WORKERS {
+            self.placer.borrow_mut().enable_table();
+        }
+        self.send(&NodeMessage::Level(level));
+    }
+
+    /// Passes on what the placer has decided. `members` are the nodes that the replica connects to.
+    pub(super) fn follow(&self, members: BTreeMap<NodeId, String>) {
+        let placer = self.placer.borrow();
+        let assignment = placer.assignment().cloned();
         if self.state.borrow().members != members {
             self.send(&NodeMessage::Members(members.clone()));
         }
@@ -183,23 +181,20 @@ impl Supervisor {
             self.send(&NodeMessage::Assign(assignment.clone()));
         }
         let mut state = self.state.borrow_mut();
-        if must_run {
+        if placer.must_run() {
             self.changed.notify_one();
         } else if assignment.is_some() && state.link.is_none() {
             (state.connections, state.backups) = Default::default();
         }
-        (state.assignment, state.must_run, state.members) = (assignment, must_run, members);
-    }
-
-    /// Whether the cluster is too old for placement, so that every member runs a replica.
-    pub(super) fn runs_everywhere(&self) -> bool {
-        let state = self.state.borrow();
-        !self.is_worker && state.level < WORKERS && state.assignment.is_none()
+        state.assignment = assignment;
+        state.members = members;
+        let route = placer.route();
+        self.route.send_if_modified(|known| std::mem::replace(known, route.clone()) != *route);
     }
 
     /// Whether this node has a replica, or starts one when the chain is used.
     pub(super) fn has_replica(&self) -> bool {
-        self.state.borrow().must_run || self.runs_everywhere() || self.directory.exists()
+        self.placer.borrow().expects_replica() || self.directory.exists()
     }
 
     pub(super) fn pass_fatal(&self, operation: Operation) {
@@ -228,8 +223,8 @@ impl Supervisor {
     /// Closes the ports, and tells the process to leave the chain and exit.
     pub(super) fn stop(&self) {
         self.send(&NodeMessage::Stop);
-        let mut state = self.state.borrow_mut();
-        (state.is_stopping, state.listeners) = (true, Vec::new());
+        self.state.borrow_mut().listeners.clear();
+        self.lifecycle.borrow_mut().stop();
         self.stopped.notify_one();
     }
 
@@ -264,29 +259,41 @@ impl Supervisor {
 
     /// Keeps a process running whenever one is needed, until the node stops.
     pub(super) async fn supervise(self: Rc<Self>) {
-        if self.directory.is_being_deleted() {
-            self.delete_files(Directory::finish_deleting).await;
-        }
-        let mut next_delay = Duration::ZERO;
-        while self.wait_until_needed().await {
-            let began = Instant::now();
-            let ended = self.run_process().await.unwrap_or_else(|error| Ended {
-                reason: format!("it could not be started: {error}"),
-                is_graceful: false,
-                has_retired: false,
-                operation: None,
-            });
-            if ended.has_retired {
-                self.retire().await;
-                continue;
+        loop {
+            match self.chore() {
+                Chore::Idle => self.wait_until_needed().await,
+                Chore::Start => self.start_and_watch().await,
+                Chore::Watch => unreachable!("a process is reaped before the next chore"),
+                Chore::Pause { until, is_long } => {
+                    self.pause(until.since(boot_clock()), is_long).await
+                }
+                Chore::Delete(deletion) => self.delete_files(deletion).await,
+                Chore::Exit => return,
             }
-            let has_served = self.state.borrow().process.memory_limit_bytes.is_some();
-            let is_healthy = ended.is_graceful || (has_served && began.elapsed() >= HEALTHY_AFTER);
-            let delay = if is_healthy { Duration::ZERO } else { next_delay };
-            next_delay = (2 * delay).clamp(DELAY_MIN, DELAY_MAX);
-            self.record_end(ended, delay);
-            self.pause(delay).await;
         }
+    }
+
+    fn chore(&self) -> Chore {
+        let must_run = self.placer.borrow().must_run();
+        self.lifecycle
+            .borrow()
+            .chore(boot_clock(), Needs { must_run, has_files: self.directory.exists() })
+    }
+
+    async fn start_and_watch(&self) {
+        self.lifecycle.borrow_mut().started(boot_clock());
+        let ended = self.run_process().await.unwrap_or_else(|error| Ended {
+            reason: format!("it could not be started: {error}"),
+            exit: Exit::Failed,
+            operation: None,
+        });
+        let delay = self.lifecycle.borrow_mut().ended(boot_clock(), ended.exit);
+        match ended.exit {
+            Exit::Retired => self.record_retirement(),
+            Exit::Graceful | Exit::Failed => self.record_end(ended, delay),
+        }
+        // Even without a delay, the removal of the replica is sent before the next process starts.
+        tokio::time::sleep(Duration::ZERO).await;
     }
 
     /// Copies of the ports, for the time in which no process accepts.
@@ -295,20 +302,15 @@ impl Supervisor {
         self.state.borrow().listeners.iter().map(port).collect()
     }
 
-    /// Waits until a process must run, and reports the first client meanwhile. Returns false if the
-    /// node stops.
-    async fn wait_until_needed(&self) -> bool {
+    /// Waits until there is something to do, and reports the first client meanwhile.
+    async fn wait_until_needed(&self) {
         let mut clients = JoinSet::new();
-        if self.state.borrow().assignment.is_none() && !self.directory.exists() {
+        if self.state.borrow().assignment.is_none() {
             for port in self.ports() {
                 clients.spawn_local(async { port?.wait_for_client().await });
             }
         }
-        loop {
-            let State { is_stopping, must_run, .. } = *self.state.borrow();
-            if is_stopping || must_run || self.directory.exists() {
-                return !is_stopping;
-            }
+        while self.chore() == Chore::Idle {
             tokio::select! {
                 Some(_) = clients.join_next() => self.tasks.push(Task::MarkUsed),
                 () = self.changed.notified() => {}
@@ -317,14 +319,13 @@ impl Supervisor {
         }
     }
 
-    async fn pause(&self, delay: Duration) {
+    async fn pause(&self, delay: Duration, is_long: bool) {
         let mut refusals = JoinSet::new();
-        if delay >= LONG_DELAY && self.route.borrow().is_local {
+        if is_long && self.route.borrow().is_local {
             for port in self.ports().into_iter().flatten() {
                 refusals.spawn_local(port.accept(drop));
             }
         }
-        // Even without a delay, the removal of the replica is sent before the next process starts.
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
             () = self.stopped.notified() => {}
@@ -353,7 +354,12 @@ impl Supervisor {
         _ = child.0.start_kill();
         let status = child.0.wait().await?;
         let reason = reason.unwrap_or_else(|| self.explain(status));
-        Ok(Ended { reason, is_graceful: status.success(), has_retired, operation: marker.read() })
+        let exit = match status.success() {
+            _ if has_retired => Exit::Retired,
+            true => Exit::Graceful,
+            false => Exit::Failed,
+        };
+        Ok(Ended { reason, exit, operation: marker.read() })
     }
 
     /// Tells a new process all that it needs.
@@ -386,25 +392,18 @@ impl Supervisor {
     /// Returns a reason if the process must end.
     fn handle(&self, report: Report, fd: Option<OwnedFd>) -> Option<String> {
         let name = self.name.name;
-        let busy_max = self.limits.borrow().busy_max;
         match report {
             Report::Ask(ask) => self.views.forward(name, ViewServerRequest::Ask(ask)),
             Report::Change(change) => self.views.forward(name, ViewServerRequest::Change(change)),
             Report::Status { memory_limit, status } => {
                 self.state.borrow_mut().process.memory_limit_bytes = memory_limit;
+                self.lifecycle.borrow_mut().set_serving(memory_limit.is_some());
                 self.observer.receive(&status);
             }
-            Report::LongRound { millis, .. } if Duration::from_millis(millis) > busy_max => {
-                let seconds = busy_max.as_secs();
-                return Some(format!(
-                    "it was killed after {seconds} s in one step (`max_busy_seconds` of `[{name}]`)"
-                ));
+            Report::LongRound { millis, is_working } => {
+                return self.judge_round(Duration::from_millis(millis), is_working);
             }
-            Report::LongRound { is_working: true, .. } => {
-                self.views.busy(name);
-                self.tasks.push(Task::Announce(MemberNotice::Busy));
-            }
-            Report::LongRound { .. } | Report::Retired => {}
+            Report::Retired => {}
             Report::Backup { number, error } => {
                 let error = error.unwrap_or_else(|| "the node has too many open files".into());
                 let file = fd.map(File::from).ok_or_else(|| io::Error::other(error));
@@ -413,6 +412,23 @@ impl Supervisor {
             Report::Failed(reason) => return Some(reason),
         }
         None
+    }
+
+    /// Returns a reason if the process must end.
+    fn judge_round(&self, length: Duration, is_working: bool) -> Option<String> {
+        let name = self.name.name;
+        let busy_max = self.limits.borrow().busy_max;
+        let verdict = Verdict::of(length, is_working, busy_max);
+        if verdict == Verdict::Busy {
+            self.views.busy(name);
+            self.tasks.push(Task::Announce(MemberNotice::Busy));
+        }
+        let seconds = busy_max.as_secs();
+        (verdict == Verdict::Overdue).then(|| {
+            format!(
+                "it was killed after {seconds} s in one step (`max_busy_seconds` of `[{name}]`)"
+            )
+        })
     }
 
     fn explain(&self, status: ExitStatus) -> String {
@@ -430,10 +446,10 @@ impl Supervisor {
         }
     }
 
-    fn record_end(&self, Ended { reason, is_graceful, operation, .. }: Ended, delay: Duration) {
+    fn record_end(&self, Ended { reason, exit, operation }: Ended, delay: Duration) {
         let (service, mut state) = (self.name.name, self.state.borrow_mut());
         let (pid, delay_ms) = (state.process.pid, delay.as_millis());
-        if !state.is_stopping {
+        if !self.lifecycle.borrow().is_stopping() {
             tracing::error!(
                 service,
                 pid,
@@ -441,7 +457,7 @@ impl Supervisor {
                 delay_ms,
                 "the replica's process has ended; restarting it"
             );
-        } else if !is_graceful {
+        } else if exit != Exit::Graceful {
             tracing::warn!(service, pid, reason, "the replica's process did not stop gracefully");
         }
         let restarts = state.process.restarts + 1;
@@ -468,21 +484,26 @@ impl Supervisor {
         self.observer.reset();
     }
 
-    async fn retire(&self) {
+    fn record_retirement(&self) {
         let service = self.name.name;
         tracing::info!(service, "the replica has moved to another node; deleting its files");
         let restarts = self.state.borrow().process.restarts;
         self.state.borrow_mut().process = ProcessStatus { restarts, ..Default::default() };
         self.forget_process();
-        self.delete_files(Directory::delete).await;
     }
 
-    async fn delete_files(&self, delete: fn(&Directory) -> io::Result<()>) {
-        let (service, directory) = (self.name.name, self.directory.clone());
-        if let Ok(Err(error)) = spawn_blocking(move || delete(&directory)).await {
+    async fn delete_files(&self, deletion: Deletion) {
+        let directory = self.directory.clone();
+        let delete = move || match deletion {
+            Deletion::Replica => directory.delete(),
+            Deletion::Leftovers => directory.finish_deleting(),
+        };
+        let outcome = spawn_blocking(delete).await.unwrap_or(Ok(()));
+        if let Err(error) = &outcome {
+            let service = self.name.name;
             tracing::error!(service, %error, "cannot delete the files of a replica that has moved");
-            self.pause(DELAY_MAX).await;
         }
+        self.lifecycle.borrow_mut().deleted(boot_clock(), outcome.is_ok());
     }
 }
 

@@ -230,6 +230,11 @@ where
         }
     }
 
+    /// Whether a server is paused.
+    pub fn is_paused(&self, id: NodeId) -> bool {
+        self.peers.get(id).is_some_and(|peer| peer.paused.is_some())
+    }
+
     /// Resumes a paused server. Queued messages are delivered before its timers fire.
     pub fn resume(&mut self, id: NodeId) {
         let waiting = self.peers.get_mut(id).and_then(|peer| peer.paused.take());

@@ -46,6 +46,8 @@ pub enum Sim {
     /// Test the key-value service under faults for linearizability, exactly-once writes and
     /// gap-free watches
     Kv(Recorded),
+    /// Test etcd's locks and elections under faults, checking mutual exclusion, fairness and cleanup
+    KvLocks(Storm),
     /// Test the chain configuration service under faults, checking that no node acts on an expired
     /// view
     Views(Storm),
@@ -67,6 +69,8 @@ pub enum Sim {
     ChainViews(Recorded),
     /// Test a chain whose replicas move between voters and workers, and replace dead ones
     ChainPlacement(Recorded),
+    /// Test that nodes restart the replicas of a chain whose processes die, hang or do not start
+    ChainSupervision(Recorded),
     /// Test what a chain promises in each durability mode, after graceful shutdowns and in backups
     ChainDurability(Storm),
     /// Test that a Raft group notices and rebuilds replicas whose state changes silently
@@ -174,6 +178,7 @@ impl Sim {
             Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
             Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),
             Self::Kv(recorded) => recorded.run(kv::NAME, &kv::run),
+            Self::KvLocks(storm) => storm.run(kv::locks::NAME, None, &kv::locks::run),
             Self::Files(storm) => {
                 storm.run(quorate_scenarios::files::NAME, None, &quorate_scenarios::files::run)
             }
@@ -196,6 +201,9 @@ impl Sim {
             }
             Self::ChainPlacement(recorded) => {
                 recorded.run(chain::placed::NAME, &chain::placed::run)
+            }
+            Self::ChainSupervision(recorded) => {
+                recorded.run(chain::supervised::NAME, &chain::supervised::run)
             }
             Self::ChainDurability(storm) => {
                 storm.run(chain::durability::NAME, None, &chain::durability::run)

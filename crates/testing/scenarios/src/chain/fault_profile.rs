@@ -19,6 +19,8 @@ pub(super) struct Weather {
     pub(super) workers: u64,
     /// Whether a worker may die for good.
     pub(super) has_death: bool,
+    /// Whether replicas fail while their nodes keep running. This needs workers.
+    pub(super) has_process_faults: bool,
     /// The number of chains on each node.
     pub(super) chains: usize,
     pub(super) durability: Durability,
@@ -80,6 +82,7 @@ impl Weather {
             nodes: [3, 3, 3, 2, 4, 5][random.below(6) as usize],
             workers: 0,
             has_death: false,
+            has_process_faults: false,
             chains: 1,
             durability: Durability::Always,
             view_store: ViewStore::SingleServer,
@@ -149,6 +152,7 @@ impl Weather {
             nodes,
             workers: 0,
             has_death: false,
+            has_process_faults: false,
             chains: 1,
             durability: Durability::Always,
             view_store: ViewStore::SingleServer,

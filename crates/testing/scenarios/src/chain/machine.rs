@@ -22,7 +22,7 @@ const LANES: [Lane; 2] = [Lane::Log, Lane::Aside];
 pub(super) struct Volume {
     pub(super) disk: SimDisk,
     pub(super) incarnation: Incarnation,
-    /// Whether a replica has created the directory, and whether one has deleted it after it left.
+    /// Whether a replica has created the directory, and whether the last one has left for good.
     pub(super) has_files: bool,
     pub(super) has_retired: bool,
     /// Extra latency for each sync.

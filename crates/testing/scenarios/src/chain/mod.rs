@@ -17,6 +17,7 @@
 //! | [`on_views`] | the scenario that runs on that group |
 //! | [`placed`] | the scenario with workers, in which planners place the replicas |
 //! | `table` | its placement table |
+//! | [`supervised`] | the same scenario, with processes that die, hang or do not start |
 //! | `workload` | the interface that a service implements to run in this scenario |
 //! | `clients` | the registers' workload and its history |
 //! | [`redis`] | the Redis server's workload |
@@ -48,6 +49,7 @@ mod register;
 mod run;
 mod server;
 pub mod shared_lease;
+pub mod supervised;
 mod table;
 mod traces;
 mod views_group;

@@ -224,9 +224,7 @@ impl<W: Workload> Node<W> {
             Ok(Some(End::Stopped)) => self.end(now, chain, None, out),
             Ok(Some(End::Retired)) => {
                 self.end(now, chain, None, out);
-                let mut volume = self.slots[chain].volume.borrow_mut();
-                volume.wipe();
-                volume.has_retired = true;
+                self.slots[chain].volume.borrow_mut().has_retired = true;
             }
             Err(error) => self.end(now, chain, Some(error), out),
         }

@@ -2,6 +2,7 @@
 
 mod faults;
 mod placement;
+mod supervision;
 
 use std::cell::{Cell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +25,11 @@ use super::traces;
 use super::views_group::{CHANNEL_DELAY_MAX, ViewsGroup};
 use super::workload::{ReplyOf, RequestOf, Workload};
 use crate::{Failure, check_history};
+#[cfg(test)]
+pub(super) use placement::DIES_FOR_GOOD;
 use placement::Placing;
 #[cfg(test)]
-pub(super) use placement::{DELETES_FILES, DIES_FOR_GOOD};
+pub(super) use supervision::{BACKS_OFF, DELETES_FILES, KILLS_HUNG};
 
 const TICK: Duration = Duration::from_millis(5);
 /// The length of the fault phase.
@@ -175,7 +178,8 @@ impl<W: Workload> Run<W> {
         self.place()
     }
 
-    /// Takes a node down if its replica has ended. Only a failed sync may end it with an error.
+    /// Takes a node down if its replica has ended, unless it has a supervisor. Only a failed sync may
+    /// end a replica with an error.
     fn exit_if_ended(&mut self, id: NodeId) -> Result<(), Failure> {
         let Some(node) = self.node(id).filter(|node| node.replica(MAIN).is_none()) else {
             return Ok(());
@@ -184,11 +188,13 @@ impl<W: Workload> Run<W> {
             if self.profile.sync_failure_ppm == 0 || !error.starts_with("the disk failed") {
                 return Err(Failure::safety("the log survives", error));
             }
-            self.say(id, error);
-        } else if self.placing.is_some() && !self.stopping.contains(&id) {
-            return Ok(());
+            if self.placing.is_none() {
+                self.say(id, error);
+            }
         }
-        self.crash(id);
+        if self.placing.is_none() {
+            self.crash(id);
+        }
         Ok(())
     }
 

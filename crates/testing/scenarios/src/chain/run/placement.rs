@@ -1,22 +1,22 @@
-//! The part of a run that places the chain: the planners, each node's supervisor, an operator, and
-//! the checks of the chain's length.
+//! The part of a run that places the chain: each node's production `Placer`, an operator, and the
+//! checks of the chain's length.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_chain::{Assignment, LENGTH_DEFAULT, Planner, Reason};
-use quorate_contracts::{NodeId, Random, Time};
+use quorate_chain::{LENGTH_DEFAULT, Placer, PlacerConfig, Reason, ViewKnowledge};
+use quorate_contracts::{NodeId, Random};
 use quorate_views::{Epoch, View, ViewServerInput};
 
 use super::Run;
+use super::supervision::{Outcome, Supervised};
 use crate::Failure;
 use crate::chain::node::Command;
 use crate::chain::server::Setting;
 use crate::chain::table::{KEY, SimTable};
 use crate::chain::workload::Workload;
 
-/// Notes in the trace.
-pub(in crate::chain) const DELETES_FILES: &str = "deletes its files";
+/// A note in the trace.
 pub(in crate::chain) const DIES_FOR_GOOD: &str = "dies for good";
 
 /// The probabilities of events in each tick, in parts per million.
@@ -31,10 +31,9 @@ pub(super) struct Placing {
     table: SimTable,
     random: Random,
     replace_after: Duration,
-    /// The planners of the running voters.
-    planners: BTreeMap<NodeId, Planner>,
-    /// What each running node has last told its replica, and whether it had files when it started.
-    nodes: BTreeMap<NodeId, (Option<Assignment>, bool)>,
+    /// What each running node keeps in memory.
+    placers: BTreeMap<NodeId, Placer>,
+    supervisors: BTreeMap<NodeId, Supervised>,
     /// How readily each node gets the next version of the table.
     follow_ppm: BTreeMap<NodeId, u32>,
     /// The configured length, and the smallest one so far.
@@ -55,8 +54,8 @@ impl Placing {
             table: SimTable::new(setting, &mut random),
             replace_after: Duration::from_millis(random.between(300, 2_000)),
             random,
-            planners: BTreeMap::new(),
-            nodes: BTreeMap::new(),
+            placers: BTreeMap::new(),
+            supervisors: BTreeMap::new(),
             length: LENGTH_DEFAULT,
             length_min: LENGTH_DEFAULT,
             doomed: None,
@@ -80,8 +79,8 @@ impl Placing {
 
     /// Forgets what a node kept in memory.
     pub(super) fn crash(&mut self, node: NodeId) {
-        self.planners.remove(&node);
-        self.nodes.remove(&node);
+        self.placers.remove(&node);
+        self.supervisors.remove(&node);
         self.table.rewind(node, self.random.below(4));
     }
 }
@@ -93,52 +92,100 @@ impl<W: Workload> Run<W> {
         if placing.random.chance_ppm(APPLY_PPM) && placing.table.apply_one(&mut placing.random) {
             self.say(NodeId(1), format!("the row becomes {:?}", placing.row()));
         }
-        let mut outcome = Ok(());
-        for node in self.setting.members() {
-            if self.node(node).is_none() {
-                continue;
+        let mut stopped = Vec::new();
+        let outcome = self.setting.members().try_for_each(|node| {
+            if self.node(node).is_none() || self.peers.is_paused(node) {
+                return Ok(());
             }
-            if placing.random.chance_ppm(placing.follow_ppm[&node]) {
-                placing.table.advance(node);
-            }
-            if !self.setting.is_worker(node) && placing.random.chance_ppm(PLAN_PPM) {
+            self.follow_table(&mut placing, node);
+            if placing.random.chance_ppm(PLAN_PPM) {
                 self.plan(&mut placing, node);
             }
-            self.supervise(&mut placing, node);
-            outcome = outcome.and(self.check_move(&mut placing, node));
-        }
+            match self.run_supervisor(&mut placing, node)? {
+                Outcome::Nothing => {}
+                Outcome::Busy => self.announce_busy(&placing, node),
+                Outcome::Exit => stopped.push(node),
+            }
+            self.check_move(&mut placing, node)
+        });
         self.placing = Some(placing);
+        stopped.into_iter().for_each(|node| self.crash(node));
         outcome
     }
 
-    fn plan(&mut self, placing: &mut Placing, voter: NodeId) {
-        let mut reachable: BTreeSet<_> =
-            self.setting.members().filter(|id| self.node(*id).is_some()).collect();
-        reachable.retain(|id| !self.peers.network().is_cut(*id, voter));
-        let view = self.group.as_ref().and_then(|group| group.view_at(voter));
-        let new = || Planner::new(KEY, placing.replace_after);
-        let (planner, now) = (placing.planners.entry(voter).or_insert_with(new), self.peers.now());
-        planner.mark_used(Time::ZERO);
-        if let Some(edit) = planner.plan(now, placing.table.at(voter), view, &reachable) {
-            placing.table.propose(edit);
+    fn follow_table(&mut self, placing: &mut Placing, node: NodeId) {
+        if placing.random.chance_ppm(placing.follow_ppm[&node]) {
+            placing.table.advance(node);
+        }
+        let has_files = self.volume(node).has_files;
+        let placer = placing.placers.entry(node).or_insert_with(|| {
+            let mut placer = Placer::new(PlacerConfig {
+                chain: KEY,
+                node,
+                is_worker: self.setting.is_worker(node),
+                had_files: has_files,
+                replace_after: placing.replace_after,
+            });
+            placer.enable_table();
+            placer
+        });
+        let known = placer.assignment().cloned();
+        placer.follow(self.peers.now(), placing.table.at(node), self.view_at(node), || has_files);
+        if placer.assignment() != known.as_ref() {
+            self.command(node, Command::Assign(placer.assignment().cloned()));
         }
     }
 
-    /// Does what the server's supervisor does: starts a replica that is placed or has files.
-    fn supervise(&mut self, placing: &mut Placing, node: NodeId) {
-        if std::mem::take(&mut self.volume(node).has_retired) {
-            self.say(node, DELETES_FILES.to_owned());
+    /// A node's copy of the view. A worker has one only while its replica runs.
+    fn view_at(&self, node: NodeId) -> Option<&View> {
+        match self.setting.is_worker(node) {
+            true => self.view(node).filter(|view| view.epoch > Epoch(0)),
+            false => self.group.as_ref()?.view_at(node),
         }
-        let has_files = self.volume(node).has_files;
-        let (known, had_files) = placing.nodes.entry(node).or_insert((None, has_files));
-        let assignment = KEY.assignment(placing.table.at(node), node, *had_files);
-        let is_placed = assignment.as_ref().is_some_and(|it| it.nodes.contains(&node));
-        if *known != assignment {
-            known.clone_from(&assignment);
-            self.command(node, Command::Assign(assignment));
+    }
+
+    /// The running nodes that a node has a control connection to, and those that it has a link to.
+    fn connected(&mut self, node: NodeId) -> (Vec<NodeId>, Vec<NodeId>) {
+        let setting = self.setting;
+        let mut others: Vec<_> = setting.members().filter(|id| self.node(*id).is_some()).collect();
+        others.retain(|id| *id != node && !self.peers.network().is_cut(*id, node));
+        others.retain(|id| !(setting.is_worker(*id) && setting.is_worker(node)));
+        others.into_iter().partition(|id| setting.is_worker(*id) == setting.is_worker(node))
+    }
+
+    fn plan(&mut self, placing: &mut Placing, node: NodeId) {
+        let (members, links) = self.connected(node);
+        let Some(placer) = placing.placers.get_mut(&node) else { return };
+        let now = self.peers.now();
+        let placement = placing.table.at(node);
+        // The planner must be safe even with a view that only seems current.
+        let views = ViewKnowledge { view: self.view_at(node), is_current: true };
+        let connected = || members.iter().chain(&links).copied().collect();
+        let edit = placer.plan(now, placement, views, connected);
+        if placer.must_ask_for_row(placement) {
+            for (to, _) in placer.audience(&members, &links) {
+                placing.placers.entry(to).and_modify(|placer| _ = placer.mark_used(now));
+            }
         }
-        if (is_placed || has_files) && self.replica(node).is_none() {
-            self.command(node, Command::Start);
+        edit.into_iter().for_each(|edit| placing.table.propose(edit));
+    }
+
+    fn run_supervisor(&mut self, placing: &mut Placing, node: NodeId) -> Result<Outcome, Failure> {
+        let new = || Supervised::new(Random::new(placing.random.next_u64()));
+        let supervised = placing.supervisors.entry(node).or_insert_with(new);
+        let is_placed = KEY.row(placing.table.at(node)).is_some_and(|(_, it)| it.contains(&node));
+        self.harm_process(node, supervised);
+        self.supervise(node, supervised, placing.placers[&node].must_run(), is_placed)
+    }
+
+    fn announce_busy(&mut self, placing: &Placing, node: NodeId) {
+        let (members, links) = self.connected(node);
+        for (to, _) in placing.placers[&node].audience(&members, &links) {
+            self.command(to, Command::MemberIsBusy(node));
+            let relays = placing.placers.get(&to).map(|it| it.relays(placing.table.at(to), node));
+            for (to, _) in relays.into_iter().flatten() {
+                self.command(to, Command::MemberIsBusy(node));
+            }
         }
     }
 
@@ -199,7 +246,8 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// Whether the chain has its length, on nodes that are not draining, and no other node has files.
+    /// Whether the chain has its length, on nodes that are not draining, no other node has files, and
+    /// exactly the nodes with a replica serve their own clients.
     pub(super) fn is_placed(&self) -> bool {
         let Some(placing) = &self.placing else { return true };
         let (row, table) = (placing.row(), placing.table.newest());
@@ -208,6 +256,7 @@ impl<W: Workload> Run<W> {
         row.len() == placing.length as usize
             && !row.iter().any(is_misplaced)
             && living().all(|id| row.contains(&id) || !self.volume(id).has_files)
+            && placing.placers.values().all(|it| it.route().is_local == it.must_run())
             && self.committed_view().is_some_and(|view| has_members(view, &row))
     }
 
@@ -222,12 +271,18 @@ impl<W: Workload> Run<W> {
         }
     }
 
-    /// The node that serves a client of `node`. One without a replica is a gateway to another.
+    /// The node that serves a client of `node`. Half of the clients have a connection already, which
+    /// stays with the node's replica while that runs.
     pub(super) fn route(&mut self, node: NodeId) -> NodeId {
-        let is_gateway = self.node(node).is_some() && self.replica(node).is_none();
-        let Some(placing) = self.placing.as_mut().filter(|_| is_gateway) else { return node };
-        let Some((_, nodes)) = KEY.row(placing.table.at(node)) else { return node };
-        nodes.iter().nth(placing.random.below(nodes.len() as u64) as usize).copied().unwrap_or(node)
+        let has_replica = self.replica(node).is_some();
+        let Some(Placing { placers, random, .. }) = &mut self.placing else { return node };
+        let Some(placer) = placers.get_mut(&node) else { return node };
+        placer.mark_used(self.peers.now());
+        let route = placer.route();
+        if route.is_local || route.replicas.is_empty() || (has_replica && random.below(2) == 0) {
+            return node;
+        }
+        route.replicas[random.below(route.replicas.len() as u64) as usize]
     }
 }
 

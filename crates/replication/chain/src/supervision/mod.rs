@@ -1,0 +1,19 @@
+//! What a node does for its replica, which runs in a child process.
+//!
+//! | file | what it decides |
+//! | --- | --- |
+//! | `placer` | whether a replica must run here, where clients go, and who plans |
+//! | `supervisor` | when the process is started and killed, and when its files are deleted |
+//! | `notices` | the way of a notice to the chain's other nodes |
+//!
+//! A directory has at most one process, and is deleted only while it has none.
+
+mod notices;
+mod placer;
+mod supervisor;
+#[cfg(test)]
+mod tests;
+
+pub use notices::Path;
+pub use placer::{ChainRoute, Placer, PlacerConfig, ViewKnowledge};
+pub use supervisor::{Chore, Deletion, Exit, Needs, Supervisor, Verdict};
