@@ -16,16 +16,19 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import boto3
 import redis
+from botocore.config import Config
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, MarshallingError, QuotaExceededError
+from kazoo.handlers.threading import KazooTimeoutError
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import Record, wait_until
-from user_cluster import ADMIN, HOST, REDIS, WEBHDFS, WORKER, ZOOKEEPER, Proof, UserCluster
+from user_cluster import ADMIN, HOST, REDIS, S3, WEBHDFS, WORKER, ZOOKEEPER, Proof, UserCluster
 
 OFFSETS = {1: 0, 2: WORKER, 3: 1000}
 KIB, MIB = 1 << 10, 1 << 20
@@ -51,15 +54,26 @@ class Site(UserCluster):
                            ssl_ca_certs=str(self.admin / "ca.pem"), socket_timeout=60, retry=Retry(NoBackoff(), 0))
 
     @contextlib.contextmanager
-    def zookeeper(self, timeout: float = 30) -> Iterator[KazooClient]:
-        client = KazooClient(f"{HOST}:{ZOOKEEPER}", timeout=timeout, use_ssl=True, ca=str(self.admin / "ca.pem"),
+    def zookeeper(self, patience: float = 60) -> Iterator[KazooClient]:
+        client = KazooClient(f"{HOST}:{ZOOKEEPER}", timeout=30, use_ssl=True, ca=str(self.admin / "ca.pem"),
                              certfile=str(self.admin / "user.pem"), keyfile=str(self.admin / "user.key"))
-        client.start(60)
+        client.start(patience)
         try:
             yield client
         finally:
             client.stop()
             client.close()
+
+    def restart(self, binary: str) -> None:
+        """Kills the voter and the worker, and starts them with this build."""
+        self.__exit__()
+        self.processes.clear()
+        self.binary = binary
+        (self.dir / "bin" / "quorate").unlink()
+        (self.dir / "bin" / "quorate").symlink_to(binary)
+        self.start("n1", "init")
+        self.start("n2", "join")
+        wait_until("both nodes", lambda: self.is_healthy(ADMIN) and self.is_healthy(ADMIN + WORKER), 120, 0.2)
 
     def add_worker(self, node: int) -> None:
         offset = OFFSETS[node]
@@ -162,6 +176,32 @@ def jobs(site: Site) -> None:
         site.sh(job)
 
 
+def sessions_and_history(site: Site) -> None:
+    def connect(patience: float) -> None:
+        with site.zookeeper(patience):
+            pass
+
+    with site.zookeeper():
+        site.set("zookeeper.sessions_max", "1")
+        fails(KazooTimeoutError, lambda: connect(3))
+        site.set("zookeeper.sessions_max", "100")
+        connect(60)
+    site.sh("quorate kv put old 1; quorate kv put old 2; quorate kv get old --rev 1")
+    site.set("etcd.history_ms", "1s")
+    wait_until("a compaction", lambda: "compacted" in site.run(site.admin, "quorate kv get old --rev 1").stderr, 60, 0.3)
+
+
+def objects(site: Site) -> None:
+    key, secret = site.sh('. "$1/s3.env"; echo $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY').split()
+    s3 = boto3.client("s3", "us-east-1", endpoint_url=f"https://{HOST}:{S3 + WORKER}", verify=str(site.admin / "ca.pem"),
+                      aws_access_key_id=key, aws_secret_access_key=secret, config=Config(proxies={}))
+    s3.create_bucket(Bucket="photos")
+    for count in (1, 2):
+        site.set("files.replication", str(count))
+        s3.put_object(Bucket="photos", Key=str(count), Body=b"x" * MIB)
+        assert site.sh(f"quorate hadoop fs -stat %r /photos/{count}") == f"{count}\n"
+
+
 def chain(site: Site) -> None:
     client = site.redis(1)
     site.set("redis.min_replicas", "3")
@@ -177,20 +217,21 @@ def chain(site: Site) -> None:
     wait_until("a second replica", lambda: all(site.status(node)["redis"]["state"] == "serving" for node in (1, 2)), 90, 0.3)
 
 
+def scrubs(site: Site) -> list[int]:
+    return [site.status(node)["files"]["scrub"]["passes"] for node in (1, 2)]
+
+
 def rates(site: Site) -> None:
     """Each slow rate would need more than ten minutes."""
-    def scrubs() -> list[int]:
-        return [site.status(node)["files"]["scrub"]["passes"] for node in (1, 2)]
-
     def is_repaired() -> bool:
         return site.run(site.admin, "quorate fs fsck").returncode == 0
 
     site.set("files.replication", "1", "files.repair_bytes_per_second", "64K/s")
     (site.dir / "large").write_bytes(os.urandom(48 * MIB))
     site.sh("quorate fs put large /large; quorate hadoop fs -setrep 2 /large")
-    before = scrubs()
+    before = scrubs(site)
     site.set("files.scrub_pause_ms", "1s", "files.scrub_bytes_per_second", "1G/s")
-    wait_until("more passes of the scrub", lambda: all(now > then + 2 for now, then in zip(scrubs(), before, strict=True)), 120, 0.5)
+    wait_until("more passes of the scrub", lambda: all(now > then + 2 for now, then in zip(scrubs(site), before, strict=True)), 120, 0.5)
     assert not is_repaired()
     site.set("files.repair_bytes_per_second", "1G/s")
     wait_until("the repair", is_repaired, 120, 0.5)
@@ -206,6 +247,22 @@ def extremes(site: Site) -> None:
     assert site.redis(2).set("extreme", "x") and [site.status(node)["redis"]["restarts"] for node in (1, 2)] == [0, 0]
 
 
+def rebalancing(binary: str) -> None:
+    """The chunks must be small, so that a few MiB are worth moving. Their size applies at a restart."""
+    with Site(binary) as site:
+        site.quorate("config", "set", "files.chunk_bytes", "1M", "files.replication", "1")
+        wait_until("the stored values", lambda: all(b"chunk_bytes" in it.read_bytes() for it in site.dir.glob("n?/data/records")))
+        site.restart(binary)
+        site.set("files.rebalance_bytes_per_second", "0", "files.scrub_pause_ms", "1s", "files.scrub_bytes_per_second", "1G")
+        site.sh("head -c 24M /dev/urandom | quorate fs put - /large")
+        site.add_worker(3)
+        passes = max(scrubs(site))
+        wait_until("five passes of the scrub", lambda: max(scrubs(site)) > passes + 5, 120, 0.5)
+        assert site.status(3)["files"]["replicas"] == 0
+        site.set("files.rebalance_bytes_per_second", "100M")
+        wait_until("a chunk on the new worker", lambda: site.status(3)["files"]["replicas"] > 0, 120, 0.5)
+
+
 def growth(binary: str, first_build: str | None) -> None:
     with Site(first_build or binary) as site:
         def minimums(nodes: range) -> list[tuple[int, int]]:
@@ -215,14 +272,7 @@ def growth(binary: str, first_build: str | None) -> None:
         site.redis(1).set("count", 0)
         if first_build:
             assert (site.dir / "n1" / "quorate.toml").read_text().count("min_replicas = 1") == 2
-            site.__exit__()
-            site.processes.clear()
-            site.binary = binary
-            (site.dir / "bin" / "quorate").unlink()
-            (site.dir / "bin" / "quorate").symlink_to(binary)
-            site.start("n1", "init")
-            site.start("n2", "join")
-            wait_until("the new build", lambda: site.is_healthy(ADMIN) and site.is_healthy(ADMIN + WORKER), 120, 0.2)
+            site.restart(binary)
         site.add_worker(3)
         assert minimums(range(1, 4)) == [(1, 1)] * 3
         has_grown, errors = threading.Event(), list[Exception]()
@@ -265,11 +315,14 @@ def main() -> int:
         record.case("Redis's limits apply in its running processes", redis_limits, site)
         record.case("the settings of files apply on a voter and a worker", files, site)
         if args.all:
+            record.case("the limit on sessions and etcd's history apply at once", sessions_and_history, site)
+            record.case("S3 follows the replication", objects, site)
             record.case("the limits of tasks apply at once", jobs, site)
             record.case("the Redis chain follows its settings", chain, site)
             record.case("repair and the scrub follow their rates", rates, site)
             record.case("the largest values stop no service", extremes, site)
     if args.all:
+        record.case("rebalancing is turned off and on", rebalancing, binary)
         record.case("the defaults for redundancy follow the voters", growth, binary, None)
     if args.first_build:
         record.case("they also do in the files of an older build", growth, binary, args.first_build)
