@@ -48,11 +48,11 @@ def nodes_listen_only_on_loopback(cluster: SecureCluster) -> None:
 
 def commands_need_no_flag(cluster: SecureCluster) -> None:
     wait_until("the hosts' folders", lambda: all((cluster.dir / name / "local" / "user.json").exists() for name in ("n2", "n3")), 60)
-    for line in ("status", "user list", "invite", "authority show", "member list", "config list", "node lead 2", "kv put key value", "zk ls /", "fs ls /", "mr list"):
+    for line in ("status", "user list", "invite", "authority show", "member list", "config get", "node lead 2", "kv put key value", "zk ls /", "fs ls /", "mr list"):
         bare(cluster, line, cwd=cluster.dir / "n2")
     for line in ("kv get key", f"kv get key --cluster {cluster.dir}", f"kv get key --cluster {cluster.dir}/n3"):
         bare(cluster, line, says="value")
-    for line in (f"backup --to {cluster.dir}/now.backup", f"status --dir {cluster.dir}/n2", f"status --via {HOST}:{ADMIN + 1}"):
+    for line in (f"backup --unencrypted-secrets --to {cluster.dir}/now.backup", f"status --dir {cluster.dir}/n2", f"status --via {HOST}:{ADMIN + 1}"):
         bare(cluster, line)
     bare(cluster, "status", 64, "it is a worker", cwd=cluster.dir / "n4")
     bare(cluster, f"status --cluster {HOST}:{ADMIN}", 1, "does not answer plain HTTP")
@@ -81,8 +81,9 @@ def the_token_replaces_a_bad_certificate(cluster: SecureCluster) -> None:
         sign = f"openssl req -new -subj /CN=ann -key ann/user.key | openssl x509 -req -days {days} -signkey ann/user.key -out ann/user.pem"
         cluster.shell(ann, sign)
         wait_until(cause, functools.partial(is_noted, cause))
-        cluster.shell(ann, "quorate config list")
-        cluster.refused(ann, "quorate kv get key", "help:  `quorate user renew`")
+        cluster.refused(ann, "quorate kv get key", "help:  `quorate user renew ann`")
+        cluster.shell(ann, "quorate user renew ann")
+        wait_until("the new certificate", lambda: cluster.run(ann, "quorate kv get key").returncode == 0)
     (ann / "token").write_text("wrong")
     cluster.refused(ann, "quorate kv get key", "does not accept the user's folder")
 
@@ -118,15 +119,15 @@ def a_restart_keeps_the_cluster_and_refuses_other_options(cluster: SecureCluster
     cluster.start_all()
     bare(cluster, "kv get key", says="value")
     assert "n5" in bare(cluster, "status --workers")
-    cluster.stop_all()
 
 
 def root_uses_only_a_node_that_it_has_placed(cluster: SecureCluster) -> None:
+    cluster.stop_all()
     top = Path(tempfile.mkdtemp())
     top.chmod(0o755)
     (top / "service").mkdir()
     place = given_to_the_service(top / "service")
-    cluster.binary = shutil.copy(cluster.binary, top)
+    cluster.binary = shutil.copy(cluster.binary, str(top))
     with second_cluster(cluster, place):
         bare(cluster, "user list", says="admin")
         bare(cluster, "user list", says="admin", user=SERVICE)
@@ -135,10 +136,18 @@ def root_uses_only_a_node_that_it_has_placed(cluster: SecureCluster) -> None:
         bare(cluster, "user list", 64, f"--cluster {place}/node")
         bare(cluster, "user list", 64, f"--cluster {place}/node", cwd=place / "node")
         bare(cluster, f"user list --cluster {place}/node", says="admin")
+        with subprocess.Popen([cluster.binary, "up", "--nodes", "1"], cwd=top, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as plain:
+            try:
+                assert plain.stdout and plain.stdout.readline()
+                bare(cluster, "kv put key value")
+            finally:
+                plain.terminate()
 
 
 def offline_commands_keep_the_owner(cluster: SecureCluster) -> None:
-    node, new = cluster.dir / "n1", cluster.dir / "new"
+    cluster.stop_all()
+    node = cluster.dir / "n1"
+    new = cluster.dir / "new"
     new.mkdir()
     for path in (node, new):
         given_to_the_service(path)

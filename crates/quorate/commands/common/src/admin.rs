@@ -23,7 +23,7 @@ use quorate_http1::{Connection, Head, Response, connect};
 
 use crate::failure::{Failure, Kind, say};
 use crate::target::Target;
-use credentials::{CA, CERTIFICATE, Credentials, TOKEN_FILE, folder, path};
+use credentials::{CA, CERTIFICATE, Credentials, TOKEN_FILE, folder, how_to_renew, path};
 
 pub(crate) use address::local_addresses;
 pub use address::{Address, INSTALLED_CONFIG};
@@ -57,7 +57,7 @@ pub fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
     };
     let credentials = Credentials::current().map_err(|error| failed(error.to_string()))?;
     if let Some(cause) = credentials.certificate_fault() {
-        let help = "`quorate user renew` replaces it";
+        let help = how_to_renew();
         return Err(Failure::new(Kind::Refused, "use the user's certificate", cause, help));
     }
     credentials

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Once, OnceLock};
 use std::time::SystemTime;
 
-use quorate_client::{Tls, is_distrust};
+use quorate_client::Tls;
 use quorate_http1::Response;
 use quorate_runtime::tls::{CertificateUse, dialler};
 use rustls::pki_types::ServerName;
@@ -15,6 +15,7 @@ use rustls::pki_types::ServerName;
 use super::is_closed;
 use crate::failure::say;
 use crate::target::Target;
+use crate::user_folder::UserFolder;
 
 pub(super) const CA: &str = "QUORATE_ADMIN_CA";
 pub(super) const CERTIFICATE: &str = "QUORATE_ADMIN_CERTIFICATE";
@@ -77,7 +78,7 @@ impl Credentials {
         let Some(token_only) = &self.token_only else { return request(self.tls.as_ref()) };
         if self.fault.get().is_none() {
             let first = request(self.tls.as_ref());
-            let is_refused = first.as_ref().map_or_else(is_distrust, |it| it.status == 401);
+            let is_refused = first.as_ref().map_or_else(is_alert, |it| it.status == 401);
             if !is_refused {
                 let may_repeat = is_read && first.as_ref().is_err_and(is_closed);
                 return if may_repeat { request(Some(token_only)).or(first) } else { first };
@@ -89,11 +90,19 @@ impl Credentials {
             let fault =
                 self.fault.get_or_init(|| "the cluster refuses the folder's certificate".into());
             TOLD.call_once(|| {
-                say(&format!("note: {fault}, so the token is used alone; `quorate user renew` replaces the certificate"));
+                say(&format!("note: {fault}, so the token is used alone; {}", how_to_renew()));
             });
         }
         Ok(answer)
     }
+}
+
+/// Whether the server has ended the handshake. The kind of alert depends on the certificate's fault.
+fn is_alert(error: &io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|it| it.downcast_ref()),
+        Some(rustls::Error::AlertReceived(_))
+    )
 }
 
 fn tls(own: Option<(&Path, &Path)>) -> Result<Option<Tls>, String> {
@@ -132,6 +141,12 @@ fn read_token(path: &Path) -> Result<String, String> {
 /// The user's folder of the cluster in use, if it has one.
 pub(super) fn folder() -> Option<&'static Path> {
     Target::in_use().ok()??.folder.as_deref()
+}
+
+/// The advice for a folder whose certificate cannot be used.
+pub(super) fn how_to_renew() -> String {
+    let name = folder().and_then(UserFolder::owner).unwrap_or("NAME".into());
+    format!("`quorate user renew {name}` replaces the certificate")
 }
 
 /// Whether the environment names credentials.

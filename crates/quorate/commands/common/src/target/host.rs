@@ -2,14 +2,18 @@
 //! user and root administer the cluster.
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use quorate_client::through;
+use quorate_http1::{Connection, Head, connect};
 use quorate_runtime::disk::DataDir;
 use serde::Deserialize;
 
 use super::trust::Caller;
 use super::{USER_FILE, processes};
-use crate::admin::INSTALLED_CONFIG;
+use crate::admin::{INSTALLED_CONFIG, local_addresses};
 use crate::cluster::{ClusterFile, NODE_CONFIG};
 use crate::failure::{Failure, Kind};
 
@@ -18,6 +22,7 @@ pub(super) const DEFAULT_DIRECTORY: &str = "quorate-node";
 const PACKAGE_DIRECTORY: &str = "/var/lib/quorate";
 /// The folders in a node's directory: the host's administrator, and the cluster's first one.
 const FOLDERS: [&str; 2] = ["local", "admin"];
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WHAT: &str = "find a cluster";
 const ASK_FOR_A_FOLDER: &str =
     "name a user's folder with --cluster; `quorate user add` on a voter's host makes one";
@@ -95,25 +100,33 @@ pub(super) fn find() -> Result<Option<PathBuf>, Failure> {
     if !nodes.is_empty() {
         return choose(nodes, &caller).map(Some);
     }
-    // A node without users may answer at the usual ports.
-    if trusted.iter().any(|process| !is_closed(&process.config)) {
-        return Ok(None);
-    }
     let linked = Path::new(INSTALLED_CONFIG).read_link().into_iter();
-    for config in linked.chain(trusted.into_iter().chain(others).map(|it| it.config)) {
-        if let Some(Node { directory, .. }) = Node::of(&config) {
-            let directory = directory.display();
-            let cause = format!(
-                "a node runs in {directory}, but another user controls that directory or process"
-            );
-            let help = format!("if it is the cluster that you mean, add --cluster {directory}");
-            return Err(Failure::new(Kind::Usage, WHAT, cause, help));
-        }
-        if config.ends_with(NODE_CONFIG) && (config.is_relative() || is_closed(&config)) {
-            return Err(of_another_user(config.parent().unwrap_or(&config)));
-        }
-    }
-    Ok(None)
+    let mut configs = linked.chain(trusted.into_iter().chain(others).map(|it| it.config));
+    let unusable = configs.find_map(|config| explain_unusable(&config));
+    // Another user's node does not hide a cluster without users at the usual ports.
+    unusable.filter(|_| !local_addresses().into_iter().any(answers_plainly)).map_or(Ok(None), Err)
+}
+
+/// Says what to do about a node that the caller cannot read or does not trust.
+fn explain_unusable(config: &Path) -> Option<Failure> {
+    let Some(Node { directory, .. }) = Node::of(config) else {
+        let is_hidden =
+            config.ends_with(NODE_CONFIG) && (config.is_relative() || is_closed(config));
+        return config.parent().filter(|_| is_hidden).map(of_another_user);
+    };
+    let directory = directory.display();
+    let cause =
+        format!("a node runs in {directory}, but another user controls that directory or process");
+    let help = format!("if it is the cluster that you mean, add --cluster {directory}");
+    Some(Failure::new(Kind::Usage, WHAT, cause, help))
+}
+
+fn answers_plainly(admin: SocketAddr) -> bool {
+    let ask = || {
+        let stream = through(None, "", connect(admin, PROBE_TIMEOUT, PROBE_TIMEOUT)?)?;
+        Connection::new(stream)?.exchange(Head::new("GET /health", admin), &[])
+    };
+    ask().is_ok()
 }
 
 /// Chooses among the nodes that run, if they belong to one cluster. There is at least one.

@@ -42,9 +42,10 @@ impl Caller {
         let Ok(config) = process.config.canonicalize() else { return false };
         let directory = config.parent().unwrap_or(&config);
         let is_owner = directory.metadata().is_ok_and(|it| it.uid() == process.user);
+        let is_service = || self.user == ROOT && is_service_account(process.user);
         process.config.is_absolute()
-            && (is_owner || self.is_own(process.user))
             && self.trusts(directory)
+            && (is_owner || self.is_own(process.user) || is_service())
     }
 
     /// Whether the caller trusts what is in a directory, given by its canonical path.

@@ -32,6 +32,7 @@ use quorate_cli::cluster::ports::{Layout, Shape};
 use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_status, node_config};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::process::is_alive;
+use quorate_cli::target::resolve;
 use quorate_server::{ServeConfig, ServicesStatus};
 use serde::Serialize;
 
@@ -120,7 +121,11 @@ impl Findings {
 impl Doctor {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let findings: Vec<Finding> = self.configs()?.iter().flat_map(examine).collect();
+        let configs = self.configs()?;
+        // A running node tells its status only to a user, such as its host's administrator.
+        let mut managed = configs.iter().filter(|it| it.managed);
+        _ = managed.any(|config| resolve(config.data_dir.parent()).is_ok());
+        let findings: Vec<Finding> = configs.iter().flat_map(examine).collect();
         let healthy = findings.iter().all(|finding| finding.level != Level::Bad);
         let value = serde_json::json!({ "healthy": healthy, "findings": findings });
         print(self.json, &value, &in_words(&findings));

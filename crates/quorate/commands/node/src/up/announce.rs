@@ -62,13 +62,10 @@ fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<Str
 /// The text for a cluster with users. `admin` is the administrator's folder.
 pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path) -> String {
     let nodes = &cluster.nodes;
-    let mut text = format!(
-        "{} nodes serve with TLS, with their data in {}\n",
-        nodes.len(),
-        directory.display()
-    );
+    let mut text =
+        format!("The cluster serves with TLS, with its data in {}\n", directory.display());
     for node in nodes {
-        text += &format!("  n{}  pid {:<8} ", node.id, node.pid);
+        text += &format!("  n{}  pid {:<8}", node.id, node.pid);
         let on_members = [("zookeeper", node.zookeeper_tls), ("etcd", node.etcd)];
         let on_members = on_members.into_iter().filter(|_| node.role != Role::Worker);
         let on_all = [
