@@ -189,8 +189,28 @@ def the_named_grants_allow_what_was_refused(cluster: UserCluster) -> None:
     assert attempts() == [True] * 6
 
 
+def a_port_can_demand_certificates(cluster: UserCluster) -> None:
+    file, proof = cluster.dir / "n1" / "quorate.toml", Proof.of(cluster.admin)
+
+    def admits(shown: Proof) -> list[bool]:
+        with tls(cluster, shown, ZOOKEEPER) as connection:
+            return [open_session(connection), cluster.request(shown, ETCD, "POST", "/v3/kv/range", KEY)[0] == 200]
+
+    assert admits(Proof(proof.token)) == [True, True]
+    file.write_text(file.read_text().replace('"need"', '"always"'))
+    assert cluster.request(proof, ADMIN, "POST", "/restart/1")[0] == 200
+
+    def has_restarted() -> bool:
+        with contextlib.suppress(OSError):
+            return admits(Proof(proof.token)) == [False, False] and admits(proof) == [True, True]
+        return False
+
+    wait_until("the refusal of tokens", has_restarted, 120, 0.2)
+
+
 CASES: list[Callable[[UserCluster], None]] = [
     a_renewal_replaces_only_the_certificate, a_grant_creates_its_znodes, zookeeper_takes_a_token, etcd_takes_a_token, the_named_grants_allow_what_was_refused,
+    a_port_can_demand_certificates,
 ]
 
 

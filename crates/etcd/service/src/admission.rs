@@ -18,7 +18,7 @@ pub(crate) const GRANT: GrantKind = GrantKind { name: "etcd", check_scope: Some(
 /// The only method that needs no user.
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 /// The largest request of a client that is no user yet.
-const ANONYMOUS_BYTES_MAX: usize = 4 << 10;
+pub(super) const ANONYMOUS_BYTES_MAX: usize = 4 << 10;
 
 /// The users that one connection has served.
 pub(super) struct Admission {

@@ -40,6 +40,8 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// this number, because a cancelled call frees its stream immediately while the group is still
 /// processing it.
 const UNDER_WAY_MAX: usize = 20_000;
+/// The same for a connection that has served no user, and so can only log in.
+const STRANGER_UNDER_WAY_MAX: usize = 16;
 /// The memory of a stream and its task, besides its headers.
 const STREAM_BYTES: usize = 4 << 10;
 
@@ -116,7 +118,11 @@ impl Calls {
     fn handle_headers(&mut self, stream: StreamId, fields: Arc<Fields>, end: bool) {
         self.spawn_pending();
         let queued = self.wire.state().queued_bytes();
-        if queued > QUEUED_BYTES_MAX || self.client.under_way() >= UNDER_WAY_MAX {
+        let under_way = self.client.under_way();
+        if queued > QUEUED_BYTES_MAX
+            || under_way >= UNDER_WAY_MAX
+            || under_way >= STRANGER_UNDER_WAY_MAX && self.client.is_stranger()
+        {
             return self.wire.output().reset(stream, ErrorCode::REFUSED_STREAM);
         }
         // Small replies never wait for memory, so a client that does not read must stop asking.

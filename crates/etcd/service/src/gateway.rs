@@ -169,7 +169,7 @@ pub(super) fn text_bytes_max(api: &Api) -> usize {
     2 * api.info.limits.get().request_bytes_max
 }
 
-/// Fails unless the request for a page comes from a user, if the cluster has users.
+/// Fails unless a request comes from a user, if the cluster has users.
 pub(super) fn check_user<B>(request: &Request<B>) -> Result<(), Refusal> {
     let Some(admission) = request.extensions().get::<Arc<Admission>>() else { return Ok(()) };
     admission.identify("", context(metadata(request.headers()))?).map(drop)

@@ -124,7 +124,13 @@ pub(super) async fn serve<S>(
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let _call = client.begin_call("WebSocket", true);
-    let message_bytes_max = Some(gateway::text_bytes_max(&api));
+    let (pieces, upload) = mpsc::channel(1);
+    let mut request = client.confine(Request::new(Upload::WebSocket(upload)));
+    *request.headers_mut() = upgrade.headers;
+    let message_bytes_max = Some(match gateway::check_user(&request) {
+        Ok(()) => gateway::text_bytes_max(&api),
+        Err(_) => super::admission::ANONYMOUS_BYTES_MAX,
+    });
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_BYTES)
         .write_buffer_size(0)
@@ -133,11 +139,8 @@ pub(super) async fn serve<S>(
     let socket =
         WebSocketStream::from_partially_read(stream, rest.to_vec(), Role::Server, Some(config));
     let (mut sink, source) = socket.await.split();
-    let (pieces, upload) = mpsc::channel(1);
     let mut reading = pin!(read_messages(source, client, pieces));
     let sending = async {
-        let mut request = client.confine(Request::new(Upload::WebSocket(upload)));
-        *request.headers_mut() = upgrade.headers;
         let response = gateway::answer(api, upgrade.method, request).await;
         tell(&mut sink, response.into_body()).await?;
         sink.close().await

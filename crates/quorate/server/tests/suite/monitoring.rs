@@ -39,7 +39,7 @@ fn names(expression: &str) -> Vec<String> {
             shown
         })
         .collect();
-    let bare = bare.replace("(job, group)", " ");
+    let bare = bare.replace("(job, group)", " ").replace("(job, kind, name)", " ");
     let words = bare.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let named = words.filter(|word| word.starts_with(|first: char| first.is_ascii_alphabetic()));
     named.filter(|word| !PROMQL.contains(word)).map(str::to_string).collect()
@@ -79,6 +79,7 @@ fn rules_and_dashboard_name_metrics_that_exist() {
     FilesStatus { state: FilesState::Failed, ..FilesStatus::default() }
         .add_metrics(&Default::default(), &mut metrics);
     metrics.add_node(&status);
+    metrics.add_expiries(&[]);
     let exported = metrics.to_string();
     let asked: Vec<String> = asked.iter().flat_map(|expression| names(expression)).collect();
     assert!(asked.len() > 15, "{asked:?}");
