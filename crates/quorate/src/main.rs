@@ -88,6 +88,8 @@ enum Verb {
     Invite(node::Invite),
     /// Show or replace the cluster's certificate authority
     Authority(node::Authority),
+    /// Show or change the address and the names of this host's node
+    Address(node::Address),
     /// Run a production node
     Serve(node::Serve),
     /// Initialize a node's data directory
@@ -187,7 +189,7 @@ impl Verb {
             Self::Up(_) | Self::Serve(_) | Self::Format(_) | Self::Log(_) | Self::Doctor(_) => true,
             Self::MrTask | Self::RedisReplica | Self::Certs(_) | Self::Token(_) => true,
             Self::Restore(restore) => restore.is_local(),
-            Self::Recover(_) | Self::Import(_) => true,
+            Self::Recover(_) | Self::Import(_) | Self::Address(_) => true,
             Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
             Self::Init(_) | Self::Join(_) | Self::Completions(_) | Self::Man(_) => true,
             _ => false,
@@ -246,6 +248,7 @@ fn main() -> ExitCode {
         Verb::Join(join) => join.run(arguments.log_format.arguments()),
         Verb::Invite(invite) => invite.run(),
         Verb::Authority(authority) => authority.run(),
+        Verb::Address(address) => address.run(),
         Verb::RedisReplica => node::run_redis_replica(),
         Verb::View(view) => view.run(),
         Verb::Format(format) => format.run(),

@@ -219,6 +219,14 @@ impl ServiceStatus for Status {
         serde_json::json!({ "files": self })
     }
 
+    fn shortfall(&self) -> Option<String> {
+        match self.missing + self.under_replicated {
+            _ if self.state == State::Failed => Some("a node has stopped serving files".into()),
+            0 => None,
+            count => Some(format!("{count} chunks lack replicas")),
+        }
+    }
+
     fn writes_refused(&self) -> Option<&str> {
         if self.state == State::Failed {
             return Some("the service has stopped on this node; its log says why");

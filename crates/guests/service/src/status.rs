@@ -101,6 +101,11 @@ impl ServiceStatus for Status {
         serde_json::json!({ "guests": self })
     }
 
+    fn shortfall(&self) -> Option<String> {
+        let is_exposed = |it: &&GuestStatus| it.ended.is_none() && it.backup.is_none();
+        self.all.iter().find(is_exposed).map(|it| format!("the guest {} has no backup", it.name))
+    }
+
     fn add_metrics(&self, metrics: &mut Metrics) {
         for (name, help, value) in METRICS.iter().filter(|_| !self.all.is_empty()) {
             metrics.head(name, help, if name.ends_with("_total") { "counter" } else { "gauge" });

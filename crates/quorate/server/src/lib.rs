@@ -9,6 +9,8 @@ mod services;
 mod settings;
 mod zoo_cfg;
 
+use quorate_management::addresses::AddressFiles;
+use quorate_management::roles::RestartCheck;
 use quorate_management::serve::Setup;
 
 pub use config::ServeConfig;
@@ -57,11 +59,17 @@ pub type NodeStatus = quorate_runtime::status::NodeStatus<ServicesStatus>;
 pub type ClusterStatus = quorate_management::calls::ClusterStatus<NodeStatus>;
 
 /// Runs a node until `stop` completes or its role changes.
-pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<Ended, ServeError> {
+pub fn serve(
+    config: &ServeConfig,
+    check_restart: RestartCheck,
+    stop: impl Future<Output = Stop>,
+) -> Result<Ended, ServeError> {
     config.check()?;
     let (config, cluster_settings) = settings::apply_stored(config);
     let mut config = config.with_one_rack();
     config.take_stored_role();
+    let names = AddressFiles::of(&config).into_iter().flat_map(|files| files.admin_names());
+    config.own.admin_names.extend(names);
     let config = &config;
     let setup = Setup {
         config,
@@ -69,6 +77,7 @@ pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<E
         catalog: CATALOG,
         services: &config.services.all(),
         cluster_settings,
+        check_restart,
         plan: config.plan(None),
         open_admin: &|node| quorate_admin::open(node, WEB),
     };

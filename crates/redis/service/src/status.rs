@@ -307,6 +307,13 @@ impl ServiceStatus for Status {
         (!matches!(self.state, State::Off | State::Gateway)).then_some(("redis", &self.digests))
     }
 
+    fn shortfall(&self) -> Option<String> {
+        let is_away = matches!(self.state, State::Joining | State::NoLease | State::Failed);
+        // Before the chain's first use, no replica serves.
+        let is_short = self.state == State::Serving && !self.row.missing.is_empty();
+        (is_away || is_short).then(|| "a Redis replica does not serve".into())
+    }
+
     fn writes_refused(&self) -> Option<&str> {
         self.writes_refused.as_deref()
     }

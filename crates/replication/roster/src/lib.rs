@@ -20,7 +20,7 @@
 //! | `change` | roster changes and the state machine |
 //! | `placement/` | the table of all nodes, including workers, and of all groups |
 //! | `records` | users, settings and other small values, with compare-and-set transactions |
-//! | `roles/` | promotes workers, demotes members and replaces dead voters |
+//! | `roles` | the entries that promote workers and demote members |
 //! | `registrar` | the service that proposes changes and reports new rosters |
 //! | `plan` | a group leader's next step towards the roster |
 //!
@@ -42,6 +42,6 @@ pub use placement::{
     TableEdit, TableUpdate,
 };
 pub use plan::{Convergence, GroupMembers, LeaderAction, View, convergence, next_act};
-pub use records::{Record, RecordEdit, Records, RecordsUpdate, Section};
+pub use records::{Record, RecordEdit, Records, RecordsUpdate, Section, node_name};
 pub use registrar::{Registrar, RegistrarReply, RegistrarRequest, Ticket};
-pub use roles::{Policy, Promotion, Replacer, Report, RoleChange, Silences, Survey};
+pub use roles::{Promotion, RoleChange};

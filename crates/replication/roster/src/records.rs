@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter, wire_format};
+use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter, wire_format};
 
 use crate::change::NotChanged;
 
@@ -34,6 +34,8 @@ impl Section {
     pub const TRUST: Self = Self(4);
     /// When the cluster was last backed up.
     pub const BACKUPS: Self = Self(5);
+    /// The cluster's level, and the operation that is under way.
+    pub const CONTROLLER: Self = Self(6);
     /// The authority's private keys.
     pub const KEYS: Self = Self(128);
     /// The tokens with which nodes join.
@@ -45,6 +47,11 @@ impl Section {
     pub fn is_shared(self) -> bool {
         self.0 < 128
     }
+}
+
+/// The common name in a node's certificates, and its key in [`Section::REVOKED`].
+pub fn node_name(node: NodeId) -> String {
+    format!("node {}", node.0)
 }
 
 /// A value.
@@ -103,6 +110,11 @@ impl Records {
     /// Looks up a record.
     pub fn get(&self, section: Section, key: &str) -> Option<&Record> {
         self.sections.get(&section)?.records.get(key)
+    }
+
+    /// Whether a node or a CA is revoked.
+    pub fn is_revoked(&self, key: &str) -> bool {
+        self.get(Section::REVOKED, key).is_some()
     }
 
     /// A section's records, in the order of their keys.

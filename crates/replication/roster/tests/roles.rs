@@ -1,7 +1,6 @@
-//! Promotions, demotions and the replacement of dead voters, on the system group's state machine.
+//! Promotions and demotions, on the system group's state machine.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use quorate_contracts::{
     Incarnation, LogIndex, NodeId, RequestId, Service, ServiceInput, ServiceOutput, StateMachine,
@@ -9,12 +8,9 @@ use quorate_contracts::{
 };
 use quorate_roster::RoleChange::{Abandon, Begin, Demote, Finish};
 use quorate_roster::{
-    Change, Edit, List, Member, NotChanged, Placement, Policy, Promotion, Registrar,
-    RegistrarRequest, Registration, Registry, Replacer, Report, RoleChange, Roster, Silences,
-    Survey, TableEdit, Ticket,
+    Change, Edit, List, Member, NotChanged, Placement, Promotion, Registrar, RegistrarRequest,
+    Registration, Registry, RoleChange, Roster, TableEdit, Ticket,
 };
-
-const DELAY_MS: u64 = 60_000;
 
 fn member(host: u64) -> Member {
     Member { votes: true, address: format!("h{host}:1"), ..Member::default() }
@@ -42,33 +38,16 @@ fn begin(candidate: u64, replaces: Option<u64>) -> RoleChange {
     Begin(Promotion { candidate: NodeId(candidate), replaces: replaces.map(NodeId) })
 }
 
-/// Voters 1 to 3 and workers 4 to 6, as leader 1 sees them. Voter 3 has been dead for long.
+/// Voters 1 to 3 and workers 4 to 6.
 struct Cluster {
     registry: Registry,
     index: u64,
-    policy: Policy,
-    /// How long each member that answers has not heard voter 3.
-    silent_ms: BTreeMap<u64, u64>,
-    lagging: Option<u64>,
-    candidate_silent_ms: Option<u64>,
-    linked: BTreeSet<NodeId>,
-    replacer: Replacer,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let delay = Some(Duration::from_millis(DELAY_MS));
-        let mut cluster = Self {
-            registry: Registry::default(),
-            index: 0,
-            policy: Policy { delay, memory_bytes: 50, disk_bytes: 50 },
-            silent_ms: [(1, DELAY_MS), (2, DELAY_MS)].into(),
-            lagging: None,
-            candidate_silent_ms: None,
-            linked: (4..=6).map(NodeId).collect(),
-            replacer: Replacer::default(),
-        };
-        (1..=6).for_each(|id| cluster.register(id, |_| {}));
+        let mut cluster = Self { registry: Registry::default(), index: 0 };
+        (1..=6).for_each(|id| cluster.register(id));
         cluster
     }
 
@@ -97,9 +76,9 @@ impl Cluster {
         self.edit(Edit::Table(TableEdit::Drain(NodeId(id), true))).unwrap();
     }
 
-    fn register(&mut self, id: u64, adjust: fn(&mut Registration)) {
-        let (node, mut registration) = (NodeId(id), Box::new(registration(id)));
-        adjust(&mut registration);
+    fn register(&mut self, id: u64) {
+        let node = NodeId(id);
+        let registration = Box::new(registration(id));
         let edit = match self.placement().roster.members.contains_key(&node) {
             true => TableEdit::RegisterMember { node, registration, groups: BTreeMap::new() },
             false => TableEdit::RegisterWorkers([(node, *registration)].into()),
@@ -112,81 +91,6 @@ impl Cluster {
         let role = |id| self.placement().role(NodeId(id)).map_or("-", |role| &role.name()[..1]);
         (1..=6).map(role).collect()
     }
-
-    fn decide(&mut self, at_s: u64) -> Option<RoleChange> {
-        let placement = self.placement();
-        let report = |(id, ms): (&u64, &u64)| {
-            let candidate = self.candidate_silent_ms.map(|ms| (NodeId(6), ms));
-            let silent_ms = candidate.into_iter().chain([(NodeId(3), *ms)]).collect();
-            let (version, is_through) = (placement.roster.version, self.lagging != Some(*id));
-            (NodeId(*id), Report { version, is_through, silent_ms })
-        };
-        let reports = &self.silent_ms.iter().map(report).collect();
-        let survey =
-            Survey { leader: NodeId(1), placement: &placement, reports, linked: &self.linked };
-        self.replacer.next(Time::from_millis(at_s * 1_000), self.policy, survey)
-    }
-}
-
-type Setup = fn(&mut Cluster);
-
-#[test]
-fn a_dead_voter_is_replaced_by_the_best_worker() {
-    let cases: [(&str, Setup, Option<u64>); 15] = [
-        ("the rack that has no other voter", |_| {}, Some(6)),
-        ("the setting is off", |it| it.policy.delay = None, None),
-        ("one voter has heard it lately", |it| _ = it.silent_ms.insert(2, DELAY_MS - 1), None),
-        ("only the leader answers", |it| _ = it.silent_ms.remove(&2), None),
-        ("it has just answered", |it| _ = it.silent_ms.insert(3, 0), None),
-        ("another change is under way", |it| it.lagging = Some(1), None),
-        ("a member is upgraded", |it| it.register(2, |it| it.build = "2".into()), None),
-        ("a worker is upgraded", |it| it.register(6, |it| it.build = "2".into()), Some(4)),
-        ("not eligible", |it| it.register(6, |it| it.is_eligible = false), Some(4)),
-        ("too little memory", |it| it.register(6, |it| it.memory_bytes = 49), Some(4)),
-        ("too small a disk", |it| it.register(6, |it| it.disk_bytes = 49), Some(4)),
-        ("draining", |it| it.drain(6), Some(4)),
-        ("not connected", |it| _ = it.linked.remove(&NodeId(6)), Some(4)),
-        ("it has failed before", |it| it.replacer.pass_over(Time::ZERO, NodeId(6)), Some(4)),
-        ("no worker is connected", |it| it.linked.clear(), None),
-    ];
-    for (what, setup, candidate) in cases {
-        let mut cluster = Cluster::new();
-        setup(&mut cluster);
-        assert_eq!(cluster.decide(0), candidate.map(|id| begin(id, Some(3))), "{what}");
-    }
-}
-
-#[test]
-fn a_promotion_is_finished_or_given_up() {
-    let (finish, abandon) = (Some(Finish(NodeId(6))), Some(Abandon(NodeId(6))));
-    let cases: [(&str, Setup, Option<RoleChange>); 9] = [
-        ("it has caught up", |_| {}, finish),
-        ("it is catching up", |it| it.lagging = Some(6), None),
-        ("it is restarting", |it| _ = it.silent_ms.remove(&6), None),
-        ("it has died", |it| it.candidate_silent_ms = Some(15_000), abandon),
-        ("it is drained", |it| it.drain(6), abandon),
-        ("the old voter is back", |it| _ = it.silent_ms.insert(3, 0), abandon),
-        ("the setting was turned off", |it| it.policy.delay = None, abandon),
-        ("an upgrade has begun", |it| it.register(2, |it| it.build = "2".into()), None),
-        ("it is a majority with the leader", |it| _ = it.silent_ms.remove(&2), finish),
-    ];
-    for (what, setup, expected) in cases {
-        let mut cluster = Cluster::new();
-        cluster.change(begin(6, Some(3)));
-        cluster.silent_ms.insert(6, 0);
-        setup(&mut cluster);
-        assert_eq!(cluster.decide(0), expected, "{what}");
-    }
-}
-
-#[test]
-fn a_candidate_that_never_catches_up_makes_way_for_another() {
-    let mut cluster = Cluster::new();
-    cluster.change(begin(6, Some(3)));
-    assert_eq!((cluster.decide(10), cluster.decide(3_609)), (None, None));
-    assert_eq!(cluster.decide(3_610), Some(Abandon(NodeId(6))));
-    cluster.change(Abandon(NodeId(6)));
-    assert_eq!(cluster.decide(3_611), Some(begin(4, Some(3))));
 }
 
 #[test]
@@ -225,24 +129,6 @@ fn each_edit_gives_the_expected_roles_or_is_refused() {
             }
             (found, _) => panic!("{edit:?}: {found:?}"),
         }
-    }
-}
-
-#[test]
-fn silence_counts_only_while_a_majority_is_heard() {
-    let roster = Roster { members: founders(), ..Roster::default() };
-    let mut silences = Silences::default();
-    for (at_ms, heard, silent_ms) in [
-        (0, &[1, 2, 3][..], None),
-        (10, &[1, 2], Some(0)),
-        (30, &[1, 2], Some(20)),
-        (40, &[1], Some(0)),
-        (45, &[1, 2], Some(5)),
-        (50, &[1, 3], None),
-    ] {
-        let now = Time::from_millis(at_ms);
-        silences.record(now, &roster, &heard.iter().copied().map(NodeId).collect());
-        assert_eq!(silences.durations_ms(now).get(&NodeId(3)).copied(), silent_ms, "{at_ms}");
     }
 }
 

@@ -35,6 +35,7 @@ pub(crate) fn routes() -> Router<AdminHandle> {
         .route("/authority", get(authority))
         .route("/authority/rotate", post(rotate))
         .route("/authority/retire", post(retire))
+        .route("/authority/abandon", post(abandon))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
 }
 
@@ -43,7 +44,7 @@ async fn join(State(admin): Admin, body: Bytes) -> Response {
 }
 
 async fn renew(State(admin): Admin, body: Bytes) -> Response {
-    run(admin, async move |node| node.renew(&parse(&body)?)).await
+    run(admin, async move |node| node.renew(&parse(&body)?).await).await
 }
 
 async fn invitations(State(admin): Admin) -> Response {
@@ -81,6 +82,10 @@ async fn rotate(State(admin): Admin, body: Bytes) -> Response {
         node.rotate(own.transpose()?).await
     })
     .await
+}
+
+async fn abandon(State(admin): Admin) -> Response {
+    run(admin, async |node| node.abandon().await).await
 }
 
 async fn retire(State(admin): Admin, body: Bytes) -> Response {

@@ -7,6 +7,7 @@
 //! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
 //! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
+//! | `/restarts`, `/level` | rolling restarts, and the hold of the level (`nodes`) |
 //! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
 //! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |

@@ -1,7 +1,6 @@
-//! The routes that drain, remove and demote nodes, which work on any node, and the route that
-//! restarts this node.
+//! The routes that drain, remove, demote and restart nodes, and that hold the level. They work on any
+//! node, except that `/restart/ID` restarts only the node that is asked.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use axum::Router;
@@ -10,16 +9,12 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use quorate_contracts::NodeId;
-use quorate_management::roles::{Operation, OperationError};
-use quorate_management::serve::NodeHandle;
-use quorate_runtime::tasks::spawn_local;
+use quorate_management::roles::{Operation, OperationError, Restarter};
+use serde_json::json;
 
 use crate::{AdminHandle, TIMEOUT, Unavailable, error_response, json_response};
 
 type Answer = Result<Response, Unavailable>;
-
-/// Leaves time to send the response before the node stops.
-const RESTART_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) fn routes() -> Router<AdminHandle> {
     let on = |operation: fn(NodeId) -> Operation| {
@@ -30,7 +25,17 @@ pub(crate) fn routes() -> Router<AdminHandle> {
     let drain = get(on(Operation::Progress))
         .post(on(|node| Operation::Drain(node, true)))
         .delete(on(|node| Operation::Drain(node, false)));
+    let on_all = |operation: Operation| {
+        move |State(admin): State<AdminHandle>| operate(admin, operation.clone())
+    };
+    let restarts = get(on_all(Operation::RestartProgress))
+        .post(begin_restarts)
+        .delete(on_all(Operation::CancelRestart));
     Router::new()
+        .route("/restarts", restarts)
+        .route("/level", get(level))
+        .route("/level/hold", post(on_all(Operation::HoldLevel)))
+        .route("/level/finish", post(on_all(Operation::FinishUpgrade)))
         .route("/roles", get(roles))
         .route("/drain/{id}", drain)
         .route("/remove/{id}", post(remove))
@@ -40,7 +45,7 @@ pub(crate) fn routes() -> Router<AdminHandle> {
 
 async fn roles(State(admin): State<AdminHandle>) -> Answer {
     let list = admin.ask(TIMEOUT, async |node| node.roles.list()).await?;
-    Ok(json_response(StatusCode::OK, serde_json::json!(list)))
+    Ok(json_response(StatusCode::OK, json!(list)))
 }
 
 /// The id guards against an address that leads to another node than the caller believes.
@@ -50,15 +55,21 @@ async fn restart(State(admin): State<AdminHandle>, Path(id): Path<u64>) -> Answe
         let cause = format!("this is n{own}, and a node restarts only itself");
         return Ok(error_response(StatusCode::CONFLICT, &cause));
     }
-    let schedule = async |node: Rc<NodeHandle>| {
-        tracing::info!("restarting at an operator's request");
-        spawn_local(async move {
-            tokio::time::sleep(RESTART_DELAY).await;
-            node.restart.notify_one();
-        });
-    };
-    admin.ask(TIMEOUT, schedule).await?;
-    Ok(json_response(StatusCode::OK, serde_json::json!({ "done": format!("n{id} restarts") })))
+    Ok(match admin.ask(Restarter::TIMEOUT, async |node| node.roles.restart().await).await? {
+        Ok(()) => json_response(StatusCode::OK, json!({ "done": format!("n{id} restarts") })),
+        Err(cause) => {
+            error_response(StatusCode::CONFLICT, &format!("n{id} refuses to restart: {cause}"))
+        }
+    })
+}
+
+async fn begin_restarts(State(admin): State<AdminHandle>, wish: String) -> Answer {
+    operate(admin, Operation::Restart(wish)).await
+}
+
+async fn level(State(admin): State<AdminHandle>) -> Answer {
+    let level = admin.ask(TIMEOUT, async |node| node.roles.level()).await?;
+    Ok(json_response(StatusCode::OK, json!(level)))
 }
 
 async fn remove(

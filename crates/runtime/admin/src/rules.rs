@@ -75,6 +75,8 @@ const RULES: &[Rule] = &[
     Rule::any("/remove/*", Need::Grant(MEMBERS)),
     Rule::any("/demote/*", Need::Grant(MEMBERS)),
     Rule::any("/restart/*", Need::Grant(MEMBERS)),
+    Rule::any("/restarts", Need::Grant(MEMBERS)),
+    Rule::any("/level*", Need::Grant(MEMBERS)),
     Rule::any("/invitations*", Need::Grant(MEMBERS)),
     // Users may renew their own credentials.
     Rule::any("/users/{name}/rotate", Need::User),

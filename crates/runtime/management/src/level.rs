@@ -1,21 +1,25 @@
-//! Raises the cluster's level at the end of a rolling upgrade.
+//! Learns the cluster's level. A node stores it, and never goes back.
 //!
-//! Each node reports its build's level in its status. A node that has seen that level on all
-//! members, or has met a member that has, stores the fact and never goes back.
+//! The controller raises the level by a record. Records need level 4, so a node takes the levels up
+//! to that one as soon as it has seen them on all members. It also takes the level of any member.
 
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_controller::levels::Level;
 use quorate_runtime::disk::{DataDir, write_atomically};
 use quorate_runtime::groups::{Inbox, Incoming};
-use quorate_runtime::level::{ClusterLevel, FIRST, SAFEGUARDS};
+use quorate_runtime::level::{ClusterLevel, FIRST, SAFEGUARDS, USERS_AND_OBJECTS};
 use quorate_runtime::status::BUILD_LEVEL;
 use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::calls::{ClusterStatus, MemberClient};
+
+/// The file in a member's data directory that holds the level. Older builds ignore it.
+pub const HOLD_FILE: &str = "hold-level";
 
 /// The first and the longest delay between two rounds of questions.
 const ASK_AFTER: Duration = Duration::from_millis(20);
@@ -48,9 +52,13 @@ pub fn bootstrap(data_dir: &std::path::Path) -> io::Result<()> {
 
 async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
     let mut delay = ASK_AFTER;
+    let mut records = client.members.watch_records();
     announce(*level.borrow(), &client.inbox);
     while *level.borrow() < BUILD_LEVEL {
-        let found = common_level(&client.cluster().await);
+        let mut found = Level::stored(&records.borrow_and_update()).level.min(BUILD_LEVEL);
+        if found <= *level.borrow() {
+            found = common_level(&client.cluster().await);
+        }
         if found > *level.borrow() {
             let (file, text) = (file.clone(), format!("{found}\n"));
             let write = move || write_atomically(&file, text.as_bytes());
@@ -60,7 +68,7 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
             announce(found, &client.inbox);
             level.send_replace(found);
         }
-        tokio::time::sleep(delay).await;
+        _ = tokio::time::timeout(delay, records.changed()).await;
         delay = (delay * 5 / 4).min(ASK_AFTER_MAX);
     }
 }
@@ -79,6 +87,7 @@ fn common_level(cluster: &ClusterStatus) -> u32 {
         cluster.nodes.iter().map(level)
     };
     let of_all = levels("build_level").min().filter(|_| cluster.unreachable.is_empty());
+    let of_all = of_all.map(|level| level.min(USERS_AND_OBJECTS));
     levels("cluster_level").chain(of_all).fold(FIRST, u32::max).min(BUILD_LEVEL)
 }
 
@@ -92,7 +101,9 @@ mod tests {
     fn the_level_rises_once_all_members_have_it_or_one_has_seen_that() {
         let (old, new) = (json!({}), json!({ "build_level": 2, "cluster_level": 1 }));
         let witness = json!({ "build_level": 2, "cluster_level": 2 });
+        let newest = json!({ "build_level": BUILD_LEVEL, "cluster_level": 1 });
         for (nodes, unreachable, expected) in [
+            (vec![&newest, &newest], vec![], USERS_AND_OBJECTS),
             (vec![&new, &new, &old], vec![], 1),
             (vec![&new, &new], vec![3], 1),
             (vec![&new, &new, &new], vec![], 2),

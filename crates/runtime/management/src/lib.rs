@@ -11,15 +11,17 @@
 //! | `serve` | runs a node |
 //! | `enrolment` | invitations, joining, and the renewal of certificates |
 //! | `offline`, `parts` | create and repair the data directory of a stopped node; notice a log or a mount that is gone |
-//! | `roles`, `settings` | drains, removes and replaces nodes; the settings that are set once for the whole cluster |
+//! | `roles`, `addresses` | carries out what the controller decides; a node's address and names |
+//! | `settings` | the settings that are set once for the whole cluster |
 //! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; stores and changes users and settings |
-//! | `timekeeping`, `level` | learns the cluster's time; ends a rolling upgrade |
+//! | `timekeeping`, `level` | learns the cluster's time; learns its level |
 //! | `calls`, `authority` | calls between members; the cluster's certificate authority |
 
+pub mod addresses;
 pub mod authority;
 pub mod calls;
 pub mod enrolment;
-mod level;
+pub mod level;
 pub mod offline;
 mod parts;
 pub mod records;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NoState, NodeId, Recovered};
+use quorate_controller::RunId;
 use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_runtime::budget::{Budgets, Buffers, OwnPort, Plan};
@@ -45,7 +46,7 @@ use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
 use crate::enrolment::Enrolment;
 use crate::parts;
 use crate::records::{self, Keeper};
-use crate::roles::Roles;
+use crate::roles::{self, RestartCheck, Restarter, Roles};
 use crate::settings::{self, Settings};
 use crate::timekeeping::{ClusterClock, Timekeeping};
 use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration, with_published};
@@ -64,6 +65,8 @@ pub struct Setup<'a> {
     pub plan: Plan,
     /// The settings of the whole cluster, which `config` includes.
     pub cluster_settings: Settings,
+    /// Decides whether the node agrees to restart.
+    pub check_restart: RestartCheck,
     /// Opens the admin port.
     pub open_admin: &'a dyn Fn(&mut OpenContext<'_>) -> Result<StartAdmin, ServeError>,
 }
@@ -77,12 +80,10 @@ pub struct NodeHandle {
     pub reporter: Reporter,
     /// The running services.
     pub services: Services,
-    /// Drains, removes and demotes nodes.
+    /// Drains, removes, demotes and restarts nodes, and holds the level.
     pub roles: Rc<Roles>,
     /// Changes the settings of the whole cluster.
     pub settings: Settings,
-    /// A notification makes the node stop in order, and start its program again.
-    pub restart: Rc<Notify>,
     /// The cluster's users and settings.
     pub records: ClusterRecords,
     /// Invites and admits nodes, if `quorate init` has created the cluster.
@@ -141,7 +142,7 @@ async fn run(
     let opened = open_ports(setup, data_dir)?;
     let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
     let waker = Arc::new(Notify::new());
-    let (restart, mut restarts) = (opened.restart.clone(), false);
+    let (restart, mut restarts) = (opened.restarter.notify.clone(), false);
     if setup.config.managed && opened.records.0.current().version() == 0 {
         spawn_local(settings::adopt_first(
             setup.cluster_settings.need_restart,
@@ -213,7 +214,7 @@ struct Opened<'a> {
     services: Vec<(&'static str, Start)>,
     certificates: Certificates,
     budgets: Budgets,
-    restart: Rc<Notify>,
+    restarter: Rc<Restarter>,
     known: KnownMembers,
     records: (ClusterRecords, Requests),
     users: UserWatch,
@@ -271,7 +272,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
         known,
         records,
         users,
-        restart: Rc::default(),
+        restarter: Restarter::new(setup.check_restart.clone()),
     })
 }
 
@@ -310,6 +311,7 @@ fn start(
     let membership = MembershipHandle::new(inbox.clone(), catalog)
         .with_own_address(opened.own, client.clone().into_ask_address());
     let connector = Connector::new(data_dir, opened.auth.clone());
+    crate::addresses::follow_moves(data_dir.path(), connector.moves().clone(), known.watch())?;
 
     let (links, (records, requests)) = (Links::default(), opened.records);
     let timekeeping = Timekeeping::start(data_dir, level.clone(), known.clone(), &inbox, &links)?;
@@ -347,15 +349,19 @@ fn start(
     };
     let services = Services::start(opened.services, &mut context)?;
     let StartContext { mut groups, views, mut lanes, published, .. } = context;
-    let roles = Roles::start(
-        config,
+    let parts = roles::Parts {
         client,
-        membership.clone(),
-        services.clone(),
-        links.clone(),
-        level.clone(),
-    );
-    let enrolment = Enrolment::start(config, data_dir, &reporter, &records, &roles);
+        membership: membership.clone(),
+        services: services.clone(),
+        links: links.clone(),
+        level: level.clone(),
+        moves: connector.moves().clone(),
+        cluster: data_dir.identity().cluster,
+        run: RunId(incarnation),
+        restarter: opened.restarter,
+    };
+    let roles = Roles::start(config, cluster_settings, parts);
+    let enrolment = Enrolment::start(config, &reporter, &records, &roles);
     let handlers = Handlers {
         roles: roles.clone().handler(),
         records: keeper.start(requests),
@@ -429,7 +435,6 @@ fn start(
         services: services.clone(),
         roles,
         settings: cluster_settings.clone(),
-        restart: opened.restart,
         log: data_dir.log(),
         records,
         enrolment,

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_controller::joining::Shape;
+use quorate_controller::stored::SETTINGS as RECORD;
 use quorate_roster::Placement;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::DataDir;
@@ -22,10 +24,8 @@ use quorate_runtime::tasks::spawn_local;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use crate::enrolment::Shape;
 use crate::records;
 
-const RECORD: &str = "config";
 const STORE_POLL: Duration = Duration::from_millis(100);
 const STORE_POLLS: usize = 100;
 
@@ -67,7 +67,7 @@ pub struct Update {
 
 impl Facts {
     fn new(records: &Records, has_one_voter: bool) -> Self {
-        let began_alone = Shape::read(records).is_ok_and(|shape| shape.voters == 1);
+        let began_alone = Shape::read(records).is_some_and(|shape| shape.voters == 1);
         Self { values: read(records), began_alone, has_one_voter }
     }
 }

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::sync::Weak;
 
 use quorate_contracts::NodeId;
-use quorate_roster::Records;
+use quorate_roster::{Records, node_name};
 use rustix::net::{Shutdown, shutdown};
 
 use super::KnownMembers;
 use super::handshake::Refused;
-use super::revocation::{is_revoked, issuer_of, node_name};
+use super::revocation::issuer_of;
 use crate::net::Channel;
 use crate::tasks::spawn_local;
 use crate::tls::common_name;
@@ -25,7 +25,7 @@ struct Open {
 
 impl Open {
     fn is_revoked(&self, records: &Records) -> bool {
-        self.keys.iter().any(|key| is_revoked(records, key))
+        self.keys.iter().any(|key| records.is_revoked(key))
     }
 }
 

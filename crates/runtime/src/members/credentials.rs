@@ -29,7 +29,7 @@ impl Credentials {
         let Self { cluster, node, incarnation, joined, ref secret } = *self;
         let identity = Identity { cluster: ClusterId(cluster), node, incarnation };
         let auth = MemberAuth { secret: secret.as_deref().map(Secret::new), tls };
-        Connector { own: LocalMember { identity, joined, lane }, auth }
+        Connector { own: LocalMember { identity, joined, lane }, auth, moves: Default::default() }
     }
 }
 

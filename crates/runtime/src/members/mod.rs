@@ -35,6 +35,7 @@ mod keepalive;
 mod known;
 mod lanes;
 mod links;
+mod moves;
 mod rejection;
 pub mod revocation;
 mod traffic;
@@ -76,6 +77,7 @@ pub(crate) use lanes::listen_on_lane;
 pub use links::Connection;
 pub use links::Links;
 pub use links::{Link, LinkEvent};
+pub use moves::{Move, Moves};
 pub use rejection::Rejection;
 pub use traffic::MemberTraffic;
 pub use traffic::Traffic;
@@ -413,18 +415,28 @@ impl Dialler {
 pub struct Connector {
     own: LocalMember,
     auth: MemberAuth,
+    moves: Moves,
 }
 
 impl Connector {
     /// Connects on the control lane, with the directory's identity.
     pub fn new(data_dir: &DataDir, auth: MemberAuth) -> Self {
         let (identity, joined) = (data_dir.identity(), data_dir.has_joined());
-        Self { own: LocalMember { identity, joined, lane: Lane::CONTROL }, auth }
+        Self {
+            own: LocalMember { identity, joined, lane: Lane::CONTROL },
+            auth,
+            moves: Moves::default(),
+        }
+    }
+
+    /// The moves that this connector and its copies follow.
+    pub fn moves(&self) -> &Moves {
+        &self.moves
     }
 
     /// Returns a connector for another lane.
     pub fn on_lane(&self, lane: Lane) -> Self {
-        Self { own: LocalMember { lane, ..self.own }, auth: self.auth.clone() }
+        Self { own: LocalMember { lane, ..self.own }, ..self.clone() }
     }
 
     /// This node's identity.
@@ -434,7 +446,8 @@ impl Connector {
 
     /// Connects to a member and runs the handshakes.
     pub async fn connect(&self, to: NodeId, address: &str) -> io::Result<Channel> {
-        let Self { own, auth } = self;
+        let Self { own, auth, moves } = self;
+        let address = &*moves.resolve(to, address);
         let handshakes = async {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;

@@ -130,7 +130,12 @@ impl MembershipHandle {
     /// Changes the placement table. Call this only on a member, and only once the cluster has the
     /// level `level::WORKERS`.
     pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
-        self.propose(Change { from: None, edit: Edit::Table(edit) }).await?;
+        self.commit(Change { from: None, edit: Edit::Table(edit) }).await
+    }
+
+    /// Makes a change that leaves the member list as it is.
+    pub async fn commit(&self, change: Change) -> Result<(), NotChanged> {
+        self.propose(change).await?;
         // The new table is still in the inbox. The caller sees it once a later question is answered.
         self.is_through().await;
         Ok(())

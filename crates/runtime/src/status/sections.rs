@@ -23,6 +23,12 @@ pub trait ServiceStatus: Any + Send + Sync {
         None
     }
 
+    /// The service's data that lacks replicas, as far as this node knows. While there is any, the
+    /// controller stops no node.
+    fn shortfall(&self) -> Option<String> {
+        None
+    }
+
     /// The name and the findings of the service's chain, if it has one.
     fn digests(&self) -> Option<(&str, &DigestStatus)> {
         None

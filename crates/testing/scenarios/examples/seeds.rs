@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use quorate_scenarios::{
     Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, clocks,
-    divergence, files, jobs, kv, labs, lessons, raft, roster, views, zk,
+    divergence, files, jobs, kv, labs, lessons, management, raft, roster, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -91,6 +91,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         raft::NAME => raft::run_over(nodes, seed, &options),
         roster::NAME => roster::run(seed, &options),
         roster::replacement::NAME => roster::replacement::run(seed, &options),
+        management::NAME => management::run(seed, &options),
         roster::UPGRADE => roster::run_upgrade(seed, &options),
         all_services::NAME => all_services::run(seed, &options),
         views::NAME => views::run(seed, &options),

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | [`raft`] | a [`ledger`] of unique values on three to seven servers, under all faults |
 //! | [`roster`] | three groups that follow one member list under faults |
+//! | [`management`] | the controller: joins, roles, restarts, upgrades and rotations overlap under faults |
 //! | [`labs`] | every test of the MIT 6.824 Raft labs, under its own name |
 //! | [`zk`] | the coordination service, with checks of its client guarantees |
 //! | [`lessons`] | bugs reported in other Raft implementations |
@@ -40,6 +41,7 @@ pub mod kv;
 pub mod labs;
 pub mod ledger;
 pub mod lessons;
+pub mod management;
 pub mod raft;
 mod report;
 pub mod roster;

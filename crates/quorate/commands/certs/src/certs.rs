@@ -5,14 +5,11 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
-};
+use quorate_management::authority::{KeyAndCertificate, LOOPBACK, Purpose, Signer};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -65,10 +62,7 @@ fn client(text: &str) -> Result<String, String> {
     }
 }
 
-/// Certificates are backdated by this much, to tolerate clock skew.
-const SLACK: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
-const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 impl Certs {
     /// Runs the command.
@@ -162,10 +156,8 @@ fn is_valid_for(certificate: &Path, host: &str) -> Option<bool> {
     Some(rustls::client::verify_server_name(&parsed, &ServerName::try_from(host).ok()?).is_ok())
 }
 
-const SERVER: ExtendedKeyUsagePurpose = ExtendedKeyUsagePurpose::ServerAuth;
-const CLIENT: ExtendedKeyUsagePurpose = ExtendedKeyUsagePurpose::ClientAuth;
-
-type Authority = Issuer<'static, KeyPair>;
+const SERVER: Purpose = Purpose::ServerAuth;
+const CLIENT: Purpose = Purpose::ClientAuth;
 
 /// The output directory and the files written so far.
 struct Files<'a> {
@@ -176,64 +168,44 @@ struct Files<'a> {
 
 impl Files<'_> {
     /// Loads the named certificate authority, creating it if necessary.
-    fn authority(&mut self, name: &str, common_name: &str) -> io::Result<Authority> {
-        let (certificate, key) = (self.path(name, "pem"), self.path(name, "key"));
-        if certificate.exists() {
-            let key = KeyPair::from_pem(&std::fs::read_to_string(&key).map_err(name_it(&key))?)
-                .map_err(name_it(&key))?;
-            let pem = std::fs::read_to_string(&certificate)?;
-            return Issuer::from_ca_cert_pem(&pem, key).map_err(name_it(&certificate));
+    fn authority(&mut self, name: &str, common_name: &str) -> io::Result<Signer> {
+        if !self.path(name, "pem").exists() {
+            self.store(name, &Signer::root(common_name, 10 * self.days * DAY)?)?;
         }
-        let mut params = self.params(common_name, &[], 10 * self.days)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let pair = KeyPair::generate().map_err(io::Error::other)?;
-        let signed = params.self_signed(&pair).map_err(io::Error::other)?;
-        self.write(&key, &pair.serialize_pem(), SECRET)?;
-        self.write(&certificate, &signed.pem(), PUBLIC)?;
-        Ok(Issuer::new(params, pair))
+        let read = |extension| {
+            let path = self.path(name, extension);
+            std::fs::read_to_string(&path).map_err(name_it(&path))
+        };
+        Ok(KeyAndCertificate { key: read("key")?, certificate: read("pem")? }.into())
     }
 
     /// Creates a certificate and its key, unless the certificate exists.
     fn certify(
         &mut self,
-        authority: &Authority,
+        authority: &Signer,
         name: &str,
         common_name: &str,
         hosts: &[String],
-        purposes: &[ExtendedKeyUsagePurpose],
+        purposes: &[Purpose],
     ) -> io::Result<()> {
-        let (certificate, key) = (self.path(name, "pem"), self.path(name, "key"));
-        if certificate.exists() {
+        if self.path(name, "pem").exists() {
             return Ok(());
         }
-        let mut params = self.params(common_name, hosts, self.days)?;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = purposes.to_vec();
-        params.use_authority_key_identifier_extension = true;
-        let pair = KeyPair::generate().map_err(io::Error::other)?;
-        let signed = params.signed_by(&pair, authority).map_err(io::Error::other)?;
-        self.write(&key, &pair.serialize_pem(), SECRET)?;
-        self.write(&certificate, &signed.pem(), PUBLIC)
+        let issued = authority.issue_with_key(common_name, hosts, purposes, self.days * DAY);
+        self.store(name, &issued.map_err(|error| io::Error::other(format!("{name}: {error}")))?)
     }
 
-    fn params(&self, name: &str, hosts: &[String], days: u32) -> io::Result<CertificateParams> {
-        let mut params = CertificateParams::new(hosts.to_vec()).map_err(io::Error::other)?;
-        params.distinguished_name = rcgen::DistinguishedName::new();
-        params.distinguished_name.push(DnType::OrganizationName, "Quorate");
-        params.distinguished_name.push(DnType::CommonName, name);
-        let now = SystemTime::now();
-        params.not_before = (now - SLACK).into();
-        params.not_after = (now + days * DAY).into();
-        Ok(params)
+    /// Writes the key first, so that a certificate never exists without it.
+    fn store(&mut self, name: &str, new: &KeyAndCertificate) -> io::Result<()> {
+        self.write(&self.path(name, "key"), &new.key, SECRET)?;
+        self.write(&self.path(name, "pem"), &new.certificate, PUBLIC)
     }
 
     fn path(&self, name: &str, extension: &str) -> PathBuf {
         self.directory.join(format!("{name}.{extension}"))
     }
 
-    /// Writes or replaces a file. Callers write the key first, so that a certificate never exists
-    /// without its key.
+    /// Writes or replaces a file.
     fn write(&mut self, path: &Path, text: &str, mode: u32) -> io::Result<()> {
         let _ = std::fs::remove_file(path);
         let mut file = OpenOptions::new()

@@ -102,6 +102,11 @@ pub fn up_directory() -> Result<PathBuf, Failure> {
     Ok(running.filter(|it| ClusterFile::path(it).exists()).unwrap_or(DEFAULT_DIRECTORY.into()))
 }
 
+/// The directory of the node that `init` or `join` has made on this host, if there is one.
+pub fn own_node() -> Result<Option<PathBuf>, Failure> {
+    Ok(host::find()?.filter(|directory| host::is_node(directory)))
+}
+
 /// The selected cluster's name, in a form that is valid in every working directory.
 pub fn absolute_name() -> Option<String> {
     let name = &selection()?.name;
@@ -137,7 +142,7 @@ impl Target {
 
     /// The cluster whose credentials requests use. This searches for none, so a command that is
     /// given the ports of some other system presents nothing of this host's.
-    pub(crate) fn in_use() -> Result<Option<&'static Self>, Failure> {
+    pub fn in_use() -> Result<Option<&'static Self>, Failure> {
         let named = || selection().map(|it| it.target.as_ref().map_err(Failure::clone));
         FOUND.get().map(Ok).or_else(named).transpose()
     }

@@ -13,7 +13,7 @@ mod serve;
 mod up;
 
 pub use doctor::Doctor;
-pub use enrol::{Authority, Init, Invite, Join};
+pub use enrol::{Address, Authority, Init, Invite, Join};
 pub use log::Log;
 pub use node::Node;
 pub use recover::Recover;

@@ -2,13 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_cli::process::kernel_pid;
+use quorate_management::roles::RestartCheck;
+use quorate_runtime::level::{CONTROLLER, USERS_AND_OBJECTS};
 use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
+
+use crate::serve::Source;
 
 /// How long children may take to end by themselves. A task's keeper first kills the task's processes.
 const CHILDREN_GRACE: Duration = Duration::from_secs(2);
@@ -27,6 +33,15 @@ impl Restart {
         let named = std::env::args_os().next().map(PathBuf::from);
         let named = named.filter(|path| path.is_absolute() && path.exists());
         Self { inherited: children(), installed: named.or_else(|| std::env::current_exe().ok()) }
+    }
+
+    /// Returns the function that says why a restart would end the node.
+    pub(crate) fn check(&self, source: Source) -> RestartCheck {
+        let installed = self.installed.clone();
+        Arc::new(move |level| match installed.as_deref().filter(|path| is_other_program(path)) {
+            Some(program) => check_with(program, &source, level),
+            None => check_here(&source),
+        })
     }
 
     /// Replaces this process with a new run of the same command. With `upgrades`, it runs the
@@ -54,6 +69,46 @@ impl Restart {
             .args(arguments)
             .exec()
     }
+}
+
+fn is_other_program(path: &Path) -> bool {
+    let file = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    file(path).is_some_and(|installed| Some(installed) != file(Path::new("/proc/self/exe")))
+}
+
+fn check_here(source: &Source) -> Result<(), String> {
+    source.check().map_err(|failure| failure.cause().to_owned())
+}
+
+/// Lets a newly installed program judge the files, if it can.
+fn check_with(program: &Path, source: &Source, level: u32) -> Result<(), String> {
+    let run = |command: &mut Command| match command.stdin(Stdio::null()).output() {
+        Ok(Output { status, stdout, .. }) if status.success() => Ok(stdout),
+        Ok(Output { status, stderr, .. }) => {
+            let cause = String::from_utf8_lossy(&stderr);
+            Err(format!("{} ends with {status}: {}", program.display(), cause.trim()))
+        }
+        Err(error) => Err(format!("{} does not run: {error}", program.display())),
+    };
+    let known = level_in(&String::from_utf8_lossy(&run(Command::new(program).arg("--version"))?));
+    if known < level {
+        return Err(format!(
+            "{} knows only level {known}, and the cluster has level {level}",
+            program.display()
+        ));
+    }
+    if known < CONTROLLER {
+        return check_here(source);
+    }
+    let (option, path) = source.option();
+    run(Command::new(program).args(["serve", "--check", option]).arg(path)).map(drop)
+}
+
+/// The level in the output of `--version`. Builds up to level 4 print none.
+fn level_in(version: &str) -> u32 {
+    let rest =
+        version.split_once("format level ").map(|(_, rest)| rest.trim().trim_end_matches(')'));
+    rest.and_then(|level| level.parse().ok()).unwrap_or(USERS_AND_OBJECTS)
 }
 
 /// The children of all threads. Without `CONFIG_PROC_CHILDREN` the kernel lists none; they then end

@@ -39,6 +39,10 @@ pub struct Serve {
     #[arg(long)]
     join: bool,
 
+    /// Only check the configuration and the files that it names. The node may be running
+    #[arg(long)]
+    check: bool,
+
     /// Exit when the given process exits (used by `quorate up`)
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
@@ -76,15 +80,26 @@ impl Serve {
     /// The command with only a configuration file.
     pub(crate) fn of(config: PathBuf) -> Self {
         let config = Some(config);
-        Self { config, zoo_cfg: None, join: false, die_with: None, disk_delay_file: None }
+        Self {
+            config,
+            zoo_cfg: None,
+            join: false,
+            check: false,
+            die_with: None,
+            disk_delay_file: None,
+        }
     }
 
     /// Runs the command. The node's child processes get `log_arguments`.
     pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
-        let mut config = match (&self.config, &self.zoo_cfg) {
-            (_, Some(path)) => read_zoo_cfg(path)?,
-            (path, None) => read_config(path.as_deref().unwrap_or(Path::new("")))?,
+        let source = match &self.zoo_cfg {
+            Some(path) => Source::ZooCfg(absolute(path)),
+            None => Source::Toml(absolute(self.config.as_deref().unwrap_or(Path::new("")))),
         };
+        if self.check {
+            return source.check().map(|()| Done::Yes);
+        }
+        let mut config = source.read()?;
         config.join |= self.join;
         config.disk_delay_file.clone_from(&self.disk_delay_file);
         config.log_arguments = log_arguments.iter().map(ToString::to_string).collect();
@@ -96,7 +111,8 @@ impl Serve {
         let span = tracing::info_span!("node", n = config.node);
         let _entered = span.enter();
         let (restart, is_signalled) = (Restart::prepare(), Arc::new(AtomicBool::new(false)));
-        let ended = quorate_server::serve(&config, stop(parent, &is_signalled));
+        let ended =
+            quorate_server::serve(&config, restart.check(source), stop(parent, &is_signalled));
         let ended = ended.map_err(|error| explain(&config, error))?;
         if ended != Ended::Stopped && !is_signalled.load(Ordering::Relaxed) {
             let what = format!("restart node {}", config.node);
@@ -104,6 +120,43 @@ impl Serve {
             return Err(Failure::new(Kind::Data, what, error, "start it again"));
         }
         Ok(Done::Yes)
+    }
+}
+
+/// The file that configures a node.
+pub(crate) enum Source {
+    Toml(PathBuf),
+    ZooCfg(PathBuf),
+}
+
+impl Source {
+    fn read(&self) -> Result<ServeConfig, Failure> {
+        match self {
+            Self::Toml(path) => read_config(path),
+            Self::ZooCfg(path) => read_zoo_cfg(path),
+        }
+    }
+
+    /// The option of `quorate serve` that names it.
+    pub(crate) fn option(&self) -> (&'static str, &Path) {
+        match self {
+            Self::Toml(path) => ("--config", path),
+            Self::ZooCfg(path) => ("--zoo-cfg", path),
+        }
+    }
+
+    /// Checks what a start would, without the ports and the lock of the data directory.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        let config = self.read()?;
+        let explained = |error| explain(&config, error);
+        config.check().map_err(|error| explained(error.into()))?;
+        let owner =
+            DataDir::identity_of(&config.data_dir).map_err(|error| explained(error.into()))?.node;
+        if owner.0 == config.node {
+            return Ok(());
+        }
+        let cause = format!("{} belongs to node {}", config.data_dir.display(), owner.0);
+        Err(explained(ConfigError::Invalid(cause).into()))
     }
 }
 

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_scenarios::{
     CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, jobs, kv,
-    labs, lessons, raft, roster, views, zk,
+    labs, lessons, management, raft, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -36,6 +36,8 @@ pub enum Sim {
     Roster(Storm),
     /// Test the replacement of dead voters by workers under faults
     Replacement(Storm),
+    /// Test the controller: joins, roles, restarts, upgrades and rotations overlap under faults
+    Management(Storm),
     /// Test a rolling upgrade that adds a Raft group
     Upgrade(Storm),
     /// Test ZooKeeper's consistency guarantees under faults
@@ -174,6 +176,7 @@ impl Sim {
             Self::Replacement(storm) => {
                 storm.run(roster::replacement::NAME, None, &roster::replacement::run)
             }
+            Self::Management(storm) => storm.run(management::NAME, None, &management::run),
             Self::Upgrade(storm) => storm.run(roster::UPGRADE, None, &roster::run_upgrade),
             Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
             Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),

@@ -69,6 +69,13 @@ pub struct Registration {
     pub build: String,
 }
 
+impl Registration {
+    /// The level of the node's build.
+    pub fn level(&self) -> u32 {
+        self.build.rsplit(' ').next().and_then(|level| level.parse().ok()).unwrap_or(0)
+    }
+}
+
 /// A node's row.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeRow {

@@ -9,35 +9,39 @@
 //! | --- | --- |
 //! | here | the authority's records, what it issues, and its replacement |
 //! | `signer` | one CA |
+//! | `trial` | tries an operator's CA before it is accepted |
 //! | `node_key` | a node's private key, which never leaves its host |
-//! | `revoked` | the nodes and CAs whose certificates the member port refuses |
 
 mod node_key;
-pub(crate) mod revoked;
 mod signer;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 use std::io;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_roster::{RecordEdit, Records, Section};
-use quorate_runtime::members::revocation::node_name;
+use quorate_controller::rotation::Issuers;
+use quorate_controller::stored::{put, read, users};
+use quorate_roster::{RecordEdit, Records, Section, node_name};
+use quorate_runtime::members::revocation::issuer_of;
 use quorate_runtime::records::Issued;
 use quorate_runtime::tls::{common_name, fingerprint};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use rcgen::{KeyPair, SubjectPublicKeyInfo};
-use serde::de::DeserializeOwned;
+use rcgen::SubjectPublicKeyInfo;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
 pub use node_key::NodeKey;
 pub(crate) use node_key::is_signed;
-pub use signer::Signer;
-pub(crate) use signer::{Term, lifetime_of};
+pub use signer::{KeyAndCertificate, Purpose, Signer};
+pub(crate) use signer::{Term, lifetime_of, names_of};
 
 const KEY: &str = "authority";
-const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// The names that a server certificate has besides its node's own.
+pub const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// What every node knows about the authority. Certificates are in PEM.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -76,6 +80,9 @@ pub struct NodeCertificates {
 struct Signers {
     clients: Signer,
     members: Signer,
+    /// The CAs that have signed before, until they are retired. Older builds do not keep them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    former: Option<Box<Self>>,
 }
 
 /// The authority with its private keys, which only voters and learners have.
@@ -91,14 +98,22 @@ impl Authority {
     pub fn create(own: Option<Signer>, lifetime: Duration) -> io::Result<Self> {
         let clients = own.map_or_else(|| Signer::generate("clients"), Ok)?;
         let members = Signer::generate("members")?;
+        Ok(Self::of(Signers { clients, members, former: None }, 1, lifetime.as_secs()))
+    }
+
+    /// An authority that trusts only these CAs.
+    fn of(mut signers: Signers, generation: u64, lifetime_s: u64) -> Self {
+        signers.clients.cross.clear();
+        signers.members.cross.clear();
+        signers.former = None;
         let trust = Trust {
-            generation: 1,
-            lifetime_s: lifetime.as_secs(),
-            clients: clients.certificate.clone(),
-            members: members.certificate.clone(),
-            parents: clients.parents.clone(),
+            generation,
+            lifetime_s,
+            clients: signers.clients.certificate.clone(),
+            members: signers.members.certificate.clone(),
+            parents: signers.clients.parents.clone(),
         };
-        Ok(Self { trust, signers: Signers { clients, members } })
+        Self { trust, signers }
     }
 
     /// Reads it from a member's records.
@@ -117,31 +132,33 @@ impl Authority {
         self.signers.clients.fingerprint()
     }
 
-    /// The common name of the CA that signs for the member port.
-    pub(crate) fn member_issuer(&self) -> String {
+    /// The CAs that sign, as reports and credentials name them.
+    pub(crate) fn issuers(&self) -> Issuers {
         let name =
             signer::parse(&self.signers.members.certificate, |der, _| common_name(&der.into()));
-        name.ok().flatten().unwrap_or_default()
+        Issuers { members: name.ok().flatten().unwrap_or_default(), clients: self.fingerprint() }
+    }
+
+    /// Checks that clients would accept a server certificate with these names.
+    pub fn check_names(&self, hosts: &[String]) -> io::Result<()> {
+        match hosts.iter().find(|host| !self.signers.clients.permits(host)) {
+            Some(host) => Err(io::Error::other(format!(
+                "the CA's name constraints do not permit {host}, so clients would refuse the node"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Issues a client certificate with a new key.
     pub fn issue_user(&self, name: &str, lifetime: Duration) -> io::Result<Issued> {
-        let key = KeyPair::generate().map_err(io::Error::other)?;
-        let term = Term::from_now(lifetime);
-        let certificate = self.signers.clients.sign(name, &[], &[ClientAuth], &key, term)?;
+        let KeyAndCertificate { key, certificate } =
+            self.signers.clients.issue_with_key(name, &[], &[ClientAuth], lifetime)?;
         let (fingerprint, expires_unix_s) = signer::parse(&certificate, |der, parsed| {
             (fingerprint(der), parsed.validity().not_after.timestamp().unsigned_abs())
         })?;
         let ca = format!("{}{}", self.trust.clients, self.trust.parents);
         let issuer = self.fingerprint();
-        Ok(Issued {
-            certificate,
-            key: key.serialize_pem(),
-            ca,
-            fingerprint,
-            issuer,
-            expires_unix_s,
-        })
+        Ok(Issued { certificate, key, ca, fingerprint, issuer, expires_unix_s })
     }
 
     /// Issues a node's certificates for its public key (PEM) and its host names or addresses.
@@ -155,10 +172,12 @@ impl Authority {
         let name = node_name(node);
         let term = Term::of_node(Duration::from_secs(self.trust.lifetime_s));
         let loopback = LOOPBACK.map(str::to_owned).into_iter().filter(|it| !hosts.contains(it));
+        // One name outside a CA's constraints would make the whole certificate invalid.
+        let loopback = loopback.filter(|it| self.signers.clients.permits(it));
         let all: Vec<String> = hosts.iter().cloned().chain(loopback).collect();
         // With a wildcard, the node could pass for other members.
         let own = Vec::from_iter(hosts.iter().filter(|it| !it.starts_with('*')).cloned());
-        let Signers { clients, members } = &self.signers;
+        let Signers { clients, members, .. } = &self.signers;
         Ok(NodeCertificates {
             trust: self.trust.clone(),
             member: members.sign(&name, &own, &[ServerAuth, ClientAuth], &key, term)?,
@@ -174,7 +193,9 @@ impl Authority {
     /// Returns a new authority that signs from now on. The present CAs stay trusted.
     pub fn rotated(&self, own: Option<Signer>) -> io::Result<Self> {
         if self.is_rotating() {
-            return Err(io::Error::other("the last replacement is not finished; retire its CAs"));
+            return Err(io::Error::other(
+                "the last replacement is not finished; retire the former CAs, or abandon it",
+            ));
         }
         let Self { mut trust, signers } =
             Self::create(own, Duration::from_secs(self.trust.lifetime_s))?;
@@ -184,36 +205,45 @@ impl Authority {
         trust.parents += &self.trust.parents;
         let clients = self.signers.clients.certify(signers.clients)?;
         let members = self.signers.members.certify(signers.members)?;
-        Ok(Self { trust, signers: Signers { clients, members } })
+        let former = Some(Box::new(self.signers.clone()));
+        Ok(Self { trust, signers: Signers { clients, members, former } })
     }
 
     /// Returns this authority without the former CAs.
     pub fn retired(&self) -> Self {
-        let Signers { mut clients, mut members } = self.signers.clone();
-        clients.cross.clear();
-        members.cross.clear();
-        let trust = Trust {
-            generation: self.trust.generation + 1,
-            lifetime_s: self.trust.lifetime_s,
-            clients: clients.certificate.clone(),
-            members: members.certificate.clone(),
-            parents: clients.parents.clone(),
-        };
-        Self { trust, signers: Signers { clients, members } }
+        Self::of(self.signers.clone(), self.trust.generation + 1, self.trust.lifetime_s)
+    }
+
+    /// Returns the former authority. What the abandoned CAs have signed stays valid by its
+    /// cross-certificate.
+    pub fn abandoned(&self, records: &Records) -> io::Result<Self> {
+        let former = self.signers.former.as_deref().ok_or_else(|| {
+            io::Error::other(match self.is_rotating() {
+                true => {
+                    "an older build has begun this replacement, and has not kept the former keys"
+                }
+                false => "the authority is not being replaced",
+            })
+        })?;
+        let mut back = Self::of(former.clone(), self.trust.generation + 1, self.trust.lifetime_s);
+        // A CA with pathlen:0 has certified nothing, so the users of the other one need it trusted.
+        let abandoned = self.fingerprint();
+        if users(records).flat_map(|user| user.credentials).any(|it| it.issuer == abandoned) {
+            back.trust.clients += &self.signers.clients.certificate;
+        }
+        Ok(back)
+    }
+
+    /// The edits that make the member port refuse what the former CAs have signed.
+    pub(crate) fn revoke_former(&self, records: &Records) -> Vec<RecordEdit> {
+        let all = CertificateDer::pem_slice_iter(self.trust.members.as_bytes()).flatten();
+        let revoke =
+            |ca: CertificateDer<'_>| Some(records.put(Section::REVOKED, &issuer_of(&ca)?, ""));
+        all.skip(1).filter_map(revoke).collect()
     }
 }
 
 /// The CAs with which a client verifies the nodes (PEM). Any node knows them.
 pub fn trusted(records: &Records) -> Option<String> {
     Trust::read(records).map(|trust| trust.clients + &trust.parents)
-}
-
-/// Reads a record that holds JSON.
-pub(crate) fn read<T: DeserializeOwned>(from: &Records, section: Section, key: &str) -> Option<T> {
-    serde_json::from_slice(&from.get(section, key)?.value).ok()
-}
-
-/// Returns an edit that stores JSON.
-pub(crate) fn put(to: &Records, section: Section, key: &str, value: &impl Serialize) -> RecordEdit {
-    to.put(section, key, serde_json::to_vec(value).unwrap_or_default())
 }

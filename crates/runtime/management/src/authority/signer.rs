@@ -1,6 +1,7 @@
 //! One CA: its certificate, its key, and the certificates that it signs.
 
 use std::io;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,11 +16,12 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use x509_parser::der_parser::asn1_rs::Tag;
-use x509_parser::prelude::{ASN1Time, FromDer, ParsedExtension, X509Certificate};
+use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, ParsedExtension, X509Certificate};
 
 use super::fingerprint;
 
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
+const LIFETIME_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
 /// Certificates are backdated by this much, to tolerate clock skew.
 const SLACK: Duration = Duration::from_secs(3_600);
 
@@ -46,7 +48,7 @@ impl Term {
 
     pub(super) fn covering(times_s: RangeInclusive<u64>, lifetime: Duration) -> Self {
         let (earliest_s, latest_s) = times_s.into_inner();
-        Self { earliest_s, latest_s, lifetime: lifetime.min(CA_LIFETIME) }
+        Self { earliest_s, latest_s, lifetime: lifetime.min(LIFETIME_MAX) }
     }
 
     /// The seconds until a certificate must be renewed. That is halfway through its lifetime, and at
@@ -62,6 +64,17 @@ impl Term {
     }
 }
 
+/// What a certificate is for.
+pub use rcgen::ExtendedKeyUsagePurpose as Purpose;
+
+/// A certificate with its private key, in PEM.
+#[derive(Clone)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct KeyAndCertificate {
+    pub key: String,
+    pub certificate: String,
+}
+
 /// A CA with its private key. All fields are in PEM.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Signer {
@@ -73,13 +86,37 @@ pub struct Signer {
     pub(super) cross: String,
 }
 
+impl From<KeyAndCertificate> for Signer {
+    fn from(KeyAndCertificate { key, certificate }: KeyAndCertificate) -> Self {
+        Self { certificate, key, parents: String::new(), cross: String::new() }
+    }
+}
+
 impl Signer {
     pub(super) fn generate(purpose: &str) -> io::Result<Self> {
         let name = format!("Quorate {purpose} CA {:016x}", random_u64()?);
+        Self::root(&name, CA_LIFETIME).map(Self::from)
+    }
+
+    /// Creates a root CA.
+    pub fn root(name: &str, lifetime: Duration) -> io::Result<KeyAndCertificate> {
         let key = KeyPair::generate().map_err(io::Error::other)?;
-        let signed = as_ca(params(&name, &[], Term::from_now(CA_LIFETIME))?).self_signed(&key);
-        let (certificate, key) = (signed.map_err(io::Error::other)?.pem(), key.serialize_pem());
-        Ok(Self { certificate, key, parents: String::new(), cross: String::new() })
+        let signed = as_ca(params(name, &[], Term::from_now(lifetime))?).self_signed(&key);
+        let certificate = signed.map_err(io::Error::other)?.pem();
+        Ok(KeyAndCertificate { key: key.serialize_pem(), certificate })
+    }
+
+    /// Issues a certificate with a new key.
+    pub fn issue_with_key(
+        &self,
+        name: &str,
+        hosts: &[String],
+        purposes: &[Purpose],
+        lifetime: Duration,
+    ) -> io::Result<KeyAndCertificate> {
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let certificate = self.sign(name, hosts, purposes, &key, Term::from_now(lifetime))?;
+        Ok(KeyAndCertificate { key: key.serialize_pem(), certificate })
     }
 
     /// Checks an operator's CA. `chain` holds its certificate, followed by those above it.
@@ -108,7 +145,8 @@ impl Signer {
             }
             () => None,
         })?;
-        fault.map_or(Ok(signer), |fault| Err(io::Error::other(fault)))
+        fault.map_or(Ok(()), |fault| Err(io::Error::other(fault)))?;
+        signer.try_out().map(|()| signer)
     }
 
     pub(super) fn fingerprint(&self) -> String {
@@ -210,6 +248,24 @@ fn copy_identity(ca: &X509Certificate<'_>, params: &mut CertificateParams) {
 pub(crate) fn lifetime_of(certificate: &str) -> Duration {
     let span_s = validity_s(certificate).map_or(0, |it| it.end().saturating_sub(*it.start()));
     Duration::from_secs(span_s).saturating_sub(SLACK)
+}
+
+/// The host names and addresses for which a certificate is valid, in their order.
+pub(crate) fn names_of(certificate: &str) -> Vec<String> {
+    let text = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(*bytes)
+            .map(IpAddr::from)
+            .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from))
+            .map(|address| address.to_string())
+            .ok(),
+        _ => None,
+    };
+    let names = parse(certificate, |_, it| {
+        let names = &it.subject_alternative_name().ok()??.value.general_names;
+        Some(names.iter().filter_map(text).collect())
+    });
+    names.ok().flatten().unwrap_or_default()
 }
 
 /// The Unix seconds during which a certificate is valid.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rcgen::{CertificateParams, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -59,6 +60,7 @@ fn an_operators_ca_is_checked_and_can_take_over() {
     let mut params = rcgen::CertificateParams::default();
     let leaf = params.self_signed(&key).unwrap().pem();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let country = rcgen::DnValue::PrintableString("NL".try_into().unwrap());
     params.distinguished_name.push(rcgen::DnType::CountryName, country);
     let ca = params.self_signed(&key).unwrap().pem();
@@ -76,6 +78,74 @@ fn an_operators_ca_is_checked_and_can_take_over() {
     let user = new.issue_user("ann", HOUR).unwrap().certificate;
     assert!(accepts(&ca, &user) && accepts(&old.trust.clients, &user));
     assert!(new.retired().rotated(None).err().unwrap().to_string().contains("pathlen:0"));
+}
+
+#[test]
+fn an_abandoned_replacement_locks_out_nobody() {
+    let old = Authority::create(None, HOUR).unwrap();
+    let both = old.rotated(None).unwrap();
+    // The former keys are a part of the stored record.
+    let mut records = Records::default();
+    records.apply(both.edits(&records)).unwrap();
+    let back = Authority::read(&records).unwrap().abandoned(&records).unwrap();
+    assert_eq!(back.fingerprint(), old.fingerprint());
+    assert!(!back.is_rotating() && back.trust.generation == 3);
+    for signer in [&old, &both, &back] {
+        assert!(accepts(&back.trust.clients, &signer.issue_user("ann", HOUR).unwrap().certificate));
+        assert!(accepts(&back.trust.members, &node(signer).member));
+    }
+    for finished in [old, back, both.retired()] {
+        assert!(finished.abandoned(&records).is_err());
+    }
+}
+
+/// Imports an intermediate CA below a root. `adjust` changes the root and the intermediate.
+fn import(adjust: fn(&mut CertificateParams, &mut CertificateParams)) -> io::Result<Signer> {
+    let [mut root, mut own] = ["Root", "Intermediate"].map(|name| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        params
+    });
+    adjust(&mut root, &mut own);
+    let [root_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
+    let parent = root.self_signed(&root_key).unwrap().pem();
+    let own = own.signed_by(&key, &rcgen::Issuer::new(root, root_key)).unwrap().pem();
+    Signer::import(&(own + &parent), &key.serialize_pem())
+}
+
+#[test]
+fn a_ca_is_accepted_only_if_its_certificates_verify() {
+    type Adjust = fn(&mut CertificateParams, &mut CertificateParams);
+    let cases: [(Adjust, &str); 6] = [
+        (|_, own| own.extended_key_usages = vec![ServerAuth, ClientAuth], ""),
+        (|_, own| own.extended_key_usages = vec![ServerAuth], "serverAuth and clientAuth"),
+        (|_, own| own.key_usages = vec![KeyUsagePurpose::CrlSign], "keyCertSign"),
+        (|root, _| root.key_usages.clear(), "keyCertSign"),
+        (|root, _| root.is_ca = IsCa::Ca(rcgen::BasicConstraints::Constrained(0)), "pathlen"),
+        (|root, _| root.not_after = rcgen::date_time_ymd(2001, 1, 1), "not valid at this time"),
+    ];
+    for (adjust, cause) in cases {
+        let error = import(adjust).err().map(|error| error.to_string()).unwrap_or_default();
+        assert!(error.contains(cause) && error.is_empty() == cause.is_empty(), "{cause}: {error}");
+    }
+}
+
+#[test]
+fn a_ca_for_one_domain_signs_only_names_that_it_permits() {
+    let limited = import(|root, _| {
+        let permitted_subtrees = vec![GeneralSubtree::DnsName("corp.example".into())];
+        root.name_constraints =
+            Some(NameConstraints { permitted_subtrees, excluded_subtrees: vec![] });
+    });
+    let authority = Authority::create(Some(limited.unwrap()), HOUR).unwrap();
+    assert_eq!(names_of(&node(&authority).server), ["10.0.0.1", "127.0.0.1", "::1"]);
+    for (name, is_permitted) in
+        [("a.corp.example", true), ("*.s3.corp.example", true), ("a.example", false)]
+    {
+        assert_eq!(authority.check_names(&[name.into()]).is_ok(), is_permitted, "{name}");
+    }
 }
 
 /// Times are in days, and the lifetime is 90.

@@ -93,7 +93,7 @@ pub struct MemberClient {
 
 impl MemberClient {
     /// This node's status with its certificates, or `None` if the node is shutting down.
-    pub(super) async fn status(&self) -> Option<NodeStatus> {
+    pub(crate) async fn status(&self) -> Option<NodeStatus> {
         let status = self.inbox.status().await?;
         let expiries = self.announced_expiries();
         Some(NodeStatus { certificates: self.certificates.status(), expiries, ..status })
@@ -154,7 +154,7 @@ impl MemberClient {
             })
             .collect();
         if asked.is_empty() {
-            return Err(format!("{to} leads every group already"));
+            return Ok(format!("{to} leads every group already"));
         }
         let (mut moved, mut failed) = (Vec::new(), Vec::new());
         for (name, handed) in asked {
@@ -190,10 +190,17 @@ impl MemberClient {
 
     /// Returns the function that asks a member at which address it reaches this node.
     pub(crate) fn into_ask_address(self) -> AskAddress {
-        Rc::new(move |member| {
-            let answer = self.ask(member, MemberRequest::AddressOf(self.own), ADDRESS_TIMEOUT);
-            Box::pin(async { String::from_utf8(answer.await.ok()?.ok()?.to_vec()).ok() })
-        })
+        Rc::new(move |member| Box::pin(self.ask_address(member, self.own)))
+    }
+
+    /// Asks a member, at once, for a node's address in its roster.
+    pub(crate) fn ask_address(
+        &self,
+        member: NodeId,
+        of: NodeId,
+    ) -> impl Future<Output = Option<String>> + use<> {
+        let answer = self.ask(member, MemberRequest::AddressOf(of), ADDRESS_TIMEOUT);
+        async { String::from_utf8(answer.await.ok()?.ok()?.to_vec()).ok() }
     }
 
     /// Makes a call on behalf of another node.

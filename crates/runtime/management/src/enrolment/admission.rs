@@ -1,24 +1,21 @@
-//! A voter's answers to a node that joins or renews its certificates.
+//! A voter's answers to a node that joins, renews its certificates or moves.
 
 use std::net::IpAddr;
 
 use quorate_contracts::NodeId;
-use quorate_roster::{Placement, Role};
-use quorate_runtime::address::{check_address, host_of};
-use quorate_runtime::members::revocation::{is_revoked, node_name};
-use quorate_runtime::records::{RecordEdit, Records, Section};
-use rustls::pki_types::ServerName;
+use quorate_controller::addresses::next_change;
+use quorate_controller::joining::{Admitted, Application, Enrolled, admit, removal};
+use quorate_roster::{Placement, node_name};
+use quorate_runtime::address::host_of;
 
 use super::EnrolError::{Denied, Refused, Unavailable};
+use super::token::key_of;
 use super::{
-    Applicant, EnrolError, Enrolled, Enrolment, Invitation, JoinRequest, JoinRole, RenewRequest,
-    Replaces, Shape, Welcome, not_ready, unix_s, voters,
+    Applicant, EnrolError, Enrolment, JoinRequest, RenewRequest, Renewed, Shape, Welcome,
+    not_ready, voters,
 };
-use crate::authority::{NodeCertificates, is_signed, put, read};
-
-/// The record of the highest id so far. No id is given out twice.
-pub(super) const LAST_ID: &str = "last";
-const HOSTS_MAX: usize = 16;
+use crate::addresses::{Claim, check_hosts};
+use crate::authority::{NodeCertificates, is_signed};
 
 /// What a node signs to join.
 pub(super) fn join_statement(applicant: &Applicant) -> String {
@@ -30,162 +27,125 @@ pub(super) fn renew_statement(node: u64) -> String {
     format!("quorate renew {node}")
 }
 
-fn is_host(name: &str) -> bool {
-    ServerName::try_from(name).is_ok() && !name.parse().is_ok_and(|it: IpAddr| it.is_unspecified())
+/// What a node signs to change its address or its names.
+pub(super) fn move_statement(node: u64, claim: &Claim) -> String {
+    format!("quorate move {node} {}", serde_json::json!(claim))
 }
 
-/// Whether a name has the form `*.DOMAIN`. Clients accept no wildcard below a top-level domain.
-fn is_wildcard(name: &str) -> bool {
-    let is_domain = |it: &str| matches!(ServerName::try_from(it), Ok(ServerName::DnsName(_)));
-    name.strip_prefix("*.").is_some_and(|domain| domain.contains('.') && is_domain(domain))
-}
-
-impl Applicant {
-    /// Checks the address and the names.
-    pub fn check(&self) -> Result<(), String> {
-        check_address(&self.address)?;
-        let is_further_name = |it: &str| it != host_of(&self.address);
-        let is_invalid = |it: &&String| !(is_host(it) || (is_wildcard(it) && is_further_name(it)));
-        if let Some(host) = self.hosts.iter().find(is_invalid) {
-            return Err(format!("{host:?} is not a host name or an address that others can dial"));
-        }
-        let is_named = self.hosts.iter().any(|it| it == host_of(&self.address));
-        (is_named && self.hosts.len() <= HOSTS_MAX)
-            .then_some(())
-            .ok_or_else(|| format!("a node has at most {HOSTS_MAX} names, including its address"))
-    }
-}
-
-/// The decision to admit a node.
-#[derive(Debug)]
-pub(super) struct Admitted {
-    pub(super) node: NodeId,
-    pub(super) edits: Vec<RecordEdit>,
-    /// The node that must be dead, and leaves the cluster.
-    pub(super) replaced: Option<NodeId>,
-}
-
-/// Decides about a request. A repeated request gets the same id, and costs no further use.
-pub(super) fn admit(
-    records: &Records,
-    placement: &Placement,
-    request: &JoinRequest,
-    (cluster, now_s): (u64, u64),
-) -> Result<Admitted, EnrolError> {
-    let JoinRequest { secret, applicant, replaces, signature } = request;
-    if !is_signed(&applicant.public_key, &join_statement(applicant), signature) {
-        return Err(Denied("the request's signature is not valid".into()));
-    }
-    let mut edits = Vec::new();
-    let known = Enrolled::all(records).find(|it| it.1.applicant.public_key == applicant.public_key);
-    let (node, role) = match known {
-        Some((node, Enrolled { pending: Some(role), .. })) if placement.role(node).is_none() => {
-            (node, role)
-        }
-        Some((node, _)) => return Err(Refused(format!("node {} has this key", node.0))),
-        None => {
-            let (invitation, used) = Invitation::redeem(records, secret, now_s)?;
-            let last = read(records, Section::NODES, LAST_ID).unwrap_or(0);
-            let id = placement.addresses().keys().map(|it| it.0).fold(last, u64::max) + 1;
-            edits.extend([used, put(records, Section::NODES, LAST_ID, &id)]);
-            (NodeId(id), invitation.role)
-        }
-    };
-    applicant.check().map_err(Refused)?;
-    let replaced = find_replaced(records, placement, applicant, *replaces)?;
-    let role = match replaced.and_then(|it| placement.role(it)) {
-        Some(Role::Voter | Role::Learner) if role == JoinRole::Worker => {
-            return Err(Denied("a token for workers cannot replace a voter or a learner".into()));
-        }
-        Some(Role::Voter) => JoinRole::Voter,
-        _ => role,
-    };
-    let applicant = applicant.clone();
-    let enrolled = Enrolled { applicant, pending: Some(role), joined_unix_s: now_s, cluster };
-    edits.push(put(records, Section::NODES, &node.0.to_string(), &enrolled));
-    Ok(Admitted { node, edits, replaced })
-}
-
-fn find_replaced(
-    records: &Records,
-    placement: &Placement,
-    applicant: &Applicant,
-    replaces: Replaces,
-) -> Result<Option<NodeId>, EnrolError> {
-    let addresses = placement.addresses();
+/// Checks that other nodes could dial a node, and that its names are well formed.
+fn check_reachable(applicant: &Applicant, placement: &Placement) -> Result<(), EnrolError> {
+    check_hosts(&applicant.address, &applicant.hosts).map_err(Refused)?;
     let is_loopback = |address: &String| {
         let host = host_of(address);
         host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
     };
-    if is_loopback(&applicant.address) && !addresses.values().any(is_loopback) {
-        return Err(Refused(
-            "the other nodes cannot dial a loopback address; see --advertise".into(),
-        ));
+    if is_loopback(&applicant.address) && !placement.addresses().values().any(is_loopback) {
+        let cause = "the other nodes cannot dial a loopback address; see --advertise";
+        return Err(Refused(cause.into()));
     }
-    let holder = addresses.iter().find(|(_, it)| **it == applicant.address).map(|(id, _)| *id);
-    let replaced = match replaces {
-        Replaces::Nothing => None,
-        Replaces::Node(id) => Some(NodeId(id)),
-        Replaces::SameAddress => holder,
-    };
-    if let Some(NodeId(id)) = holder.filter(|it| Some(*it) != replaced) {
-        let address = &applicant.address;
-        return Err(Refused(format!(
-            "node {id} has the address {address}. If its data is lost, add `--replace {id}`"
-        )));
-    }
-    let last = read(records, Section::NODES, LAST_ID).unwrap_or(0);
-    match replaced {
-        Some(node) if addresses.contains_key(&node) => Ok(Some(node)),
-        Some(NodeId(id)) if id > last || id == 0 => {
-            Err(Refused(format!("the cluster has no node {id}")))
+    Ok(())
+}
+
+impl JoinRequest {
+    /// Checks the signature.
+    pub(super) fn application(self) -> Result<Application, EnrolError> {
+        let Self { secret, applicant, replaces, signature } = self;
+        if !is_signed(&applicant.public_key, &join_statement(&applicant), &signature) {
+            return Err(Denied("the request's signature is not valid".into()));
         }
-        // It is gone already, perhaps after an earlier attempt.
-        _ => Ok(None),
+        Ok(Application { token: key_of(&secret), applicant, replaces })
     }
 }
 
 impl Enrolment {
     /// Gives a new node its id and its certificates.
     pub async fn join(&self, request: JoinRequest) -> Result<Welcome, EnrolError> {
-        let ((records, authority), placement) = (self.authority()?, self.placement());
-        if placement.table.nodes.is_empty() {
-            return Err(not_ready());
-        }
-        let Admitted { node, edits, replaced } =
-            admit(&records, &placement, &request, (self.cluster.0, unix_s()))?;
-        let Applicant { public_key, hosts, address } = &request.applicant;
+        let (records, authority) = self.authority()?;
+        let known = self.roles.knowledge();
+        let application = request.application()?;
+        let Admitted { node, edits, replaced } = admit(known.view(), &application)?;
+        let Applicant { public_key, hosts, address } = &application.applicant;
+        check_reachable(&application.applicant, known.view().placement)?;
+        authority.check_names(hosts)?;
         let certificates = authority.issue_node(node, public_key, hosts)?;
-        if let Some(old) = replaced
-            && self.roles.is_up(old).await
-        {
-            return Err(Refused(format!(
-                "node {} is running; only a dead node is replaced",
-                old.0
-            )));
-        }
+        let removal = match replaced {
+            Some(dead) => Some(removal(self.roles.survey_members().await.survey(), dead)?),
+            None => None,
+        };
         self.records.commit(edits).await?;
-        if let Some(old) = replaced {
-            self.roles.remove_dead(old).await?;
+        if let Some(removal) = removal {
+            self.roles.propose(removal).await?;
         }
         let replaced = replaced.map(|it| it.0);
         tracing::info!(node = node.0, address, replaced, "admitted a node");
-        let (shape, voters) = (Shape::read(&records)?, voters(&self.placement()));
-        Ok(Welcome { cluster: self.cluster.0, node: node.0, shape, voters, certificates })
+        Ok(Welcome {
+            cluster: known.view().cluster.0,
+            node: node.0,
+            shape: Shape::wanted(&records).ok_or_else(not_ready)?,
+            voters: voters(&self.placement()),
+            certificates,
+        })
     }
 
-    /// Issues new certificates for a node's known key. This needs no majority.
-    pub fn renew(&self, request: &RenewRequest) -> Result<NodeCertificates, EnrolError> {
-        let (RenewRequest { node, signature }, (records, authority)) = (request, self.authority()?);
-        if is_revoked(&records, &node_name(NodeId(*node))) {
+    /// Issues new certificates for a node's known key, and records its claim. Only that needs a
+    /// majority.
+    pub async fn renew(&self, request: &RenewRequest) -> Result<Renewed, EnrolError> {
+        let applicant = self.verify(request)?;
+        let is_recorded = match request.claim {
+            Some(_) => match self.record(NodeId(request.node), &applicant).await {
+                Err(Unavailable(_)) => false,
+                recorded => recorded.map(|()| true)?,
+            },
+            None => false,
+        };
+        Ok(Renewed { certificates: self.issue(request)?, is_recorded })
+    }
+
+    /// Returns what a request's node says about itself, if the signatures are right.
+    fn verify(&self, request: &RenewRequest) -> Result<Applicant, EnrolError> {
+        let RenewRequest { node, ref signature, ref claim } = *request;
+        let (records, authority) = self.authority()?;
+        if records.is_revoked(&node_name(NodeId(node))) {
             return Err(Denied(format!("node {node} was removed from the cluster")));
         }
-        let known = read::<Enrolled>(&records, Section::NODES, &node.to_string());
-        let Applicant { public_key, hosts, .. } =
-            known.ok_or_else(|| Unavailable(format!("node {node} is not known here")))?.applicant;
-        if !is_signed(&public_key, &renew_statement(*node), signature) {
+        let known = Enrolled::read(&records, NodeId(node));
+        let known = known.ok_or_else(|| Unavailable(format!("node {node} is not known here")))?;
+        let is_own =
+            |text: &str, signature| is_signed(&known.applicant.public_key, text, signature);
+        let is_claimed = |(claim, signature): &(Claim, String)| {
+            is_signed(&known.applicant.public_key, &move_statement(node, claim), signature)
+        };
+        if !is_own(&renew_statement(node), signature) || !claim.iter().all(is_claimed) {
             return Err(Denied(format!("the key is not that of node {node}")));
         }
-        Ok(authority.issue_node(NodeId(*node), &public_key, &hosts)?)
+        let Some((claim, _)) = claim else { return Ok(known.applicant) };
+        let applicant = claim.applied_to(&known.applicant);
+        check_reachable(&applicant, &self.placement())?;
+        authority.check_names(&applicant.hosts)?;
+        Ok(applicant)
+    }
+
+    /// The certificates also name the host in the roster, which `member move` may have changed.
+    pub(super) fn issue(&self, request: &RenewRequest) -> Result<NodeCertificates, EnrolError> {
+        let Applicant { public_key, mut hosts, .. } = self.verify(request)?;
+        let node = NodeId(request.node);
+        let listed = self.placement().roster.members.remove(&node);
+        let listed = listed.map(|member| host_of(&member.address).to_owned());
+        hosts.extend(listed.filter(|host| !hosts.contains(host)));
+        Ok(self.authority()?.1.issue_node(node, &public_key, &hosts)?)
+    }
+
+    async fn record(&self, node: NodeId, claim: &Applicant) -> Result<(), EnrolError> {
+        let catalog = self.reporter.client().catalog;
+        // A node that is cut off has an old view, and would only wait for its proposal to time out.
+        let progress = self.roles.node.membership.is_through().await;
+        progress.filter(|(_, is_through)| *is_through).ok_or_else(not_ready)?;
+        loop {
+            let moved = |member: &_, address: &str| catalog.moved(member, address);
+            match next_change(self.roles.knowledge().view(), node, claim, moved)? {
+                Some(change) => self.roles.propose(change).await?,
+                None => return Ok(()),
+            }
+        }
     }
 }

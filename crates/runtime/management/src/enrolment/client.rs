@@ -19,9 +19,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::EnrolError::{Denied, Refused, Unavailable};
-use super::admission::{join_statement, renew_statement};
-use super::{Applicant, EnrolError, JoinRequest, RenewRequest, Replaces, Token, Welcome};
-use crate::authority::{NodeCertificates, NodeKey};
+use super::admission::{join_statement, move_statement, renew_statement};
+use super::{Applicant, EnrolError, JoinRequest, RenewRequest, Renewed, Replaces, Token, Welcome};
+use crate::addresses::Claim;
+use crate::authority::NodeKey;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A join may include the removal of a member.
@@ -61,15 +62,21 @@ pub fn join(
     Ok((applicant, ask(dial(address)?, address, verified, "POST /join", &body.to_string())?))
 }
 
-pub(super) fn renew_request(node: u64, key: &NodeKey) -> io::Result<RenewRequest> {
-    Ok(RenewRequest { node, signature: key.sign(&renew_statement(node))? })
+pub(super) fn renew_request(
+    node: u64,
+    key: &NodeKey,
+    claim: Option<&Claim>,
+) -> io::Result<RenewRequest> {
+    let sign = |claim: &Claim| key.sign(&move_statement(node, claim)).map(|it| (claim.clone(), it));
+    let claim = claim.map(sign).transpose()?;
+    Ok(RenewRequest { node, signature: key.sign(&renew_statement(node))?, claim })
 }
 
 pub(super) fn renew(
     address: &str,
     tls: Arc<ClientConfig>,
     request: &RenewRequest,
-) -> Result<NodeCertificates, EnrolError> {
+) -> Result<Renewed, EnrolError> {
     ask(dial(address)?, address, tls, "POST /renew", &json!(request).to_string())
 }
 

@@ -4,12 +4,12 @@ use std::io;
 use std::path::Path;
 
 use quorate_contracts::{ClusterId, NodeId};
+use quorate_controller::joining::{Enrolled, Invitation};
 use quorate_runtime::os::random_u64;
-use quorate_runtime::records::{Records, Section};
+use quorate_runtime::records::Records;
 
-use super::admission::LAST_ID;
-use super::{Applicant, Enrolled, Invitation, Shape, Terms, Token, Welcome, unix_s};
-use crate::authority::{Authority, put};
+use super::{Applicant, Shape, Terms, Token, Welcome, unix_s};
+use crate::authority::Authority;
 use crate::offline::Bootstrap;
 
 const FIRST: NodeId = NodeId(1);
@@ -32,14 +32,12 @@ impl Founding {
         applicant: Applicant,
     ) -> io::Result<Self> {
         let (cluster, joined_unix_s) = (random_u64()?, unix_s());
+        authority.check_names(&applicant.hosts)?;
         let certificates = authority.issue_node(FIRST, &applicant.public_key, &applicant.hosts)?;
         let first = Enrolled { applicant, pending: None, joined_unix_s, cluster };
         let mut edits = authority.edits(&records);
-        edits.extend([
-            put(&records, Section::TRUST, Shape::KEY, &shape),
-            put(&records, Section::NODES, &FIRST.0.to_string(), &first),
-            put(&records, Section::NODES, LAST_ID, &FIRST.0),
-        ]);
+        edits.push(shape.store(&records));
+        edits.extend(first.add(&records, FIRST));
         records.apply(edits).map_err(io::Error::other)?;
         let voters = Default::default();
         let welcome = Welcome { cluster, node: FIRST.0, shape, voters, certificates };
@@ -54,8 +52,8 @@ impl Founding {
 
     /// Makes a token valid.
     pub fn accept(&mut self, token: &Token, terms: Terms) -> io::Result<()> {
-        let edit = Invitation::create(&self.records, token, terms, None, unix_s());
-        self.records.apply(vec![edit]).map_err(io::Error::other)
+        let edits = Invitation::create(&self.records, &token.key(), terms, None, unix_s());
+        self.records.apply(edits).map_err(io::Error::other)
     }
 
     /// Writes the data directory. `fill` may add the services' initial state.

@@ -4,29 +4,31 @@
 //! new host ── GET /authority, unverified ──▶ voter   the token says which CA to trust
 //!          ── POST /join, verified ────────▶         the secret and a public key, for an id and certificates
 //!          ── starts as a worker ──────────▶         the leader promotes it if it should vote
-//! any node ── POST /renew ─────────────────▶         a signature, for new certificates
+//! any node ── POST /renew ─────────────────▶         a signature, for new certificates and a new address
 //! ```
 //!
-//! A node that never starts is never listed, so an interrupted join cannot cost the majority.
+//! `quorate_controller::joining` decides. These files check signatures, sign, and send.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | here | a running node's part, and the messages |
-//! | `token`, `invitations` | a token's text, and what the cluster knows about it |
+//! | `token`, `invitations` | a token's text, and the operations on tokens |
 //! | `founding` | the first node's data directory |
 //! | `client` | the requests of a node that joins or renews |
 //! | `admission` | a voter's answers to them |
-//! | `settling` | promotes new nodes, and revokes the certificates of removed ones |
+//! | `announcing` | tells the cluster this node's new address or names |
+//! | `host_folder` | keeps the folder of the host's administrator |
 //! | `renewal` | a node's certificate files, and their renewal |
 //! | `rotation` | replaces the authority |
 
 mod admission;
+mod announcing;
 mod client;
 mod founding;
+mod host_folder;
 mod invitations;
 mod renewal;
 mod rotation;
-mod settling;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -35,24 +37,26 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_contracts::{ClusterId, NodeId};
-use quorate_roster::Placement;
+use quorate_contracts::NodeId;
+use quorate_controller::Refusal;
+use quorate_roster::{NotChanged, Placement};
 use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::ADMIN;
 use quorate_runtime::config::NodeConfig;
-use quorate_runtime::disk::DataDir;
-use quorate_runtime::records::{ClusterRecords, RecordError, Records, Section};
+use quorate_runtime::records::{ClusterRecords, RecordError, Records};
 use quorate_runtime::tasks::spawn_local;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::authority::{Authority, NodeCertificates, read};
+use crate::addresses::{AddressFiles, Claim};
+use crate::authority::{Authority, NodeCertificates};
 use crate::calls::Reporter;
 use crate::roles::Roles;
 
 pub use client::join;
 pub use founding::Founding;
-pub use invitations::{Invitation, JoinRole, Terms, describe_authority};
+pub use invitations::describe_authority;
+pub use quorate_controller::joining::{Applicant, JoinRole, Replaces, Shape, Terms};
 pub use renewal::TlsFolder;
 pub use token::Token;
 
@@ -79,50 +83,29 @@ impl From<RecordError> for EnrolError {
     }
 }
 
+impl From<NotChanged> for EnrolError {
+    fn from(reason: NotChanged) -> Self {
+        match reason {
+            NotChanged::InProgress | NotChanged::NoQuorum => Self::Unavailable(reason.to_string()),
+            _ => RecordError::from(reason).into(),
+        }
+    }
+}
+
+impl From<Refusal> for EnrolError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Denied(cause) => Self::Denied(cause),
+            Refusal::Refused(cause) => Self::Refused(cause),
+            Refusal::NotYet(cause) => Self::Unavailable(cause),
+        }
+    }
+}
+
 impl From<std::io::Error> for EnrolError {
     fn from(error: std::io::Error) -> Self {
         Self::Refused(error.to_string())
     }
-}
-
-/// What `init` has chosen for all nodes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Shape {
-    /// The number of nodes that become voters unless their tokens say otherwise.
-    pub voters: usize,
-    /// The services that are on, or `None` for all.
-    pub services: Option<Vec<String>>,
-}
-
-impl Shape {
-    const KEY: &str = "shape";
-
-    pub(crate) fn read(records: &Records) -> Result<Self, EnrolError> {
-        read(records, Section::TRUST, Self::KEY).ok_or_else(not_ready)
-    }
-}
-
-/// What a new node says about itself.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Applicant {
-    /// Its public key (PEM).
-    pub public_key: String,
-    /// The `host:port` that other nodes dial.
-    pub address: String,
-    /// The names and addresses for its certificates.
-    pub hosts: Vec<String>,
-}
-
-/// The dead node whose place a new one takes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Replaces {
-    /// None.
-    Nothing,
-    /// The node with this id.
-    Node(u64),
-    /// The node with the new one's address, if there is one.
-    SameAddress,
 }
 
 /// The body of `POST /join`.
@@ -139,6 +122,19 @@ pub struct JoinRequest {
 pub struct RenewRequest {
     node: u64,
     signature: String,
+    /// The node's new address or names, and a signature for them. Older builds ignore both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    claim: Option<(Claim, String)>,
+}
+
+/// The answer to `POST /renew`.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Renewed {
+    #[serde(flatten)]
+    certificates: NodeCertificates,
+    /// Whether the cluster has recorded the claim.
+    #[serde(default)]
+    is_recorded: bool,
 }
 
 /// What a new node needs to start.
@@ -156,55 +152,34 @@ pub struct Welcome {
     pub certificates: NodeCertificates,
 }
 
-/// A node's record in [`Section::NODES`], under its id.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Enrolled {
-    #[serde(flatten)]
-    applicant: Applicant,
-    /// The role that it has yet to get.
-    pending: Option<JoinRole>,
-    joined_unix_s: u64,
-    /// The cluster's id when the node was last listed. A recovery changes that id.
-    cluster: u64,
-}
-
-impl Enrolled {
-    fn all(records: &Records) -> impl Iterator<Item = (NodeId, Self)> {
-        records.list(Section::NODES).filter_map(|(id, record)| {
-            Some((NodeId(id.parse().ok()?), serde_json::from_slice(&record.value).ok()?))
-        })
-    }
-}
-
 /// A running node's part in invitations, joins and renewals.
 pub struct Enrolment {
-    cluster: ClusterId,
     reporter: Reporter,
     records: ClusterRecords,
     roles: Rc<Roles>,
     is_worker: bool,
+    folder: TlsFolder,
+    files: AddressFiles,
 }
 
 impl Enrolment {
     pub(crate) fn start(
         config: &NodeConfig,
-        data_dir: &DataDir,
         reporter: &Reporter,
         records: &ClusterRecords,
         roles: &Rc<Roles>,
     ) -> Option<Rc<Self>> {
         let folder = config.member_tls.as_ref().filter(|_| config.managed)?.certificate.parent()?;
         let enrolment = Rc::new(Self {
-            cluster: data_dir.identity().cluster,
             reporter: reporter.clone(),
             records: records.clone(),
             roles: roles.clone(),
             is_worker: config.is_worker(),
+            folder: TlsFolder(folder.to_owned()),
+            files: AddressFiles::of(config)?,
         });
-        spawn_local(enrolment.clone().keep_renewed(TlsFolder(folder.to_owned())));
-        if !enrolment.is_worker {
-            spawn_local(enrolment.clone().keep_settled());
-        }
+        spawn_local(enrolment.clone().keep_renewed());
+        spawn_local(enrolment.clone().keep_host_folder());
         Some(enrolment)
     }
 
@@ -228,7 +203,10 @@ impl Enrolment {
         let own = self.reporter.client().own.0;
         let mut voters = Vec::from_iter(voters(&self.placement()));
         voters.sort_by_key(|(id, _)| *id != own);
-        voters.iter().map(|(_, (member, admin))| reachable(admin, member)).collect()
+        let address = |(id, (member, admin)): &(u64, (String, String))| {
+            reachable(admin, &self.roles.node.moves.resolve(NodeId(*id), member))
+        };
+        voters.iter().map(address).collect()
     }
 }
 

@@ -14,10 +14,12 @@ use quorate_runtime::tls::dialler;
 use serde_json::{Value, json};
 
 use super::EnrolError::Unavailable;
-use super::{EnrolError, Enrolment, client};
+use super::{EnrolError, Enrolment, RenewRequest, Renewed, client};
+use crate::addresses::Claim;
 use crate::authority::{NodeCertificates, NodeKey, Term, Trust, lifetime_of};
 
 const RETRY: Duration = Duration::from_secs(2);
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 /// The longest sleep, because the time may jump.
 const SLEEP_S_MAX: u64 = 10;
 /// Before a renewal, a node without an agreed time waits this often for one.
@@ -104,22 +106,30 @@ async fn wait_for_agreement() -> bool {
 }
 
 impl Enrolment {
-    pub(super) async fn keep_renewed(self: Rc<Self>, folder: TlsFolder) {
-        let (mut records, mut logged) = (self.records.watch(), None);
+    pub(super) async fn keep_renewed(self: Rc<Self>) {
+        let mut records = self.records.watch();
+        let mut logged = None;
+        let mut claim = self.certify_claim().await;
         loop {
+            if let Some(pending) = claim.take() {
+                claim = self.announce(pending).await;
+            }
             let trust = Trust::read(&records.borrow_and_update());
-            let generation = trust.as_ref().map_or(0, |it| it.generation);
-            let copy = folder.clone();
-            let left = spawn_blocking(move || copy.fresh_for_s(trust.as_ref())).await;
+            let folder = self.folder.clone();
+            let left = spawn_blocking(move || folder.fresh_for_s(trust.as_ref())).await;
             if let Ok(left_s @ 1..) = left {
                 let sleep = Duration::from_secs(left_s.min(SLEEP_S_MAX));
-                _ = tokio::time::timeout(sleep, records.changed()).await;
+                let sleep = if claim.is_some() { ANNOUNCE_EVERY } else { sleep };
+                if tokio::time::timeout(sleep, records.changed()).await.is_err() && claim.is_none()
+                {
+                    self.follow_roster().await;
+                }
                 continue;
             }
             if wait_for_agreement().await {
                 continue;
             }
-            let error = self.renew_own(folder.clone(), generation).await.err();
+            let error = self.renew_own(claim.as_ref()).await.err();
             match &error {
                 None => tracing::info!("renewed this node's certificates"),
                 Some(_) if error == logged => {}
@@ -131,25 +141,48 @@ impl Enrolment {
     }
 
     /// A member signs for itself, so that a cluster recovers from an outage of any length.
-    async fn renew_own(&self, folder: TlsFolder, generation: u64) -> Result<(), EnrolError> {
-        let key = NodeKey::read(&folder.0.join(KEY))?;
-        let request = client::renew_request(self.reporter.client().own.0, &key)?;
-        let (own, voters) = (self.renew(&request), self.admin_addresses());
-        let work = move || {
-            let least = generation.max(folder.generation());
-            let current = |new: NodeCertificates| match new.trust.generation >= least {
-                true => Ok(new),
-                false => Err(Unavailable("the voter has not caught up yet".into())),
-            };
-            let mut new = own.and_then(current);
-            for voter in &voters {
-                if let Err(Unavailable(_)) = new {
-                    let tls = dialler(&folder.0.join(CA), None).map_err(io::Error::other)?;
-                    new = client::renew(voter, tls, &request).and_then(current);
-                }
-            }
-            Ok(folder.write(&new?)?)
+    pub(super) async fn renew_own(&self, claim: Option<&Claim>) -> Result<(), EnrolError> {
+        let request = self.request(claim)?;
+        let mut stored = match self.issue(&request) {
+            Ok(new) => self.store(new).await,
+            Err(error) => Err(error),
         };
-        spawn_blocking(work).await.map_err(io::Error::other)?
+        for voter in self.admin_addresses() {
+            if let Err(Unavailable(_)) = stored {
+                stored = match self.ask(voter, request.clone()).await {
+                    Ok(renewed) => self.store(renewed.certificates).await,
+                    Err(error) => Err(error),
+                };
+            }
+        }
+        stored
+    }
+
+    pub(super) fn request(&self, claim: Option<&Claim>) -> io::Result<RenewRequest> {
+        let key = NodeKey::read(&self.folder.0.join(KEY))?;
+        client::renew_request(self.reporter.client().own.0, &key, claim)
+    }
+
+    /// Sends a request to a voter's admin port.
+    pub(super) async fn ask(
+        &self,
+        voter: String,
+        request: RenewRequest,
+    ) -> Result<Renewed, EnrolError> {
+        let ca = self.folder.0.join(CA);
+        let ask =
+            move || client::renew(&voter, dialler(&ca, None).map_err(io::Error::other)?, &request);
+        spawn_blocking(ask).await.map_err(io::Error::other)?
+    }
+
+    /// Stores certificates, unless their authority is older than the one that this node knows.
+    pub(super) async fn store(&self, new: NodeCertificates) -> Result<(), EnrolError> {
+        let known = Trust::read(&self.records.current()).map_or(0, |trust| trust.generation);
+        let folder = self.folder.clone();
+        let write = move || match new.trust.generation >= known.max(folder.generation()) {
+            true => Ok(folder.write(&new)?),
+            false => Err(Unavailable("the voter has not caught up yet".into())),
+        };
+        spawn_blocking(write).await.map_err(io::Error::other)?
     }
 }

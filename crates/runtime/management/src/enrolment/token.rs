@@ -6,6 +6,7 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_contracts::hex;
+use quorate_controller::joining::TokenKey;
 use quorate_runtime::address::check_address;
 use quorate_runtime::tls::fingerprint;
 use ring::hmac;
@@ -52,12 +53,16 @@ impl Token {
 
     /// The name by which the token is listed and revoked. It does not reveal the secret.
     pub fn id(&self) -> String {
-        id_of(&key_of(&self.secret))
+        self.key().id
+    }
+
+    pub(super) fn key(&self) -> TokenKey {
+        key_of(&self.secret)
     }
 
     /// Returns those of a server's CAs that this token vouches for.
     pub(super) fn vouches_for(&self, bundle: &str, proof: &str) -> Vec<CertificateDer<'static>> {
-        let key = mac_key(&key_of(&self.secret));
+        let key = mac_key(&self.key().digest);
         let is_proven = hmac::verify(&key, bundle.as_bytes(), &unhex(proof)).is_ok();
         let is_vouched = |ca: &CertificateDer<'_>| {
             self.fingerprint.as_ref().map_or(is_proven, |it| *it == fingerprint(ca))
@@ -87,12 +92,9 @@ impl FromStr for Token {
 }
 
 /// What the cluster stores instead of the secret.
-pub(super) fn key_of(secret: &str) -> String {
-    fingerprint(secret.as_bytes())
-}
-
-pub(super) fn id_of(key: &str) -> String {
-    fingerprint(key.as_bytes())[..12].to_owned()
+pub(super) fn key_of(secret: &str) -> TokenKey {
+    let digest = fingerprint(secret.as_bytes());
+    TokenKey { id: fingerprint(digest.as_bytes())[..12].to_owned(), digest }
 }
 
 /// Shows that whoever has these CAs knows a token's key.

@@ -1,101 +1,114 @@
-//! Lets nodes come and go: drains, removes and demotes them for operators, and carries out what
-//! `roster::Replacer` decides. A node's own restart in another role is in `workers::switch`.
+//! The shell of the controller: it gathers what `quorate_controller` needs to know, and carries out
+//! what that decides. A node's own restart in another role is in `workers::switch`.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | here | the calls between nodes, and each member's round once a second |
+//! | here | the calls between nodes, and proposals |
+//! | `reporting` | this node's report, and surveys of the others |
+//! | `leading` | each member's round, in which the system group's leader takes the next steps |
 //! | `operations` | what operators ask for; a worker forwards it to a voter |
-//! | `joining` | promotes a node that has joined, and removes the one that it replaces |
-//! | `draining` | a drain's progress; keeps leadership off a draining voter |
-//! | `replacing` | the system group's leader replaces dead voters and finishes promotions |
+//! | `draining` | what a draining node holds; hands its leaderships over |
+//! | `restarting` | this node's own restart |
 
 mod draining;
-mod joining;
+mod leading;
 mod operations;
-mod replacing;
+mod reporting;
+mod restarting;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, Time, WireFormat, wire_format};
-use quorate_roster::{Placement, Replacer, Silences};
+use quorate_contracts::{ClusterId, NodeId, Time, WireFormat, wire_format};
+use quorate_controller::{RunId, Silences};
+use quorate_roster::{Change, Edit, NotChanged, Placement};
 use quorate_rpc::Outcome;
 use quorate_runtime::config::NodeConfig;
-use quorate_runtime::level::{ClusterLevel, WORKERS};
-use quorate_runtime::members::Links;
-use quorate_runtime::membership::MembershipHandle;
+use quorate_runtime::level::ClusterLevel;
+use quorate_runtime::members::{Links, Moves};
+use quorate_runtime::membership::{Goal, MembershipHandle};
 use quorate_runtime::service::Services;
 use quorate_runtime::tasks::spawn_local;
 use serde::Serialize;
 
-use crate::calls::{Handler, MemberClient, MemberRequest};
+use crate::calls::{CallResult, Handler, MemberClient, MemberRequest};
+use crate::level::HOLD_FILE;
+use crate::settings::Settings;
 
-pub use draining::DrainProgress;
-pub use operations::{Operation, OperationError, RoleList};
+pub use operations::{Operation, OperationError, RestartProgress, RoleList};
+pub use quorate_controller::draining::DrainProgress;
+pub use quorate_controller::levels::Level;
+pub use quorate_controller::restarts::{End, Restart, Wish};
 pub use quorate_roster::REMOVED;
-
-const ROUND: Duration = Duration::from_secs(1);
+pub use restarting::{RestartCheck, Restarter};
 
 /// A request about roles from another node.
 enum Request {
-    /// Returns the member's `roster::Report`.
-    Report,
+    /// Returns the member's `RosterReport`. Builds without a controller ask for it.
+    RosterReport,
     /// Returns the free bytes on the disk of the data directory.
     FreeDisk,
     /// Returns what a voter knows about a node's holdings, as JSON.
     Holdings(NodeId),
     /// Performs an operation for a worker, and returns the result as JSON.
     Operate(Operation),
+    /// Returns the node's `Report`.
+    Report,
+    /// Ends this run, if it is the node's turn. Returns the cause of a refusal, or nothing.
+    Restart(RunId),
 }
 
 wire_format!(enum Request {
-    1 => Report,
+    1 => RosterReport,
     2 => FreeDisk,
     3 => Holdings(node),
     4 => Operate(operation),
+    5 => Report,
+    6 => Restart(run),
 });
 
-/// A node's part in the coming and going of nodes.
-pub struct Roles {
-    client: MemberClient,
-    membership: MembershipHandle,
-    services: Services,
-    links: Links,
+/// The parts of a node that the controller works with.
+pub(crate) struct Parts {
+    pub(crate) client: MemberClient,
+    pub(crate) membership: MembershipHandle,
+    pub(crate) services: Services,
+    pub(crate) links: Links,
+    pub(crate) moves: Moves,
     pub(crate) level: ClusterLevel,
+    pub(crate) cluster: ClusterId,
+    pub(crate) run: RunId,
+    pub(crate) restarter: Rc<Restarter>,
+}
+
+/// A node's part in managing the cluster.
+pub struct Roles {
+    pub(crate) node: Parts,
     is_worker: bool,
-    /// The configured time after which a dead voter is replaced.
+    /// The time after which the node's file has a dead voter replaced.
     delay: Option<Duration>,
     data_dir: PathBuf,
     disk_reserve_bytes: u64,
     start: Instant,
     silences: RefCell<Silences>,
+    /// Whether the data directory has a hold that the cluster may not know yet.
+    holds_level: Cell<bool>,
 }
 
 impl Roles {
-    pub(crate) fn start(
-        config: &NodeConfig,
-        client: MemberClient,
-        membership: MembershipHandle,
-        services: Services,
-        links: Links,
-        level: ClusterLevel,
-    ) -> Rc<Self> {
+    pub(crate) fn start(config: &NodeConfig, settings: &Settings, node: Parts) -> Rc<Self> {
         let roles = Rc::new(Self {
-            client,
-            membership,
-            services,
-            links,
-            level,
+            node,
             is_worker: config.is_worker(),
-            delay: config.replace_dead_voters.delay(),
+            delay: leading::delay_in_file(settings),
             data_dir: config.data_dir.clone(),
             disk_reserve_bytes: config.disk_reserve_bytes(),
             start: Instant::now(),
             silences: RefCell::default(),
+            holds_level: Cell::new(config.data_dir.join(HOLD_FILE).exists()),
         });
         if !roles.is_worker {
             spawn_local(roles.clone().run());
@@ -103,23 +116,20 @@ impl Roles {
         roles
     }
 
-    async fn run(self: Rc<Self>) {
-        self.level.reached(WORKERS).await;
-        let mut replacer = Replacer::default();
-        loop {
-            tokio::time::sleep(ROUND).await;
-            self.record_silences();
-            self.give_up_leadership().await;
-            self.replace(&mut replacer).await;
-        }
-    }
-
     fn now(&self) -> Time {
         Time::ZERO + self.start.elapsed()
     }
 
     fn placement(&self) -> Placement {
-        self.client.members.placement()
+        self.node.client.members.placement()
+    }
+
+    /// Proposes a change, and waits until this node has applied it.
+    pub(crate) async fn propose(&self, change: Change) -> Result<(), NotChanged> {
+        match change.edit {
+            Edit::Records(_) | Edit::Table(_) => self.node.membership.commit(change).await,
+            _ => self.node.membership.change(change, Goal::Listed).await.map(drop),
+        }
     }
 
     /// Returns the function that answers other nodes.
@@ -138,11 +148,15 @@ impl Roles {
 
     async fn answer(&self, request: Request) -> Option<Bytes> {
         match request {
-            Request::Report => Some(self.report().await?.to_bytes()),
+            Request::RosterReport => Some(self.roster_report().await?.to_bytes()),
             Request::FreeDisk => Some(<u64 as WireFormat>::to_bytes(&self.free_disk_bytes()?)),
             Request::Holdings(node) => json(&self.holdings(node).await),
             Request::Operate(_) if self.is_worker => None,
             Request::Operate(operation) => json(&self.perform(operation).await),
+            Request::Report => Some(self.report().await?.to_bytes()),
+            Request::Restart(run) => {
+                Some(self.restart_in_turn(run).await.unwrap_or_default().into())
+            }
         }
     }
 
@@ -153,14 +167,25 @@ impl Roles {
         request: &Request,
         timeout: Duration,
     ) -> BTreeMap<NodeId, Bytes> {
-        let ask = |to| (to, self.client.ask(to, MemberRequest::Roles(request.to_bytes()), timeout));
+        let results = self.call(nodes, MemberRequest::Roles(request.to_bytes()), timeout).await;
+        results.into_iter().filter_map(|(node, result)| Some((node, result.ok()?))).collect()
+    }
+
+    async fn call(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        request: MemberRequest,
+        timeout: Duration,
+    ) -> BTreeMap<NodeId, CallResult> {
+        let client = &self.node.client;
+        let others = nodes.into_iter().filter(|it| *it != client.own);
         let asked: Vec<_> =
-            nodes.into_iter().filter(|it| *it != self.client.own).map(ask).collect();
-        let mut answers = BTreeMap::new();
+            others.map(|to| (to, client.ask(to, request.clone(), timeout))).collect();
+        let mut results = BTreeMap::new();
         for (node, answer) in asked {
-            answers.extend(answer.await.ok().and_then(Result::ok).map(|body| (node, body)));
+            results.extend(answer.await.ok().map(|result| (node, result)));
         }
-        answers
+        results
     }
 }
 

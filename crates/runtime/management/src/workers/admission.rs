@@ -16,7 +16,7 @@ use quorate_runtime::net::Channel;
 use quorate_runtime::tasks::spawn_local;
 use tokio::sync::Notify;
 
-use super::{Control, level_of};
+use super::Control;
 
 /// The shortest interval between two registrations in the log, and between two updates.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -131,8 +131,7 @@ impl Admission {
 
     fn send_records(&self, worker: &mut Worker) {
         let records = self.known.records();
-        if records.version() > worker.records && level_of(&worker.registration) >= USERS_AND_OBJECTS
-        {
+        if records.version() > worker.records && worker.registration.level() >= USERS_AND_OBJECTS {
             worker.connection.send(&Control::Records(records.since(worker.records)));
             worker.records = records.version();
         }

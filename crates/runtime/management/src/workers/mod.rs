@@ -58,11 +58,6 @@ wire_format!(enum Control {
     6 => Records(update),
 });
 
-/// The level of the build that has made a registration.
-fn level_of(registration: &Registration) -> u32 {
-    registration.build.rsplit(' ').next().and_then(|level| level.parse().ok()).unwrap_or(0)
-}
-
 /// Describes this node for the placement table.
 pub(crate) fn registration(
     config: &NodeConfig,

@@ -2,15 +2,17 @@
 //! connections and timers. All groups take their membership from the same member list.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, Service, StateMachine, Time};
+use quorate_contracts::{GroupId, NodeId, RequestId, Service, StateMachine, Time};
 use quorate_raft::Raft;
 use quorate_roster::{
-    Change, Convergence, GroupMembers, List, NotChanged, Placement, Registrar, RegistrarRequest,
-    Roster, Ticket, convergence,
+    Change, Convergence, GroupMembers, List, NotChanged, Placement, Records, Registrar,
+    RegistrarRequest, Roster, Ticket, convergence,
 };
 use quorate_sim::{Groups, Handle, Violation, WorldOptions};
+use quorate_views::{LeaseTerms, ViewServer, Views};
 
 use super::{FOUNDERS, member};
 use crate::ledger::{Ask, Clerk, Ledger, LedgerReply};
@@ -20,40 +22,106 @@ use crate::{Failure, Report, Summary};
 
 type Checked = Result<(), Violation>;
 
-pub(super) struct Cluster {
-    pub(super) servers: quorate_sim::Cluster,
+pub(crate) struct Cluster {
+    pub(crate) servers: quorate_sim::Cluster,
     registry: Handle<Registrar>,
     ledgers: Vec<Handle<Clerk>>,
+    /// One check of [`Self::agreement`] for each group.
+    agreements: Vec<Agreement>,
+}
+
+type Agreement = Box<dyn Fn(&Cluster, &Roster) -> Result<(), String>>;
+
+/// Collects groups, and a check for each.
+#[derive(Default)]
+struct Builder {
+    groups: Groups,
+    agreements: Vec<Agreement>,
+}
+
+impl Builder {
+    fn add<S: Service + 'static>(
+        &mut self,
+        id: u64,
+        make: impl FnMut(NodeId, u64) -> (S::Machine, S) + 'static,
+    ) -> Handle<S> {
+        let handle = self.groups.add(GroupId(id), make);
+        let group = handle.clone();
+        self.agreements.push(Box::new(move |cluster, roster| {
+            let agreement = cluster.agreement_in(&group, GroupId(id), roster);
+            agreement.map_err(|what| format!("group {id}: {what}"))
+        }));
+        handle
+    }
+
+    fn add_ledger(&mut self, id: u64) -> Handle<Clerk> {
+        self.add(id, |node, seed| (Ledger::default(), Clerk::new(node, seed)))
+    }
+
+    /// The groups of a real node, and a ledger under the id of the Redis chain, which is no Raft group.
+    fn add_services(&mut self) -> Vec<Handle<Clerk>> {
+        let first = |seed: u64| RequestId(seed & !0xffff_ffff);
+        self.add(1, crate::zk::service);
+        self.add(2, crate::kv::run::service(0));
+        let terms = LeaseTerms { length: Duration::from_secs(1), drift_ppm: 100_000 };
+        self.add(3, move |node, seed| {
+            (Views::default(), ViewServer::new(node, terms, first(seed)))
+        });
+        let ledger = self.add_ledger(4);
+        self.add(5, move |node, seed| {
+            (Default::default(), quorate_files::Master::new(node, Default::default(), first(seed)))
+        });
+        self.add(6, |node, session| {
+            let worker_timeout = Duration::from_secs(3);
+            let config = quorate_jobs::Config { node, session, slots: 0, worker_timeout };
+            (Default::default(), quorate_jobs::Server::new(config))
+        });
+        self.add(7, |node, _| (Default::default(), quorate_guests::Registrar::new(node)));
+        vec![ledger]
+    }
 }
 
 impl Cluster {
-    pub(super) fn new(seed: u64, profile: &FaultProfile, trace: bool, ledgers: u64) -> Self {
-        let options = WorldOptions { founders: Some(FOUNDERS), ..profile.world(trace) };
-        let mut groups = Groups::default();
-        let registry = groups.add_registry(founders());
-        let ledger =
-            |id| groups.add(GroupId(id), |node, seed| (Ledger::default(), Clerk::new(node, seed)));
-        let ledgers = (1..=ledgers).map(ledger).collect();
-        Self { servers: quorate_sim::Cluster::new(seed, options, groups), registry, ledgers }
+    pub(crate) fn new(seed: u64, profile: &FaultProfile, trace: bool, ledgers: u64) -> Self {
+        Self::of(seed, profile, trace, |it| (1..=ledgers).map(|id| it.add_ledger(id)).collect())
     }
 
-    pub(super) fn now(&self) -> Time {
+    /// A cluster with every group that a real one has.
+    pub(crate) fn with_all_groups(seed: u64, profile: &FaultProfile, trace: bool) -> Self {
+        Self::of(seed, profile, trace, Builder::add_services)
+    }
+
+    fn of(
+        seed: u64,
+        profile: &FaultProfile,
+        trace: bool,
+        add: impl FnOnce(&mut Builder) -> Vec<Handle<Clerk>>,
+    ) -> Self {
+        let options = WorldOptions { founders: Some(FOUNDERS), ..profile.world(trace) };
+        let mut builder = Builder::default();
+        let registry = builder.groups.add_registry(founders());
+        let ledgers = add(&mut builder);
+        let servers = quorate_sim::Cluster::new(seed, options, builder.groups);
+        Self { servers, registry, ledgers, agreements: builder.agreements }
+    }
+
+    pub(crate) fn now(&self) -> Time {
         self.servers.now()
     }
 
-    pub(super) fn run_for(&mut self, duration: Duration) -> Checked {
+    pub(crate) fn run_for(&mut self, duration: Duration) -> Checked {
         self.servers.run_for(duration)
     }
 
     /// Removes and returns the results of membership changes. Each result is paired with the server
     /// that reported it.
-    pub(super) fn take_outcomes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
+    pub(crate) fn take_outcomes(&mut self) -> Vec<(NodeId, Result<Roster, NotChanged>)> {
         self.servers.take_changes()
     }
 
     /// Removes and returns the replies to writers. Each reply is paired with the index of its
     /// ledger.
-    pub(super) fn take_ledger_replies(&mut self) -> Vec<(usize, LedgerReply)> {
+    pub(crate) fn take_ledger_replies(&mut self) -> Vec<(usize, LedgerReply)> {
         let ledgers = self.ledgers.iter().enumerate();
         let told = |(nth, ledger): (usize, &Handle<Clerk>)| {
             ledger.take_replies().into_iter().map(move |(_, told)| (nth, told))
@@ -63,38 +131,43 @@ impl Cluster {
 
     /// Returns the progress of a server's groups in adopting the member list, or `None` if the
     /// server is down.
-    pub(super) fn convergence(&self, node: NodeId) -> Option<Convergence> {
+    pub(crate) fn convergence(&self, node: NodeId) -> Option<Convergence> {
         self.servers.convergence(node)
     }
 
     /// The latest member list known to the given server.
-    pub(super) fn roster(&self, node: NodeId) -> Roster {
+    pub(crate) fn roster(&self, node: NodeId) -> Roster {
         self.servers.roster(node)
     }
 
     /// The roster and the table of a running server.
-    pub(super) fn placement(&self, node: NodeId) -> Option<Placement> {
+    pub(crate) fn placement(&self, node: NodeId) -> Option<Placement> {
         let table = self.servers.replica(&self.registry, node)?.machine().table().clone();
         Some(Placement { roster: self.roster(node), table })
     }
 
-    pub(super) fn is_through(&self, node: NodeId) -> bool {
+    /// The records of a running server.
+    pub(crate) fn records(&self, node: NodeId) -> Option<Arc<Records>> {
+        Some(self.servers.replica(&self.registry, node)?.machine().records().clone())
+    }
+
+    pub(crate) fn is_through(&self, node: NodeId) -> bool {
         self.servers.is_through(node)
     }
 
     /// Whether a server believes that it leads the system group.
-    pub(super) fn leads(&self, node: NodeId) -> bool {
+    pub(crate) fn leads(&self, node: NodeId) -> bool {
         self.servers.raft(GroupId::SYSTEM, node).is_some_and(Raft::is_leader)
     }
 
     /// Whether a server has received committed entries in every group.
-    pub(super) fn has_every_log(&self, node: NodeId) -> bool {
+    pub(crate) fn has_every_log(&self, node: NodeId) -> bool {
         let has_log = |group| self.servers.raft(group, node).is_some_and(|it| it.commit().0 > 0);
         self.servers.group_ids().into_iter().all(has_log)
     }
 
     /// Finds a group that still has `node` as a voter on all its most up-to-date running replicas.
-    pub(super) fn group_that_counts(&self, node: NodeId) -> Option<GroupId> {
+    pub(crate) fn group_that_counts(&self, node: NodeId) -> Option<GroupId> {
         self.servers.group_ids().into_iter().find(|group| {
             let rafts =
                 self.servers.ids().into_iter().filter_map(|id| self.servers.raft(*group, id));
@@ -104,49 +177,49 @@ impl Cluster {
         })
     }
 
-    pub(super) fn rosters(&self) -> impl Iterator<Item = Roster> {
+    pub(crate) fn rosters(&self) -> impl Iterator<Item = Roster> {
         self.servers.ids().into_iter().map(|id| self.servers.roster(id))
     }
 
     /// The latest member list known to any server.
-    pub(super) fn newest(&self) -> Roster {
+    pub(crate) fn newest(&self) -> Roster {
         self.rosters().max_by_key(|roster| roster.version).expect("there are servers")
     }
 
-    pub(super) fn change(&mut self, node: NodeId, change: Change) -> Checked {
+    pub(crate) fn change(&mut self, node: NodeId, change: Change) -> Checked {
         let request = RegistrarRequest::Change { ticket: Ticket(0), change };
         self.servers.request(&self.registry, node, request).map(drop)
     }
 
-    pub(super) fn ask(&mut self, ledger: usize, node: NodeId, ask: Ask) -> Checked {
+    pub(crate) fn ask(&mut self, ledger: usize, node: NodeId, ask: Ask) -> Checked {
         self.servers.request(&self.ledgers[ledger], node, ask).map(drop)
     }
 
-    pub(super) fn say(&mut self, node: NodeId, text: impl FnOnce() -> String) {
+    pub(crate) fn say(&mut self, node: NodeId, text: impl FnOnce() -> String) {
         self.servers.say(Some(node), text);
     }
 
     /// Injects a fault. If the fault targets the leader, it is applied to the system group's
     /// leader.
-    pub(super) fn harm(&mut self, action: &Action, profile: &FaultProfile) -> Checked {
+    pub(crate) fn harm(&mut self, action: &Action, profile: &FaultProfile) -> Checked {
         action.harm(&mut self.servers, profile)
     }
 
     /// Whether a server has left every group, whatever the outcome of any pending membership
     /// change.
-    pub(super) fn has_left(&self, node: NodeId) -> bool {
+    pub(crate) fn has_left(&self, node: NodeId) -> bool {
         self.servers.has_left(node)
     }
 
     /// Restarts a server with the same id and an empty disk.
-    pub(super) fn replace(&mut self, node: NodeId) {
+    pub(crate) fn replace(&mut self, node: NodeId) {
         self.servers.crash(node, false);
         self.servers.replace(node);
         self.servers.restart(node);
     }
 
     /// Restarts a server with the new build, unless it is already upgraded.
-    pub(super) fn upgrade(&mut self, node: NodeId) {
+    pub(crate) fn upgrade(&mut self, node: NodeId) {
         if !self.servers.is_upgraded(node) {
             self.servers.crash(node, true);
             self.servers.upgrade(node);
@@ -155,7 +228,7 @@ impl Cluster {
     }
 
     /// Stops the faults and restarts crashed servers.
-    pub(super) fn calm(&mut self) {
+    pub(crate) fn calm(&mut self) {
         self.servers.say(None, || "the faults stop".to_string());
         self.servers.stop_faults();
         self.servers.ids().into_iter().for_each(|id| self.servers.restart(id));
@@ -163,15 +236,11 @@ impl Cluster {
 
     /// Checks that every group has exactly the listed members and that those members agree with
     /// each other. If not, the error describes the mismatch.
-    pub(super) fn agreement(&self) -> Result<(), String> {
+    pub(crate) fn agreement(&self) -> Result<(), String> {
         let roster = self.newest();
         self.agreement_in(&self.registry, GroupId::SYSTEM, &roster)
             .map_err(|what| format!("the list's group: {what}"))?;
-        for (nth, ledger) in self.ledgers.iter().enumerate() {
-            self.agreement_in(ledger, GroupId(nth as u64 + 1), &roster)
-                .map_err(|what| format!("ledger {nth}: {what}"))?;
-        }
-        Ok(())
+        self.agreements.iter().try_for_each(|agreement| agreement(self, &roster))
     }
 
     fn agreement_in<S: Service + 'static>(
@@ -216,7 +285,7 @@ impl Cluster {
     }
 
     /// Checks that a ledger contains each of these values exactly once.
-    pub(super) fn holds(
+    pub(crate) fn holds(
         &self,
         ledger: usize,
         node: NodeId,
@@ -238,11 +307,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn summary(&self, seed: u64) -> Summary {
+    pub(crate) fn summary(&self, seed: u64) -> Summary {
         Summary::of(seed, &self.servers)
     }
 
-    pub(super) fn report(
+    pub(crate) fn report(
         &self,
         name: &str,
         seed: u64,

@@ -14,8 +14,7 @@
 //! The simulator does not reject connections from non-members, so removed servers can still
 //! communicate.
 
-mod cluster;
-mod nodes;
+pub(crate) mod cluster;
 pub mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +39,7 @@ pub const UPGRADE: &str = "upgrade";
 
 /// The number of servers. The first three are the founding members.
 const SERVERS: u64 = 6;
-const FOUNDERS: u64 = 3;
+pub(crate) const FOUNDERS: u64 = 3;
 
 /// The initial number of ledger groups. The new build adds one more.
 const LEDGERS: u64 = 2;

@@ -1,7 +1,7 @@
 //! Tests the replacement of dead voters under faults (RAFT-22). Three voters and three workers suffer
 //! the usual crashes and partitions, and outages that last longer than the delay.
 //!
-//! The decisions are those of the `roster` crate, and `nodes` carries them out as the runtime does.
+//! The controller decides, on the hosts of the scenario `management`.
 //! Raft's properties, which exclude two majorities, must hold in every group after each step. Every
 //! roster must have three voters and at most one learner.
 //!
@@ -16,9 +16,9 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_sim::MessageFault;
 
 use super::cluster::Cluster;
-use super::nodes::Nodes;
 use super::{CALM_MAX, FOUNDERS, LEDGERS, SERVERS, draw};
 use crate::ledger::{Ask, LedgerReply};
+use crate::management::Site;
 use crate::raft::STORM;
 use crate::raft::plan::{Action, TICK};
 use crate::script::{self, Keep, Script, Scripted};
@@ -34,8 +34,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 
 struct Run {
     script: Script,
-    cluster: Cluster,
-    nodes: Nodes,
+    site: Site,
     random: Random,
     /// The nodes that do not restart, and until when.
     outages: BTreeMap<NodeId, Time>,
@@ -45,22 +44,23 @@ struct Run {
 impl Run {
     fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("outages");
-        let mut cluster = Cluster::new(script.seed, &script.profile, keep.trace, LEDGERS);
-        let nodes = Nodes::new(&mut cluster, Duration::from_millis(random.between(500, 3_000)));
+        let cluster = Cluster::new(script.seed, &script.profile, keep.trace, LEDGERS);
+        let delay = Duration::from_millis(random.between(500, 3_000));
+        let site = Site::new(cluster, random.derive("site"), Some(delay), SERVERS - FOUNDERS);
         let written = vec![BTreeSet::new(); LEDGERS as usize];
-        Self { script, cluster, nodes, random, outages: BTreeMap::new(), written }
+        Self { script, site, random, outages: BTreeMap::new(), written }
     }
 
     fn tick(&mut self) -> Result<(), Failure> {
-        self.cluster.run_for(TICK)?;
-        self.cluster.take_outcomes();
-        for (ledger, reply) in self.cluster.take_ledger_replies() {
+        self.site.cluster.run_for(TICK)?;
+        self.site.cluster.take_outcomes();
+        for (ledger, reply) in self.site.cluster.take_ledger_replies() {
             if let LedgerReply::Written { value, .. } = reply {
                 self.written[ledger].insert(value);
             }
         }
-        self.nodes.tick(&mut self.cluster)?;
-        let roster = self.cluster.newest();
+        self.site.tick()?;
+        let roster = self.site.cluster.newest();
         if roster.voters().len() != FOUNDERS as usize || roster.observers().len() > 1 {
             return Err(Failure::safety("one voter is replaced at a time", format!("{roster:?}")));
         }
@@ -72,12 +72,12 @@ impl Run {
         property: &'static str,
         mut holds: impl FnMut(&mut Self) -> Result<(), String>,
     ) -> Result<(), Failure> {
-        let end = self.cluster.now() + CALM_MAX;
+        let end = self.site.cluster.now() + CALM_MAX;
         loop {
             self.tick()?;
             match holds(self) {
                 Ok(()) => return Ok(()),
-                Err(what) if self.cluster.now() >= end => {
+                Err(what) if self.site.cluster.now() >= end => {
                     return Err(Failure::liveness(property, what));
                 }
                 Err(_) => {}
@@ -89,9 +89,9 @@ impl Run {
         match *action {
             Action::Write { node, value } => self.write(node, value)?,
             Action::Restart { node } if self.outages.contains_key(&node) => {}
-            Action::Restart { node } => self.nodes.restart(&mut self.cluster, node),
-            Action::Crash { node, .. } if self.nodes.is_worker(node) => {
-                self.nodes.crash(&mut self.cluster, node);
+            Action::Restart { node } => self.site.start(node),
+            Action::Crash { node, .. } if self.site.is_worker(node) => {
+                self.site.crash(node);
             }
             Action::Read { .. }
             | Action::Members { .. }
@@ -99,57 +99,57 @@ impl Run {
             | Action::Rot { .. }
             | Action::LoseSnapshot { .. }
             | Action::LoseSegment { .. } => {}
-            _ => self.cluster.harm(action, &self.script.profile)?,
+            _ => self.site.cluster.harm(action, &self.script.profile)?,
         }
         Ok(())
     }
 
     fn write(&mut self, node: NodeId, value: u64) -> Result<(), Failure> {
         (0..self.written.len())
-            .try_for_each(|ledger| Ok(self.cluster.ask(ledger, node, Ask::Write(value))?))
+            .try_for_each(|ledger| Ok(self.site.cluster.ask(ledger, node, Ask::Write(value))?))
     }
 
     /// Ends the outages that are over, and sometimes begins one.
     fn cause_outages(&mut self) {
-        let now = self.cluster.now();
+        let now = self.site.cluster.now();
         for (node, _) in self.outages.extract_if(.., |_, until| *until <= now) {
-            self.nodes.restart(&mut self.cluster, node);
+            self.site.start(node);
         }
         if self.random.chance_ppm(if self.outages.is_empty() { 30_000 } else { 1_000 }) {
             let node = self.any_member();
             self.outages.insert(node, now + Duration::from_millis(self.random.between(500, 6_000)));
-            self.nodes.crash(&mut self.cluster, node);
+            self.site.crash(node);
         }
     }
 
     fn any_member(&mut self) -> NodeId {
-        let members: Vec<NodeId> = self.cluster.newest().members.into_keys().collect();
+        let members: Vec<NodeId> = self.site.cluster.newest().members.into_keys().collect();
         members[self.random.below(members.len() as u64) as usize]
     }
 
     /// Checks that three voters run and agree, and that no promotion is under way.
     fn is_whole(&mut self) -> Result<(), String> {
-        let learners = self.cluster.newest().observers();
+        let learners = self.site.cluster.newest().observers();
         if !learners.is_empty() {
             return Err(format!("{learners:?} is still a learner"));
         }
-        self.cluster.agreement()
+        self.site.cluster.agreement()
     }
 
     /// Starts all nodes, and waits until those outside the roster are workers.
     fn settle(&mut self) -> Result<(), Failure> {
         for node in (1..=SERVERS).map(NodeId) {
-            self.nodes.restart(&mut self.cluster, node);
+            self.site.start(node);
         }
         // Pauses and late proposals end within this time.
-        let quiet = self.cluster.now() + Duration::from_secs(12);
-        while self.cluster.now() < quiet {
+        let quiet = self.site.cluster.now() + Duration::from_secs(12);
+        while self.site.cluster.now() < quiet {
             self.tick()?;
         }
         self.run_until("every node has the role that the roster gives it", |run| {
             run.is_whole()?;
-            let members = run.cluster.newest().members;
-            let is_wrong = |id: &NodeId| run.nodes.is_worker(*id) == members.contains_key(id);
+            let members = run.site.cluster.newest().members;
+            let is_wrong = |id: &NodeId| run.site.is_worker(*id) == members.contains_key(id);
             let wrong = (1..=SERVERS).map(NodeId).find(is_wrong);
             wrong.map_or(Ok(()), |id| Err(format!("{id} has the wrong role for {members:?}")))
         })
@@ -158,12 +158,12 @@ impl Run {
     /// Kills a voter, and in some runs the first candidate too.
     fn lose_a_voter(&mut self) -> Result<(), Failure> {
         let (voter, mut kills_candidate) = (self.any_member(), self.random.chance_ppm(300_000));
-        self.nodes.crash(&mut self.cluster, voter);
+        self.site.crash(voter);
         self.run_until("the number of voters returns", |run| {
-            let learner = run.cluster.newest().observers().first().copied();
+            let learner = run.site.cluster.newest().observers().first().copied();
             if let Some(candidate) = learner.filter(|_| kills_candidate) {
                 kills_candidate = false;
-                run.nodes.crash(&mut run.cluster, candidate);
+                run.site.crash(candidate);
             }
             run.is_whole()
         })
@@ -178,23 +178,24 @@ impl Run {
             is_done.then_some(()).ok_or_else(|| format!("{member} cannot write to every group"))
         })?;
         let mut ledgers = self.written.iter().enumerate();
-        ledgers.try_for_each(|(ledger, written)| self.cluster.holds(ledger, member, written))
+        ledgers.try_for_each(|(ledger, written)| self.site.cluster.holds(ledger, member, written))
     }
 }
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
         let mut plan = std::mem::take(&mut self.script.plan).into_iter().peekable();
-        while self.cluster.now() < Time::ZERO + STORM {
+        while self.site.cluster.now() < Time::ZERO + STORM {
             self.tick()?;
-            while let Some(planned) = plan.next_if(|planned| planned.at <= self.cluster.now()) {
+            while let Some(planned) = plan.next_if(|planned| planned.at <= self.site.cluster.now())
+            {
                 self.perform(&planned.action)?;
             }
-            if self.cluster.now() > Time::from_millis(2_000) {
+            if self.site.cluster.now() > Time::from_millis(2_000) {
                 self.cause_outages();
             }
         }
-        self.cluster.servers.stop_faults();
+        self.site.cluster.servers.stop_faults();
         self.settle()?;
         self.lose_a_voter()?;
         self.settle()?;
@@ -202,7 +203,7 @@ impl Scripted for Run {
     }
 
     fn now(&self) -> Time {
-        self.cluster.now()
+        self.site.cluster.now()
     }
 
     /// Message faults are not recorded, because the recording does not distinguish between groups.
@@ -215,12 +216,12 @@ impl Scripted for Run {
     }
 
     fn summary(&self) -> Summary {
-        self.cluster.summary(self.script.seed)
+        self.site.cluster.summary(self.script.seed)
     }
 
     fn report(&self, failure: Failure) -> Report {
         let Script { name, seed, profile, .. } = &self.script;
-        self.cluster.report(name, *seed, profile.to_string(), failure)
+        self.site.cluster.report(name, *seed, profile.to_string(), failure)
     }
 }
 

@@ -7,10 +7,12 @@ use std::process::Command;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, say};
+use quorate_management::addresses::check_hosts;
 use quorate_management::authority::NodeKey;
 use quorate_management::enrolment::{Applicant, Welcome};
 use quorate_server::{NewNode, OFFSET_MAX, absolute};
 
+use super::address::Changes;
 use super::directory::{self, CONFIG, Unfinished};
 use super::package::{self, Package};
 use crate::serve::Serve;
@@ -52,24 +54,21 @@ pub(super) struct Host {
     no_start: bool,
 }
 
-fn host(text: &str) -> Result<String, String> {
+pub(super) fn host(text: &str) -> Result<String, String> {
     let host = text.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let (address, hosts) = (with_port(&host, 1), vec![host.clone()]);
-    let checked = Applicant { public_key: String::new(), address, hosts }.check();
+    let checked = check_hosts(&with_port(&host, 1), std::slice::from_ref(&host));
     checked.map(|()| host).map_err(|_| "give a host name or an IP address, without a port".into())
 }
 
-fn further_name(text: &str) -> Result<String, String> {
+pub(super) fn further_name(text: &str) -> Result<String, String> {
     if !text.contains('*') {
         return host(text);
     }
-    let hosts = vec!["localhost".into(), text.into()];
-    let checked =
-        Applicant { public_key: String::new(), address: "localhost:1".into(), hosts }.check();
+    let checked = check_hosts("localhost:1", &["localhost".into(), text.into()]);
     checked.map(|()| text.into()).map_err(|_| "a wildcard has the form *.example.com".into())
 }
 
-fn with_port(host: &str, port: u16) -> String {
+pub(super) fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
@@ -100,9 +99,10 @@ impl Host {
         let input = if directory::is_complete(path) {
             directory::check_data(path)?;
             say(&format!(
-                "{} holds a node already, so the other options are ignored",
+                "{} holds a node already, so options other than its address and names are ignored",
                 path.display()
             ));
+            Changes::of_host(self.advertise.clone(), self.also_named.clone()).apply(path)?;
             None
         } else {
             package.as_ref().map(Package::check_unused).transpose()?;

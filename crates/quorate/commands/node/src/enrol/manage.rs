@@ -10,15 +10,13 @@ use quorate_cli::{target, terminal};
 use quorate_server::unix_ms;
 use serde_json::{Value, json};
 
-use super::directory::ADMIN;
-use super::host::DEFAULT_DIRECTORY;
-use super::{duration, package, read};
+use super::{duration, read};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Args)]
 struct Voter {
-    /// Admin address of a voter [default: one of --cluster, or of the folder that `init` has left]
+    /// Admin address of a voter [default: one of --cluster, or this host's]
     #[arg(long, value_name = "HOST:PORT", global = true)]
     admin: Option<String>,
 
@@ -27,16 +25,8 @@ struct Voter {
     json: bool,
 }
 
-/// The first administrator's folder, if it is in its usual place.
-fn own_folder() -> Option<String> {
-    let folders = [DEFAULT_DIRECTORY, package::DIRECTORY].map(|it| format!("{it}/{ADMIN}"));
-    folders.into_iter().find(|folder| Path::new(folder).is_dir())
-}
-
 impl Voter {
     fn ask(&self, what: &str, request: &str, body: Option<Value>) -> Result<Value, Failure> {
-        // This has no effect if a cluster has been named.
-        target::select(own_folder().filter(|_| self.admin.is_none()));
         let address = Address::resolve(&target::one_admin(self.admin.as_deref())?)?;
         let body = body.map(|it| it.to_string()).unwrap_or_default();
         let answer = admin::send(address, request, body.as_bytes(), TIMEOUT);
@@ -148,7 +138,8 @@ impl OwnCa {
 #[derive(Args)]
 #[command(after_help = "Example:
   quorate authority rotate     new certificates come from a new authority; the old ones keep working
-  quorate authority retire     once every user has a new folder")]
+  quorate authority retire     once every user has a new certificate
+  quorate authority abandon    instead, lets the old authority sign again")]
 pub struct Authority {
     #[command(subcommand)]
     step: Step,
@@ -163,6 +154,8 @@ enum Step {
     Show,
     /// Create a new authority. The nodes renew their certificates, and nobody is locked out
     Rotate(OwnCa),
+    /// Take back a rotation that has not been retired. Nobody is locked out
+    Abandon,
     /// Stop trusting the former authority, and what it has signed
     Retire {
         /// Do so even if that locks out nodes or users
@@ -184,8 +177,8 @@ impl Authority {
             Step::Rotate(own) => {
                 let body = Some(json!({ "own": own.read()? }));
                 let answer = voter.ask("replace the authority", "POST /authority/rotate", body)?;
-                let next = "A new authority signs from now on. Give each user a new folder with \
-                            `quorate user rotate`, and then run `quorate authority retire`.";
+                let next = "A new authority signs from now on. Give each user a new certificate with \
+                            `quorate user renew`, and then run `quorate authority retire`.";
                 print(voter.json, &answer, next);
                 if let Some(key) = own.key_file() {
                     say(&format!(
@@ -194,6 +187,10 @@ impl Authority {
                         key.display()
                     ));
                 }
+            }
+            Step::Abandon => {
+                let answer = voter.ask("abandon the rotation", "POST /authority/abandon", None)?;
+                print(voter.json, &answer, "The former authority signs again.");
             }
             Step::Retire { force } => {
                 let body = Some(json!({ "force": force }));

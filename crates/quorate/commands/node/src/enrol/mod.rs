@@ -1,14 +1,16 @@
-//! `quorate init`, `join`, `invite` and `authority`: a cluster that sets itself up.
+//! `quorate init`, `join`, `invite`, `authority` and `address`: a cluster that sets itself up.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `init`, `join` | create a node, and run it |
+//! | `address` | changes a node's address and names |
 //! | `host` | their common options: the node's address, and how it is started |
 //! | `directory` | the node's directory, which is complete once it has a configuration |
 //! | `package` | the Debian package's user and systemd unit |
 //! | `administrator` | the first user's folder |
 //! | `manage` | tokens and the authority of a running cluster |
 
+mod address;
 mod administrator;
 mod directory;
 mod host;
@@ -23,6 +25,7 @@ use std::time::Duration;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_management::enrolment::Token;
 
+pub use address::Address;
 pub use init::Init;
 pub use join::Join;
 pub use manage::{Authority, Invite};

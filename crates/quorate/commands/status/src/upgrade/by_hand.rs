@@ -1,65 +1,30 @@
-//! `quorate upgrade`: restarts the nodes one by one, each when the cluster can spare it.
+//! Restarts the nodes from here. The controller cannot do that below its level, because any member
+//! may run a build without one.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
-use quorate_cli::nodes::Nodes;
-use quorate_cli::target;
-use quorate_server::{NodeStatus, ServicesStatus, host_of};
+use quorate_cli::failure::{Failure, Kind, say};
+use quorate_management::roles::Restarter;
+use quorate_server::NodeStatus;
 
+use super::{POLL, STOPPED, Survey, Upgrade, hold, run_command, tell_back};
 use crate::status::{obstacle, rows_of};
 
-type Survey = target::Survey<ServicesStatus>;
-
-const POLL: Duration = Duration::from_millis(500);
 /// The cluster must be whole in this many polls in a row. The nodes need a moment to report what a
 /// restarted node has missed.
 const CALM_POLLS: usize = 3;
 /// With fewer voters, a restart leaves no majority.
 const VOTERS_MIN: usize = 3;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// Restart the nodes one by one, to load a new binary or new settings
-#[derive(Args)]
-#[command(after_help = "Examples:
-  quorate upgrade                     each node starts the binary that is installed on its host
-  quorate upgrade --run 'ssh \"$QUORATE_NODE_HOST\" sudo apt install -y ./quorate.deb'
-  quorate upgrade --only 4,5
-
-Before each restart, the command waits until `quorate status --strict` would succeed. It stops at the
-first node that does not come back, and is safe to repeat.")]
-pub struct Upgrade {
-    #[command(flatten)]
-    nodes: Nodes,
-
-    /// Restart each node with this shell command, which gets QUORATE_NODE_ID and QUORATE_NODE_HOST
-    #[arg(long, value_name = "COMMAND")]
-    run: Option<String>,
-
-    /// Restart only these nodes
-    #[arg(long, value_name = "ID", value_delimiter = ',')]
-    only: Vec<u64>,
-
-    /// Give up if a node or its data is not back after this many seconds
-    #[arg(long, value_name = "S", default_value_t = 600)]
-    timeout: u64,
-
-    /// Go on although the cluster has fewer than three voters, so that each restart is an outage
-    #[arg(long)]
-    allow_downtime: bool,
-}
 
 impl Upgrade {
-    /// Runs the command.
-    pub fn run(self) -> Result<Done, Failure> {
-        let first = Survey::take(&self.nodes.addresses()?)?;
-        let (admins, order) = (first.admins(), order(&first, &self.only)?);
-        self.check(&first, &order)?;
+    /// `is_held` says whether the level is held already, if --hold asks for that.
+    pub(super) fn by_hand(&self, first: &Survey, mut is_held: bool) -> Result<(), Failure> {
+        let order = order(first, &self.only)?;
+        self.check(first, &order)?;
         let cluster = first.nodes().next().map(|node| node.cluster.clone()).unwrap_or_default();
-        let watch = Watch { admins, cluster, timeout: Duration::from_secs(self.timeout) };
+        let timeout = Duration::from_secs(self.timeout);
+        let watch = Watch { admins: first.admins(), cluster, timeout };
         let mut survey = watch.until_whole("begin the upgrade", None)?;
         for &id in &order {
             let what = format!("restart n{id}");
@@ -71,6 +36,9 @@ impl Upgrade {
                     "run the command again",
                 )
             })?;
+            if self.hold && !is_held {
+                hold::before_restart(&survey, id)?;
+            }
             say(&format!("restarting n{id}"));
             match &self.run {
                 Some(command) => run_command(command, &survey, id, &what)?,
@@ -78,36 +46,47 @@ impl Upgrade {
             }
             let restarted = Some((id, before.unix_ms));
             survey = watch.until_whole(&format!("go on after n{id}"), restarted)?;
-            let version = survey.nodes().find(|node| node.id == id).map_or("", |it| &it.version);
-            tell(&format!("n{id} is back, with version {version}"));
+            tell_back(&survey, id);
+            if self.hold && !is_held {
+                is_held = hold::set(&survey)?;
+            }
         }
-        Ok(Done::Yes)
+        if self.hold && !is_held { Err(hold::unsupported()) } else { Ok(()) }
     }
 
     /// Refuses an upgrade that would cause an outage, or that could not be finished.
     fn check(&self, survey: &Survey, order: &[u64]) -> Result<(), Failure> {
-        let refuse =
-            |cause, help| Err(Failure::new(Kind::Refused, "begin the upgrade", cause, help));
-        let voters = || survey.cluster.members.iter().filter(|(_, member)| member.votes);
-        let stops_voter = voters().any(|(id, _)| order.contains(id));
-        if stops_voter && voters().count() < VOTERS_MIN && !self.allow_downtime {
-            let cause = "with fewer than three voters, the cluster is down during each restart";
-            return refuse(cause.to_owned(), "pass --allow-downtime to accept that");
-        }
+        check_downtime(survey, order, self.allow_downtime)?;
         match order.iter().find(|id| self.run.is_none() && survey.admin_of(**id).is_none()) {
             Some(id) => {
-                refuse(format!("the admin port of n{id} cannot be reached from here"), USE_RUN)
+                let cause = format!("the admin port of n{id} cannot be reached from here");
+                Err(Failure::new(Kind::Refused, "begin the upgrade", cause, USE_RUN))
             }
             None => Ok(()),
         }
     }
 }
 
+pub(super) fn check_downtime(
+    survey: &Survey,
+    order: &[u64],
+    is_allowed: bool,
+) -> Result<(), Failure> {
+    let voters = || survey.cluster.members.iter().filter(|(_, member)| member.votes);
+    let stops_voter = voters().any(|(id, _)| order.contains(id));
+    if stops_voter && voters().count() < VOTERS_MIN && !is_allowed {
+        let cause = "with fewer than three voters, the cluster is down during each restart";
+        let help = "pass --allow-downtime to accept that";
+        return Err(Failure::new(Kind::Refused, "begin the upgrade", cause, help));
+    }
+    Ok(())
+}
+
 const USE_RUN: &str = "restart the nodes with a command of your own, with --run";
 
 /// The nodes in the order of their restarts. Workers come first, because the members take up a new
 /// build's formats as soon as all members have it. Leaders come last, which saves elections.
-fn order(survey: &Survey, only: &[u64]) -> Result<Vec<u64>, Failure> {
+pub(super) fn order(survey: &Survey, only: &[u64]) -> Result<Vec<u64>, Failure> {
     let groups_led = |id: &u64| {
         let groups = survey.nodes().filter(|node| node.id == *id).flat_map(|node| &node.groups);
         groups.filter(|group| group.role == "leader").count()
@@ -127,29 +106,13 @@ fn ask_to_restart(survey: &Survey, id: u64, what: &str) -> Result<(), Failure> {
     let failed = |kind, cause: String| Failure::new(kind, what, cause, USE_RUN);
     let admin = survey.admin_of(id);
     let admin = admin.ok_or_else(|| failed(Kind::Unreachable, "it has no admin port".into()))?;
-    let answer = admin::request(admin.clone(), &format!("POST /restart/{id}"), REQUEST_TIMEOUT)
+    let answer = admin::request(admin.clone(), &format!("POST /restart/{id}"), Restarter::TIMEOUT)
         .and_then(|answer| Ok((answer.status, answer.text()?)));
     match answer.map_err(|error| failed(Kind::Unknown, format!("{admin}: {error}")))? {
         (200, _) => Ok(()),
         (404, _) => Err(failed(Kind::Refused, "its build cannot restart itself".into())),
-        (_, body) => Err(failed(Kind::Refused, text_of(&body, "error"))),
+        (_, body) => Err(Failure::new(Kind::Refused, what, text_of(&body, "error"), STOPPED)),
     }
-}
-
-fn run_command(command: &str, survey: &Survey, id: u64, what: &str) -> Result<(), Failure> {
-    let member = survey.cluster.members.get(&id).map(|member| &*member.address);
-    let address = member.or(survey.cluster.workers.get(&id).map(|worker| &*worker.address));
-    let ended = Command::new("sh")
-        .args(["-c", command])
-        .env("QUORATE_NODE_ID", id.to_string())
-        .env("QUORATE_NODE_HOST", host_of(address.unwrap_or_default()))
-        .status();
-    let cause = match ended {
-        Ok(status) if status.success() => return Ok(()),
-        Ok(status) => format!("the command of --run ended with {status}"),
-        Err(error) => format!("sh: {error}"),
-    };
-    Err(Failure::new(Kind::Unknown, what, cause, "check the node with `quorate status`"))
 }
 
 /// Polls a cluster through whichever member is up.
@@ -170,8 +133,7 @@ impl Watch {
                 Ok(survey) if calm + 1 == CALM_POLLS => return Ok(survey),
                 Ok(_) => calm += 1,
                 Err(cause) if began.elapsed() >= self.timeout => {
-                    let help = "no further node was stopped; fix that, and run the command again";
-                    return Err(Failure::new(Kind::Refused, what, cause, help));
+                    return Err(Failure::new(Kind::Refused, what, cause, STOPPED));
                 }
                 Err(cause) => {
                     if cause != told {

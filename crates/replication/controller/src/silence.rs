@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{NodeId, Time};
-
-use crate::list::Roster;
+use quorate_roster::Roster;
 
 /// When each silent member was first found to be silent. Every voter measures this, so a change of
 /// leader does not restart the wait.

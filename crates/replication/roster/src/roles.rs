@@ -11,23 +11,11 @@
 //!
 //! A node that becomes a worker discards its log and takes a new Raft incarnation. It does that only
 //! once no group counts its vote ([`Placement::releases`]).
-//!
-//! | file | what it does |
-//! | --- | --- |
-//! | here | the changes of roles, and when a member may become a worker |
-//! | `silence` | measures how long the other members have been silent |
-//! | `replacer` | the decisions of the system group's leader |
-
-mod replacer;
-mod silence;
 
 use quorate_contracts::{Incarnation, LogIndex, NodeId, wire_format};
 
 use crate::list::{List, Member, Roster};
 use crate::placement::{Placement, Role, Table};
-
-pub use replacer::{Policy, Replacer, Report, Survey};
-pub use silence::Silences;
 
 /// A worker on its way to becoming a voter. It is a learner in the meantime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,6 +113,11 @@ impl Promotion {
 }
 
 impl Placement {
+    /// Says why the system group would refuse a change of roles, if it would.
+    pub fn check(&self, change: RoleChange) -> Result<(), &'static str> {
+        change.apply(LogIndex(0), &mut self.roster.members.clone(), &mut Table::clone(&self.table))
+    }
+
     /// Whether a former member may discard its log and become a worker. `is_through` says whether
     /// this node has seen every group commit its roster. Until then, a group may need the former
     /// member's vote.

@@ -1,0 +1,128 @@
+//! States the wish for a rolling restart, and shows its progress. The restart goes on without this
+//! command, unless `--run` makes the command restart each node.
+
+use std::time::{Duration, Instant};
+
+use quorate_cli::admin::Address;
+use quorate_cli::failure::{Failure, Kind, say};
+use quorate_management::roles::{End, RestartProgress, Wish};
+use serde_json::{Value, json};
+
+use super::by_hand::{check_downtime, order};
+use super::{POLL, STOPPED, Survey, Upgrade, request, run_command, tell_back};
+
+const WHAT: &str = "restart the nodes";
+/// The leader stops a restart that has stalled. The command waits this much longer for that.
+const GRACE: Duration = Duration::from_secs(15);
+
+/// What has been shown.
+#[derive(Default)]
+struct Shown {
+    done: usize,
+    restarting: Option<u64>,
+    waits_for: Option<String>,
+}
+
+impl Upgrade {
+    pub(super) fn by_controller(&self, first: &Survey) -> Result<(), Failure> {
+        check_downtime(first, &order(first, &self.only)?, self.allow_downtime)?;
+        let wish = Wish {
+            only: self.only.iter().copied().collect(),
+            timeout_s: self.timeout,
+            allow_downtime: self.allow_downtime,
+            by_command: self.run.is_some(),
+        };
+        let begun: Value = request(&first.via, "POST /restarts", &json!(wish).to_string(), WHAT)?;
+        let id = begun["id"].as_u64().unwrap_or_default();
+        let admins = first.admins();
+        let mut shown = Shown::default();
+        let mut changed_at = Instant::now();
+        loop {
+            let progress = progress_of(&admins, id);
+            let waits_for = match &progress {
+                Ok(progress) => progress.waits_for.clone(),
+                Err(cause) => Some(cause.clone()),
+            };
+            if let Some(restart) = progress.ok().and_then(|progress| progress.restart) {
+                if restart.id != id {
+                    let cause = "another restart has begun since this one has ended";
+                    return Err(Failure::new(Kind::Unknown, WHAT, cause, "see `quorate status`"));
+                }
+                for &node in restart.done.iter().skip(shown.done) {
+                    shown.restart(node);
+                    tell_back(Survey::take(&admins).as_ref().unwrap_or(first), node);
+                    shown.done += 1;
+                    changed_at = Instant::now();
+                }
+                match restart.end {
+                    Some(End::Done) => return Ok(()),
+                    Some(End::Stopped(cause)) => {
+                        return Err(Failure::new(Kind::Refused, WHAT, cause, STOPPED));
+                    }
+                    None => {}
+                }
+                let turn =
+                    restart.turn.filter(|turn| turn.is_granted && shown.is_new(&restart.done));
+                if let Some(turn) = turn.filter(|turn| shown.restart(turn.node)) {
+                    self.restart_by_command(first, &admins, turn.node)?;
+                    changed_at = Instant::now();
+                }
+            }
+            if let Some(cause) = waits_for.filter(|it| shown.waits_for.as_ref() != Some(it)) {
+                say(&format!("  waiting: {cause}"));
+                shown.waits_for = Some(cause);
+            }
+            if changed_at.elapsed() >= Duration::from_secs(self.timeout).saturating_add(GRACE) {
+                let help = "the restarts may go on; `quorate restart --cancel` stops them";
+                let cause = shown.waits_for.unwrap_or_else(|| "no leader acts".into());
+                return Err(Failure::new(Kind::Unknown, WHAT, cause, help));
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+
+    fn restart_by_command(
+        &self,
+        survey: &Survey,
+        admins: &[Address],
+        node: u64,
+    ) -> Result<(), Failure> {
+        let Some(command) = &self.run else { return Ok(()) };
+        run_command(command, survey, node, &format!("restart n{node}")).inspect_err(|_| {
+            admins
+                .iter()
+                .find(|admin| request::<Value>(admin, "DELETE /restarts", "", WHAT).is_ok());
+        })
+    }
+}
+
+impl Shown {
+    /// Says that a node restarts. Returns false if that has been said.
+    fn restart(&mut self, node: u64) -> bool {
+        let is_new = self.restarting.replace(node) != Some(node);
+        if is_new {
+            say(&format!("restarting n{node}"));
+        }
+        is_new
+    }
+
+    /// Whether a record is not from a member that lags.
+    fn is_new(&self, done: &[u64]) -> bool {
+        done.len() == self.done
+    }
+}
+
+/// Asks the members in turn, until one knows this restart or a later one.
+fn progress_of(admins: &[Address], id: u64) -> Result<RestartProgress, String> {
+    let mut cause = "no node knows the restart yet".to_owned();
+    for admin in admins {
+        match request::<RestartProgress>(admin, "GET /restarts", "", WHAT) {
+            Ok(progress) if progress.restart.as_ref().is_some_and(|it| it.id >= id) => {
+                return Ok(progress);
+            }
+            Ok(_) => {}
+            Err(failure) => failure.cause().clone_into(&mut cause),
+        }
+    }
+    Err(cause)
+}

@@ -1,0 +1,142 @@
+//! Decides when a draining node can go, and keeps Raft leadership away from it. The services move
+//! their own data and work.
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{LogIndex, NodeId};
+use quorate_roster::{Change, Edit, Placement, Role, TableEdit};
+use serde::{Deserialize, Serialize};
+
+use crate::Refusal;
+
+/// How many things of each kind are left, or `None` where that is not known at the moment.
+pub type Counts = BTreeMap<String, Option<u64>>;
+
+/// What one voter knows about a node.
+#[derive(Serialize, Deserialize)]
+pub struct Holdings {
+    /// Whether the voter is connected to it.
+    pub is_up: bool,
+    /// Whether the voter knows that it is draining.
+    pub is_draining: bool,
+    /// What it holds.
+    pub counts: Counts,
+}
+
+/// The state of a node's drain.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DrainProgress {
+    /// The node's id.
+    pub node: u64,
+    /// `voter`, `learner` or `worker`.
+    pub role: String,
+    /// Whether a voter is connected to the node.
+    pub up: bool,
+    /// Whether the node is being drained.
+    pub draining: bool,
+    /// What the node still holds. A count is `None` while it is not known.
+    pub holdings: Counts,
+    /// Whether the node is draining and holds nothing.
+    pub drained: bool,
+    /// The number of other nodes that are not draining.
+    pub other_nodes: usize,
+    /// Why the drain cannot finish without the operator, if that is known.
+    pub obstacle: Option<String>,
+}
+
+impl DrainProgress {
+    /// Lists what is left, as in `12 chunks, an unknown number of guests`.
+    pub fn left(&self) -> String {
+        let words = |(what, count): (&String, &Option<u64>)| match count {
+            Some(0) => None,
+            Some(count) => Some(format!("{what}: {count}")),
+            None => Some(format!("{what}: not known")),
+        };
+        let left: Vec<String> = self.holdings.iter().filter_map(words).collect();
+        if left.is_empty() { "nothing".into() } else { left.join(", ") }
+    }
+
+    /// Combines the voters' answers. Often only a group's leader knows a count, and a follower's
+    /// may be out of date, so the highest one wins.
+    pub fn new(placement: &Placement, node: NodeId, role: Role, answers: Vec<Holdings>) -> Self {
+        let (up, draining) = (answers.iter().any(|it| it.is_up), placement.is_draining(node));
+        let is_quorum = answers.len() > placement.roster.voters().len() / 2;
+        let is_settled = is_quorum && answers.iter().all(|it| it.is_draining);
+        let mut holdings = Counts::new();
+        for (what, count) in answers.into_iter().flat_map(|it| it.counts) {
+            let known = holdings.entry(what).or_default();
+            *known = count.max(*known);
+        }
+        let may_take = |id: &NodeId| *id != node && !placement.is_draining(*id);
+        let must_lead = role == Role::Voter && !placement.roster.voters().iter().any(may_take);
+        let obstacle = "no other voter can lead, because there is none or all are draining; \
+                        promote a worker with `quorate member promote`";
+        Self {
+            node: node.0,
+            role: role.name().into(),
+            up,
+            draining,
+            drained: draining && is_settled && holdings.values().all(|count| *count == Some(0)),
+            holdings,
+            other_nodes: placement.table.nodes.keys().filter(|id| may_take(id)).count(),
+            obstacle: (draining && must_lead).then(|| obstacle.into()),
+        }
+    }
+
+    /// Decides about an operator's wish to remove the node, which must be a worker.
+    pub fn removal(&self, force: bool) -> Result<Change, Refusal> {
+        if self.role == Role::Worker.name() && self.up && !self.drained && !force {
+            let state = if self.draining { "is still draining" } else { "is not drained" };
+            return Err(Refusal::Refused(format!("it runs and {state}; it holds {}", self.left())));
+        }
+        Ok(Change { from: None, edit: Edit::Table(TableEdit::RemoveWorker(NodeId(self.node))) })
+    }
+}
+
+/// The voter to which a draining leader hands a group. `followers` are the group's connected voters,
+/// with the ends of their logs. The leader still stands for election, because it may be the only
+/// voter that can win.
+pub fn successor(
+    placement: &Placement,
+    leader: NodeId,
+    followers: impl Iterator<Item = (NodeId, LogIndex)>,
+) -> Option<NodeId> {
+    let fit =
+        followers.filter(|(id, _)| placement.is_draining(leader) && !placement.is_draining(*id));
+    fit.max_by_key(|(_, matched)| *matched).map(|(id, _)| id)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_roster::{Member, NodeRow, Roster, Table};
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_drained_once_a_majority_knows_that_nothing_is_left() {
+        let voter = |id| (NodeId(id), Member { votes: true, ..Member::default() });
+        let roster = Roster { members: (1..=3).map(voter).collect(), ..Roster::default() };
+        let mut table = Table::default();
+        table.nodes.insert(NodeId(4), NodeRow { is_draining: true, ..NodeRow::default() });
+        let placement = Placement { roster, table: Arc::new(table) };
+        for (answers, left, drained) in [
+            (&[(true, Some(0)), (true, None)][..], "nothing", true),
+            (&[(true, Some(0)), (true, Some(2))], "chunks: 2", false),
+            (&[(true, None), (true, None)], "chunks: not known", false),
+            (&[(false, Some(0)), (true, None)], "nothing", false),
+            (&[(true, Some(0))], "nothing", false),
+        ] {
+            let answer = |&(is_draining, count): &(bool, Option<u64>)| Holdings {
+                is_up: true,
+                is_draining,
+                counts: [("chunks".into(), count)].into(),
+            };
+            let all = answers.iter().map(answer).collect();
+            let found = DrainProgress::new(&placement, NodeId(4), Role::Worker, all);
+            assert_eq!((&*found.left(), found.drained), (left, drained), "{answers:?}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Each voter keeps an administrator for its host, with a folder in the node's directory. Whoever
+//! can read that directory has the authority's keys anyway, and so no host is the only way in.
+
+use quorate_roster::{Change, Edit, RecordEdit, Records, Role, Section};
+use quorate_users::{ADMIN, Credential, User, host_user_name};
+
+use crate::View;
+use crate::stored::{put, read, users};
+
+/// How long a host's certificate lasts. It is renewed after half of that time.
+pub const LIFETIME_S: u64 = 90 * 86_400;
+/// The number of users that one entry removes.
+const REMOVALS_MAX: usize = 32;
+
+fn own_user(view: View<'_>) -> Option<User> {
+    read(view.records, Section::USERS, &host_user_name(view.node))
+}
+
+/// Whether the viewing node must issue a credential. `held` is the id of the one in its folder, and
+/// `issuer` the CA that signs.
+pub fn needs_credential(view: View<'_>, held: Option<&str>, issuer: &str) -> bool {
+    let is_fresh = |credential: &Credential| {
+        let left_s = credential.expires_unix_s.saturating_sub(view.unix_s);
+        Some(&*credential.id) == held
+            && credential.issuer == issuer
+            && (LIFETIME_S / 2..LIFETIME_S + 3_600).contains(&left_s)
+    };
+    view.placement.role(view.node) == Some(Role::Voter)
+        && !own_user(view).is_some_and(|user| user.credentials.iter().any(is_fresh))
+}
+
+/// The change that makes a new credential valid. The one in the folder stays valid, since the node
+/// may stop before it has written the new one. `number` is for a user that does not exist yet.
+pub fn add_credential(view: View<'_>, held: Option<&str>, new: Credential, number: u32) -> Change {
+    let name = host_user_name(view.node);
+    let grants = [ADMIN.into()].into();
+    let mut user = own_user(view).unwrap_or(User { name, number, grants, credentials: Vec::new() });
+    user.credentials.retain(|credential| Some(&*credential.id) == held);
+    user.credentials.push(new);
+    view.store(put(view.records, Section::USERS, &user.name, &user))
+}
+
+/// The change that removes the administrators of hosts that do not vote, if there are any.
+pub(crate) fn remove_former(view: View<'_>) -> Option<Change> {
+    let is_former = |user: &User| {
+        user.host().is_some_and(|node| view.placement.role(node) != Some(Role::Voter))
+    };
+    let edits = removals(view.records, is_former);
+    (!edits.is_empty()).then(|| view.change(Edit::Records(edits)))
+}
+
+fn removals(records: &Records, is_removed: impl Fn(&User) -> bool) -> Vec<RecordEdit> {
+    let removed = users(records).filter(is_removed).take(REMOVALS_MAX);
+    removed.map(|user| records.delete(Section::USERS, &user.name)).collect()
+}

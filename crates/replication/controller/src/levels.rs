@@ -1,0 +1,85 @@
+//! Raises the cluster's level once every member has a newer build, unless an operator holds it.
+//!
+//! The level and the hold share one record, so a hold is either in time or tells the new level.
+
+use quorate_contracts::NodeId;
+use quorate_roster::{Change, Records, Section};
+use serde::{Deserialize, Serialize};
+
+use crate::Refusal::{NotYet, Refused};
+use crate::stored::{put, read};
+use crate::survey::names;
+use crate::{Refusal, Survey, View};
+
+const KEY: &str = "level";
+
+/// The record of the level.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Level {
+    /// The level that the cluster has at least.
+    pub level: u32,
+    /// Whether it stays there until an operator finishes the upgrade.
+    pub is_held: bool,
+}
+
+impl Level {
+    /// Reads the record. A cluster that has never been upgraded may have none.
+    pub fn stored(records: &Records) -> Self {
+        read(records, Section::CONTROLLER, KEY).unwrap_or_default()
+    }
+
+    /// The level as a node knows it.
+    pub fn of(view: View<'_>) -> Self {
+        let stored = Self::stored(view.records);
+        Self { level: stored.level.max(view.level), ..stored }
+    }
+
+    /// The change that stores it.
+    pub fn store(self, view: View<'_>) -> Change {
+        view.store(put(view.records, Section::CONTROLLER, KEY, &self))
+    }
+}
+
+/// The level with a hold.
+pub fn hold(view: View<'_>) -> Level {
+    Level { is_held: true, ..Level::of(view) }
+}
+
+/// The level without a hold. Refused while a node has an older build than another.
+pub fn finish(survey: Survey<'_>) -> Result<Level, Refusal> {
+    let level = offered(survey)?;
+    let newest = survey.reports.values().map(|it| it.build_level).max().unwrap_or(level);
+    let older = survey.reports.iter().filter(|(_, report)| report.build_level < newest);
+    let older: Vec<NodeId> = older.map(|(node, _)| *node).collect();
+    if !older.is_empty() {
+        return Err(Refused(format!("these nodes run an older build: {}", names(&older))));
+    }
+    Ok(Level { level: level.max(Level::of(survey.view).level), is_held: false })
+}
+
+/// Whether the cluster may be ready for the level of a build.
+pub(crate) fn may_rise(view: View<'_>, build_level: u32) -> bool {
+    let present = Level::of(view);
+    !present.is_held && present.level < build_level
+}
+
+/// The higher level that all members understand, if there is one.
+pub(crate) fn raised(survey: Survey<'_>) -> Option<Level> {
+    let level = offered(survey).ok()?;
+    may_rise(survey.view, level).then_some(Level { level, is_held: false })
+}
+
+/// The level that all members understand.
+fn offered(survey: Survey<'_>) -> Result<u32, Refusal> {
+    let mut level = u32::MAX;
+    for member in survey.view.placement.roster.members.keys() {
+        let Some(report) = survey.reports.get(member) else {
+            return Err(Refused(format!("{member} does not answer")));
+        };
+        if report.holds_level {
+            return Err(NotYet(format!("{member} has not passed its hold to the cluster yet")));
+        }
+        level = level.min(report.build_level);
+    }
+    Ok(level)
+}

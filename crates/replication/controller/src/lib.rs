@@ -1,0 +1,50 @@
+//! Decides how a cluster is managed. The wanted state is in the system group: the roster, the
+//! placement table and the records. Nodes describe their actual state in [`Report`]s.
+//!
+//! ```text
+//!  a command ──wish──▶ any voter ──▶ system group ──▶ View ──▶ Controller, on the leader ──▶ Step
+//!                                         ▲                         ▲ Reports                 │
+//!                                         └─────────────────────────┴─────── nodes ◀──────────┘
+//! ```
+//!
+//! A node and the simulator run the same functions. They only gather reports, sign, and propose.
+//!
+//! 1. Any view may be out of date. So each change names the versions that it was derived from, and
+//!    the system group refuses it if they have changed.
+//! 2. An operation's progress is replicated. A new leader needs nothing from the old one.
+//! 3. Operations that lower redundancy run one at a time, and each step passes [`guard::may_lose`].
+//!
+//! | file | what it decides |
+//! | --- | --- |
+//! | `survey` | nothing: it holds the inputs |
+//! | `controller` | which nodes the leader asks, and its next steps |
+//! | `guard` | whether it is safe to lose a node |
+//! | `operation`, `restarts` | demotions and rolling restarts |
+//! | `joining/` | who may join, under which id and in which role |
+//! | `replacer`, `silence` | which worker becomes a voter, and when a voter is dead |
+//! | `draining` | when a node is drained, and who takes over its leaderships |
+//! | `addresses` | a node's change of address or names |
+//! | `rotation` | when the former certificate authority can be retired |
+//! | `levels` | when the cluster takes up a new build's formats |
+//! | `hosts` | the administrator that each voter keeps for its host |
+//! | `stored` | nothing: it reads and writes records |
+
+pub mod addresses;
+mod controller;
+pub mod draining;
+pub mod guard;
+pub mod hosts;
+pub mod joining;
+pub mod levels;
+pub mod operation;
+mod replacer;
+pub mod restarts;
+pub mod rotation;
+mod silence;
+pub mod stored;
+mod survey;
+
+pub use controller::{Controller, Decision, Step};
+pub use replacer::Policy;
+pub use silence::Silences;
+pub use survey::{Refusal, Report, RosterReport, RunId, Sickness, Survey, View};

@@ -1,0 +1,224 @@
+//! Restarts nodes one by one.
+//!
+//! ```text
+//!  waiting ──guard──▶ chosen ──guard──▶ granted ──guard──▶ told to restart ──another run──▶ done
+//! ```
+//!
+//! Each of the first two arrows is a write on every member. A disk that hangs therefore shows before
+//! any node stops, also in a cluster that is otherwise idle.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Time};
+use quorate_roster::{Change, Role};
+use serde::{Deserialize, Serialize};
+
+use crate::Refusal::Refused;
+use crate::guard::{self, Loss, Obstacle};
+use crate::operation::Operation;
+use crate::{Decision, Refusal, RunId, Step, Survey, View};
+
+/// How long the cluster must have been whole. Nodes need a moment to notice what a restarted one
+/// has missed.
+const CALM: Duration = Duration::from_secs(1);
+
+/// What an operator asks for.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Wish {
+    /// The nodes to restart. Empty means all.
+    pub only: BTreeSet<u64>,
+    /// How long to wait for one node, or for the cluster to become whole.
+    pub timeout_s: u64,
+    /// Whether to restart the voters of a cluster that has fewer than three.
+    pub allow_downtime: bool,
+    /// Whether the operator's command restarts each node once its turn is granted.
+    pub by_command: bool,
+}
+
+/// A rolling restart.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Restart {
+    /// Tells it from earlier and later ones.
+    pub id: u64,
+    /// The cluster's id. A recovery ends the restart.
+    pub cluster: u64,
+    /// What was asked for.
+    pub wish: Wish,
+    /// The nodes that have not had their turn.
+    pub waiting: BTreeSet<u64>,
+    /// The node that may be down.
+    pub turn: Option<Turn>,
+    /// The nodes that are back, in order.
+    pub done: Vec<u64>,
+    /// How it has ended.
+    pub end: Option<End>,
+}
+
+/// One node's turn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Turn {
+    /// The node.
+    pub node: u64,
+    /// The run that must end.
+    pub run: RunId,
+    /// Whether the node may stop.
+    pub is_granted: bool,
+}
+
+/// How a rolling restart has ended.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum End {
+    /// All nodes are back, and the cluster is whole.
+    Done,
+    /// No further node is stopped, for this reason.
+    Stopped(String),
+}
+
+/// The present or the last rolling restart.
+pub fn last(view: View<'_>) -> Option<Restart> {
+    match Operation::last(view)? {
+        Operation::Restart(restart) => Some(restart),
+        Operation::Demote { .. } => None,
+    }
+}
+
+fn current(view: View<'_>) -> Option<Restart> {
+    Operation::current(view).and_then(|_| last(view))
+}
+
+/// Decides about a wish. Returns the restart's id, and no change if the same one is under way.
+pub fn begin(survey: Survey<'_>, wish: Wish) -> Result<(u64, Option<Change>), Refusal> {
+    let view = survey.view;
+    if let Some(same) = current(view).filter(|restart| restart.wish == wish) {
+        return Ok((same.id, None));
+    }
+    let mut waiting: BTreeSet<u64> = view.placement.addresses().keys().map(|it| it.0).collect();
+    if let Some(unknown) = wish.only.difference(&waiting).next() {
+        return Err(Refused(format!("the cluster has no node {unknown}")));
+    }
+    waiting.retain(|node| wish.only.is_empty() || wish.only.contains(node));
+    for node in &waiting {
+        guard::check_voters(survey, NodeId(*node), wish.allow_downtime)
+            .map_err(|obstacle| Refused(obstacle.to_string()))?;
+    }
+    let id = view.records.version();
+    let cluster = view.cluster.0;
+    let restart = Restart { id, cluster, wish, waiting, turn: None, done: Vec::new(), end: None };
+    Ok((id, Some(Operation::Restart(restart).begin(view)?)))
+}
+
+/// Ends the restart that is under way, if there is one.
+pub fn stop(view: View<'_>, cause: &str) -> Option<Change> {
+    let end = Some(End::Stopped(cause.to_owned()));
+    Some(Operation::Restart(Restart { end, ..current(view)? }).store(view))
+}
+
+/// Whether the viewing node follows an order to end this run. The order may be an old one.
+pub fn is_granted(view: View<'_>, run: RunId) -> bool {
+    let granted = Turn { node: view.node.0, run, is_granted: true };
+    current(view).is_some_and(|restart| restart.turn == Some(granted))
+}
+
+impl Restart {
+    /// What keeps the restart from its next step, if anything does.
+    pub fn obstacle(&self, survey: Survey<'_>) -> Option<String> {
+        let blocked = self.check(survey).err().map(|obstacle| obstacle.to_string());
+        let granted = self.turn.filter(|turn| turn.is_granted);
+        blocked.or(granted.map(|turn| format!("n{} has not restarted", turn.node)))
+    }
+
+    fn check(&self, survey: Survey<'_>) -> Result<(), Obstacle> {
+        let loss = Loss::Process { allow_downtime: self.wish.allow_downtime };
+        match self.turn.map(|turn| NodeId(turn.node)).or(self.next_node(survey)) {
+            Some(node) => guard::may_lose(survey, node, loss),
+            None => guard::is_whole(survey, None),
+        }
+    }
+
+    /// Workers come first, because the level rises as soon as all members have a new build. Leaders
+    /// come last, which saves elections. A sick node comes before all, since it blocks the others.
+    fn next_node(&self, survey: Survey<'_>) -> Option<NodeId> {
+        let placement = survey.view.placement;
+        let nodes = self.waiting.iter().map(|node| NodeId(*node));
+        nodes.filter(|node| placement.role(*node).is_some()).min_by_key(|node| {
+            let report = survey.reports.get(node);
+            let is_well = report.is_none_or(|it| it.sickness.is_none());
+            let is_member = placement.role(*node) != Some(Role::Worker);
+            (is_well, is_member, report.map(|it| it.leaderships))
+        })
+    }
+
+    /// The restart after the node that has the turn has come back, or has left the cluster.
+    fn after_turn(&self, survey: Survey<'_>) -> Option<Self> {
+        let turn = self.turn?;
+        let node = NodeId(turn.node);
+        let is_back = survey.reports.get(&node).is_some_and(|report| report.run != turn.run);
+        let mut next = Self { turn: None, ..self.clone() };
+        if is_back && turn.is_granted {
+            next.done.push(turn.node);
+        } else if is_back {
+            // It has restarted by itself, perhaps before its new program was installed.
+            next.waiting.insert(turn.node);
+        }
+        (is_back || survey.view.placement.role(node).is_none()).then_some(next)
+    }
+}
+
+/// The timers of the leader. A new leader starts them again.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pacer {
+    /// The state of the restart, and since when it has had it.
+    unchanged: Option<(Restart, Time)>,
+    whole_since: Option<Time>,
+}
+
+impl Pacer {
+    pub(crate) fn next(&mut self, now: Time, survey: Survey<'_>, restart: Restart) -> Option<Step> {
+        let since = self.unchanged.take().filter(|(known, _)| *known == restart);
+        let since = since.map_or(now, |(_, since)| since);
+        self.unchanged = Some((restart.clone(), since));
+        let is_safe = restart.check(survey).is_ok();
+        self.whole_since = is_safe.then(|| self.whole_since.unwrap_or(now));
+        let propose = |next: Restart, summary: String| {
+            let change = Operation::Restart(next).store(survey.view);
+            Some(Step::Propose(Decision { change, summary }))
+        };
+        if let Some(next) = restart.after_turn(survey) {
+            self.whole_since = None;
+            return propose(next, "a node's turn to restart is over".into());
+        }
+        if now.since(since).as_secs() >= restart.wish.timeout_s
+            && let Some(cause) = restart.obstacle(survey)
+        {
+            let summary = format!("stopped the rolling restart: {cause}");
+            return propose(Restart { end: Some(End::Stopped(cause)), ..restart }, summary);
+        }
+        let is_calm = now.since(self.whole_since?) >= CALM;
+        match (restart.turn, restart.next_node(survey)) {
+            (Some(turn), _) if !turn.is_granted => {
+                let summary = format!("n{} may restart", turn.node);
+                propose(
+                    Restart { turn: Some(Turn { is_granted: true, ..turn }), ..restart },
+                    summary,
+                )
+            }
+            (Some(_), _) if restart.wish.by_command => None,
+            (Some(turn), _) => Some(Step::Restart { node: NodeId(turn.node), run: turn.run }),
+            (None, _) if !is_calm => None,
+            (None, Some(node)) => {
+                let run = survey.reports.get(&node)?.run;
+                let turn = Some(Turn { node: node.0, run, is_granted: false });
+                let mut next = Restart { turn, ..restart };
+                next.waiting.remove(&node.0);
+                propose(next, format!("{node} restarts next"))
+            }
+            (None, None) => {
+                let summary = "the rolling restart is done".into();
+                propose(Restart { end: Some(End::Done), ..restart }, summary)
+            }
+        }
+    }
+}

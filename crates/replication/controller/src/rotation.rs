@@ -1,0 +1,51 @@
+//! Guards the last step of replacing the certificate authority. Until then, the old and the new
+//! CAs are trusted together, so the replacement can also be abandoned.
+
+use quorate_contracts::NodeId;
+use quorate_roster::RecordEdit;
+use quorate_users::User;
+
+use crate::Refusal::Refused;
+use crate::joining::{self, Enrolled};
+use crate::stored::users;
+use crate::survey::names;
+use crate::{Refusal, Survey};
+
+/// The CAs that sign.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Issuers {
+    /// For the member port, as in a node's report.
+    pub members: String,
+    /// For the client ports, as in a user's credential.
+    pub clients: String,
+}
+
+/// Checks that no node and no user needs the former CAs. Returns an edit to commit with the
+/// retirement. It fails if a node has joined meanwhile, and so does a join that is still under way.
+pub fn may_retire(survey: Survey<'_>, issuers: &Issuers) -> Result<RecordEdit, Refusal> {
+    let view = survey.view;
+    let mut nodes: Vec<NodeId> = view.placement.addresses().into_keys().collect();
+    let is_awaited = |node: NodeId, enrolled: &Enrolled| {
+        enrolled.pending.is_some() && view.placement.role(node).is_none()
+    };
+    let awaited = Enrolled::all(view.records).filter(|(node, it)| is_awaited(*node, it));
+    nodes.extend(awaited.map(|(node, _)| node));
+    nodes.retain(|node| survey.reports.get(node).is_none_or(|it| it.issuer != issuers.members));
+    if !nodes.is_empty() {
+        let nodes = names(&nodes);
+        return Err(Refused(format!("these nodes are down or have not renewed yet: {nodes}")));
+    }
+    let stale = users(view.records).filter(|user| needs_former(user, &issuers.clients));
+    let stale: Vec<String> = stale.map(|user| user.name).collect();
+    if !stale.is_empty() {
+        let stale = stale.join(", ");
+        return Err(Refused(format!("these users still need `quorate user renew`: {stale}")));
+    }
+    Ok(joining::fence(view.records))
+}
+
+/// A host keeps its previous credential only for the commands that are running.
+fn needs_former(user: &User, issuer: &str) -> bool {
+    let in_use = if user.host().is_some() { 1 } else { usize::MAX };
+    user.credentials.iter().rev().take(in_use).any(|credential| credential.issuer != issuer)
+}

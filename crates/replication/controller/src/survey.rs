@@ -1,0 +1,152 @@
+//! What a decision is based on: one node's copy of the system group, and the nodes' reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::{ClusterId, NodeId, wire_format};
+use quorate_roster::{Change, Edit, Placement, RecordEdit, Records, RosterVersion};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// What one node knows about the cluster. It may be out of date.
+#[derive(Clone, Copy, Debug)]
+pub struct View<'a> {
+    /// The node.
+    pub node: NodeId,
+    /// The cluster's id. A recovery changes it.
+    pub cluster: ClusterId,
+    /// The level that the node works at.
+    pub level: u32,
+    /// The cluster's time. It decides what has expired, and measures no timeout.
+    pub unix_s: u64,
+    /// The roster and the table.
+    pub placement: &'a Placement,
+    /// The records.
+    pub records: &'a Records,
+}
+
+impl View<'_> {
+    /// A change that is refused if the roster has changed since this view.
+    pub fn change(self, edit: Edit) -> Change {
+        Change { from: Some(self.placement.roster.version), edit }
+    }
+
+    /// Like [`Self::change`], for one record.
+    pub(crate) fn store(self, edit: RecordEdit) -> Change {
+        self.change(Edit::Records(vec![edit]))
+    }
+}
+
+/// Identifies one run of a node's program.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RunId(pub u64);
+
+/// What a member says about the roster. Builds without a controller report only this.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RosterReport {
+    /// The version of its roster.
+    pub version: RosterVersion,
+    /// Whether it has caught up in every group, and each group has committed that roster.
+    pub is_through: bool,
+    /// How long each member that it does not hear has been silent.
+    pub silent_ms: BTreeMap<NodeId, u64>,
+}
+
+/// Why a node that answers counts as lost.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[expect(missing_docs, reason = "the messages say it")]
+pub enum Sickness {
+    #[error("is stopping")]
+    Stopping,
+    #[error("has a disk that does not finish its writes")]
+    DiskHangs,
+    #[error("has a full disk")]
+    DiskFull,
+    #[error("has damaged data, which is being repaired")]
+    Damaged,
+    #[error("does not serve yet")]
+    NotServing,
+}
+
+/// What a node says about itself.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Report {
+    /// Changes with each start.
+    pub run: RunId,
+    /// The newest level that its build understands.
+    pub build_level: u32,
+    /// Whether an operator has asked on its host to hold the level.
+    pub holds_level: bool,
+    /// Its progress towards the roster.
+    pub roster: RosterReport,
+    /// The version of its records.
+    pub records: u64,
+    /// The other nodes that it hears.
+    pub hears: BTreeSet<NodeId>,
+    /// The number of Raft groups that it leads.
+    pub leaderships: u32,
+    /// The CA that has signed the certificate of its member port.
+    pub issuer: String,
+    /// What is wrong with the node itself.
+    pub sickness: Option<Sickness>,
+    /// Data that lacks replicas, as far as the node knows, in words for an operator.
+    pub shortfall: Option<String>,
+}
+
+/// A view, and the reports that its node has just gathered.
+#[derive(Clone, Copy, Debug)]
+pub struct Survey<'a> {
+    /// What the node knows.
+    pub view: View<'a>,
+    /// The reports of the nodes that have answered, including its own.
+    pub reports: &'a BTreeMap<NodeId, Report>,
+}
+
+impl Survey<'_> {
+    /// Whether a member has caught up with the view's roster in every group.
+    pub(crate) fn is_through(self, node: NodeId) -> bool {
+        let report = self.reports.get(&node).map(|it| &it.roster);
+        report.is_some_and(|it| it.is_through && it.version == self.view.placement.roster.version)
+    }
+
+    /// Whether the surveying node hears another one.
+    pub(crate) fn hears(self, node: NodeId) -> bool {
+        self.reports.get(&self.view.node).is_some_and(|own| own.hears.contains(&node))
+    }
+
+    /// Whether a node has answered, or one that has answered hears it.
+    pub(crate) fn is_up(self, node: NodeId) -> bool {
+        self.reports.iter().any(|(id, report)| *id == node || report.hears.contains(&node))
+    }
+}
+
+/// Why a wish is not granted. Nothing is changed.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum Refusal {
+    /// A token or a key is not valid.
+    #[error("{0}")]
+    Denied(String),
+    /// Something must change first.
+    #[error("{0}")]
+    Refused(String),
+    /// The same wish may be granted in a moment.
+    #[error("{0}")]
+    NotYet(String),
+}
+
+/// Lists nodes for a message, as in `n2, n3`.
+pub(crate) fn names(nodes: &[NodeId]) -> String {
+    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+}
+
+wire_format!(struct RunId { 0 });
+wire_format!(struct RosterReport { version, is_through, silent_ms });
+wire_format!(enum Sickness {
+    1 => Stopping,
+    2 => DiskHangs,
+    3 => DiskFull,
+    4 => Damaged,
+    5 => NotServing,
+});
+wire_format!(struct Report {
+    run, build_level, holds_level, roster, records, hears, leaderships, issuer, sickness, shortfall,
+});

@@ -1,0 +1,7 @@
+//! Each of the controller's guards, where it must refuse and where it must allow.
+
+mod cluster;
+mod joining;
+mod operations;
+mod records;
+mod replacing;
