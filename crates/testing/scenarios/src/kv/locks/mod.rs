@@ -78,8 +78,8 @@ impl Run {
         script.prepare(keep, &mut world);
         let mut random = Random::new(script.seed).derive("contenders");
         let count = random.between(4, 9);
-        let contender = |number| {
-            let name = if number % 2 == 0 { LOCK } else { ELECTION };
+        let contender = |number: u64| {
+            let name = if number.is_multiple_of(2) { LOCK } else { ELECTION };
             Contender::new(number, name, Random::new(random.next_u64()))
         };
         Self {
