@@ -1,6 +1,7 @@
 //! The settings of a node itself. A service's settings are opaque to the runtime.
 
 mod budget;
+pub(crate) mod credential_file;
 mod members;
 mod replacement;
 mod setting;

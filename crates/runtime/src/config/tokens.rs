@@ -12,10 +12,11 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use quorate_users::{ADMIN, Credential, STATUS, User, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigError;
-use crate::users::{ADMIN, Credential, CredentialFile, STATUS, User, digest, listed_user};
+use crate::config::credential_file::{CredentialFile, listed_user};
 
 /// A role on the admin port. Each role has all the permissions of the roles listed before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

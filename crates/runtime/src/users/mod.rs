@@ -1,7 +1,6 @@
 //! The cluster's users, as every service sees them. They are stored among the cluster's records.
 
 mod audit;
-mod file;
 mod lobby;
 mod refusals;
 
@@ -10,12 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 pub use audit::{Audit, AuditEntry};
-pub use file::{CredentialFile, ParseLine, listed_user, parse_credentials};
 pub use lobby::{Eviction, Lobby, Seat};
 pub use quorate_users::*;
 pub use refusals::{Refusal, Refusals};
 
 use crate::config::NodeConfig;
+pub use crate::config::credential_file::{CredentialFile, listed_user, parse_credentials};
 use crate::log_rate_limit::LogRateLimit;
 use crate::records::{ClusterRecords, Issued, RecordEdit, Records, Section};
 use crate::sync::lock;

@@ -414,7 +414,12 @@ fn an_anonymous_connection_gets_nothing_and_leaves_no_session() {
         if hangs_up {
             bench.hang_up(client)
         } else {
-            bench.auth(client, "ann:wrong")
+            bench.ask(client, -4, opcode::AUTH, |out| {
+                out.int(0);
+                out.str("digest");
+                out.str("ann:wrong");
+            });
+            assert_eq!(bench.story(client), ["-4 error -115"]);
         }
         bench.settle();
         assert_eq!(bench.tree(0).sessions().len(), 0);

@@ -12,7 +12,7 @@ use crate::os::{Stamp, stamp};
 use crate::sync::lock;
 
 /// Turns the words of a line into a user. An error never quotes them, since they may hold a secret.
-pub type ParseLine = fn(&[&str]) -> Result<User, String>;
+type ParseLine = fn(&[&str]) -> Result<User, String>;
 
 /// A file with one credential on each line. Removing a line revokes it without a restart.
 #[derive(Debug)]
