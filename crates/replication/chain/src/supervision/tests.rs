@@ -1,3 +1,5 @@
+//! Tests the decisions that the simulator does not reach: long back-offs, learners and older clusters.
+
 use std::sync::Arc;
 use std::time::Duration;
 
