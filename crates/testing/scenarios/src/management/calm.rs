@@ -84,7 +84,7 @@ impl Run {
             Ok(running.map(|restart| format!("{restart:?}")))
         })?;
         self.restart_all()?;
-        self.insist("each voter's host has an administrator, and no other", |run, _, newest| {
+        self.insist("exactly the voters' hosts have administrators", |run, _, newest| {
             Ok(run.wrong_administrator(newest))
         })?;
         self.check_writes()
