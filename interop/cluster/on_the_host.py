@@ -50,6 +50,10 @@ def commands_need_no_flag(cluster: SecureCluster) -> None:
     wait_until("the hosts' folders", lambda: all((cluster.dir / name / "local" / "user.json").exists() for name in ("n2", "n3")), 60)
     for line in ("status", "user list", "invite", "authority show", "member list", "config get", "node lead 2", "kv put key value", "zk ls /", "fs ls /", "mr list"):
         bare(cluster, line, cwd=cluster.dir / "n2")
+    (cluster.dir / "n2" / "words").write_text("to be or not to be\n")
+    for line in ("fs put words /words", "mr run wordcount --input /words --output counts"):
+        bare(cluster, line, cwd=cluster.dir / "n2")
+    bare(cluster, "fs cat counts/part-*", says="be\t2", cwd=cluster.dir / "n2")
     for line in ("kv get key", f"kv get key --cluster {cluster.dir}", f"kv get key --cluster {cluster.dir}/n3"):
         bare(cluster, line, says="value")
     for line in (f"backup --unencrypted-secrets --to {cluster.dir}/now.backup", f"status --dir {cluster.dir}/n2", f"status --via {HOST}:{ADMIN + 1}"):

@@ -205,7 +205,10 @@ impl Files {
     }
 
     pub(super) fn head(&self, to: &Connection, request: &Request) -> Head {
-        let (Request { method, target, .. }, user) = (request, percent_encoded(self.user()));
+        let Request { method, target, .. } = request;
+        // A token names its user. WebHDFS still checks this parameter, in which it allows no `@`.
+        let short = self.user().split_once('@').filter(|_| self.options().token.is_some());
+        let user = percent_encoded(short.map_or(self.user(), |(name, _)| name));
         Head::new(format_args!("{method} {target}&user.name={user}"), &self.servers()[to.server])
             .with_token(self.options().token.as_deref())
     }
