@@ -29,6 +29,13 @@ def renumber_site(year: Year) -> None:
         host.type(f"sudo quorate address --renumber {pairs}")
     for host in moves:
         host.type("sudo systemctl start quorate")
+    cluster.wait_until_healthy()
+    year.note("the users' folders list only old addresses")
+    for user in (folder.parent.name for folder in sorted(year.workstation.home.glob("*/user.json"))):
+        year.workstation.send(user, cluster.seat)
+        cluster.admin(f"user renew {user} --to {user}")
+        cluster.seat.send(user, year.workstation)
+        year.workstation.type(f"quorate status --cluster {user}")
 
 
 def add_name(year: Year) -> None:

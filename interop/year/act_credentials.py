@@ -39,12 +39,12 @@ def rotate_authority(year: Year) -> None:
     fetch_admin_folder(year)
     create_company_ca(cluster.seat)
     cluster.admin("authority rotate --ca company.pem --ca-key company.key")
+    wait_until("the nodes' new certificates", lambda: all(is_signed_by_company(year, host) for host in cluster.nodes.values()), PATIENCE_S, 1)
+    year.check()
     year.note("the old CA cannot be retired while users depend on it")
-    cluster.admin("authority retire", status=1)
+    assert "shop" in cluster.admin("authority retire", status=1)
     for user in ("shop", "admin"):
         year.workstation.type(f"quorate user renew {user} --cluster {user}")
-    # The nodes renew by themselves within seconds.
-    wait_until("the nodes' new certificates", lambda: all(is_signed_by_company(year, host) for host in cluster.nodes.values()), PATIENCE_S, 1)
     year.check()
     cluster.admin("authority retire")
     cluster.admin("authority show")

@@ -13,6 +13,8 @@ import redis
 import wall_clock
 from botocore.config import Config
 from kazoo.client import KazooClient
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 TIMEOUT_S = 30
 READ_ALL_S = 600
@@ -125,7 +127,7 @@ class Redis(Store):
     def __init__(self, folder: Path, host: str) -> None:
         super().__init__(folder, host)
         token = (folder / "token").read_text().strip()
-        self.client = redis.Redis(host, password=token, ssl=True, ssl_ca_certs=str(folder / "ca.pem"), socket_timeout=TIMEOUT_S)
+        self.client = redis.Redis(host, password=token, ssl=True, ssl_ca_certs=str(folder / "ca.pem"), socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0))
 
     def write(self, number: int) -> None:
         self.client.set(f"shop:{number}", self.value(number))

@@ -22,6 +22,7 @@ class Year:
         for writer in self.writers:
             with writer.connect(self.cluster.seat.address) as store:
                 store.prepare()
+            assert writer.missing(self.cluster.seat.address, [0]) == [0], f"the drill would not notice a loss in {writer.kind.name}"
             writer.start()
 
     def check(self) -> str:

@@ -90,10 +90,9 @@ class Host:
             return subprocess.Popen(self.shell(f"exec {line}"), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def send(self, folder: str, to: "Host", place: str = "") -> None:
-        """Moves a folder from the home directory to another host."""
+        """Copies a folder from the home directory to another host."""
         self.transcript.command(self.name, f"scp -r {folder} {to.name}:{place}")
         shutil.copytree(self.home / folder, to.path(place) if place else to.home / folder, dirs_exist_ok=True)
-        shutil.rmtree(self.home / folder)
 
     def install_package(self, binary: Path) -> None:
         """Leaves what the Debian package does."""
