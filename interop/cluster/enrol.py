@@ -271,7 +271,7 @@ def a_new_authority_locks_nobody_out(hosts):
     wait_until("a leader", lambda: hosts.run("invite", "--admin", hosts.admin(1)).returncode == 0, PATIENCE)
     hosts.manage("authority", "rotate")
     down = json.loads(Path("/run/2/data/identity.json").read_text())["node"]
-    wait_until("a refusal that names only host 2", lambda: f"have not renewed yet: [{down}]" in retire(hosts).stderr, PATIENCE, 0.5)
+    wait_until("a refusal that names only host 2", lambda: f"have not renewed yet: n{down}\n" in retire(hosts).stderr, PATIENCE, 0.5)
     hosts.start(2)
     Path("/run/new.pem").write_text(hosts.manage("authority", "show").partition("-----END CERTIFICATE-----")[0] + "-----END CERTIFICATE-----\n")
 
@@ -291,7 +291,7 @@ def the_old_authority_is_retired(hosts):
     assert link(hosts, *old, node)[1] == b"\0"
     a_new_authority_locks_nobody_out(hosts)
     hosts.manage("backup", "--to", "/run/backup", "--unencrypted-secrets")
-    wait_until("a refusal that names only the user", lambda: "`quorate user rotate`: admin" in retire(hosts).stderr, PATIENCE, 0.5)
+    wait_until("a refusal that names only the user", lambda: "`quorate user renew`: admin\n" in retire(hosts).stderr, PATIENCE, 0.5)
     hosts.ask("user", "rotate", "admin", "--cluster", str(ADMIN))
     hosts.manage("authority", "retire")
     wait_until("the refusal of the old certificate", lambda: link(hosts, *old, node)[1] != b"\0", PATIENCE)

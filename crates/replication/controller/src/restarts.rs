@@ -180,8 +180,8 @@ impl Pacer {
         let since = self.unchanged.take().filter(|(known, _)| *known == restart);
         let since = since.map_or(now, |(_, since)| since);
         self.unchanged = Some((restart.clone(), since));
-        let is_safe = restart.check(survey).is_ok();
-        self.whole_since = is_safe.then(|| self.whole_since.unwrap_or(now));
+        let obstacle = restart.check(survey).err();
+        self.whole_since = obstacle.is_none().then(|| self.whole_since.unwrap_or(now));
         let propose = |next: Restart, summary: String| {
             let change = Operation::Restart(next).store(survey.view);
             Some(Step::Propose(Decision { change, summary }))
@@ -190,7 +190,9 @@ impl Pacer {
             self.whole_since = None;
             return propose(next, "a node's turn to restart is over".into());
         }
-        if now.since(since).as_secs() >= restart.wish.timeout_s
+        // A voter has left meanwhile. Its successor is not promoted while this restart waits.
+        let is_stuck = obstacle == Some(Obstacle::TooFewVoters);
+        if (is_stuck || now.since(since).as_secs() >= restart.wish.timeout_s)
             && let Some(cause) = restart.obstacle(survey)
         {
             let summary = format!("stopped the rolling restart: {cause}");

@@ -1,12 +1,12 @@
 //! A node's address and names, as its own files give them. `quorate address` edits these files, and
 //! the node tells the cluster when it starts (`enrolment::announcing`).
 //!
-//! | file | content |
-//! | --- | --- |
-//! | the configuration | the address |
-//! | `tls/names` | the further names, one on each line. Without it, they are those that the cluster knows |
-//! | `tls/announced` | what the cluster has last recorded |
-//! | `moves.json` in the data directory | where the members are after a renumbering, until the roster says so |
+//! - The configuration has the address.
+//! - `tls/names` has the further names, one on each line. Without it, they are those that the cluster
+//!   knows.
+//! - `tls/announced` has what the cluster has last recorded.
+//! - `moves.json` in the data directory says where the members are after a renumbering, until the
+//!   roster says so.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -194,4 +194,34 @@ pub(crate) fn follow_moves(
         }
     });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_level_6_keep_their_meaning() {
+        let tls = std::env::temp_dir().join(format!("quorate-addresses-{}", std::process::id()));
+        fs::create_dir_all(&tls).unwrap();
+        for (name, text) in [
+            (MOVES, r#"{"2":{"from":"old:7400","to":"new:7400"}}"#),
+            (NAMES, "store.example\r\n*.s3.example\n"),
+            (ANNOUNCED, r#"{"address":"a:7400","names":["store.example","*.s3.example"]}"#),
+        ] {
+            fs::write(tls.join(name), text).unwrap();
+        }
+        let moved = Move { from: "old:7400".into(), to: "new:7400".into() };
+        assert_eq!(read_moves(&tls).unwrap(), [(2, moved)].into());
+        let at = |address: &str| AddressFiles {
+            address: address.into(),
+            member_certificate: tls.join("member.pem"),
+            server_certificate: tls.join("server.pem"),
+            tls: tls.clone(),
+        };
+        assert_eq!(at("a:7400").unannounced(), None);
+        assert_eq!(at("b:7400").unannounced().unwrap().address, "b:7400");
+        assert!(at("a:7400").admin_names().eq(["store.example", "a"]));
+        fs::remove_dir_all(&tls).unwrap();
+    }
 }

@@ -49,6 +49,9 @@ pub struct NodeStatus<S = Sections> {
     pub build_level: u32,
     /// The level that all members have, as far as the node knows.
     pub cluster_level: u32,
+    /// Whether an operator holds that level.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_level_held: bool,
     /// `voter`, `learner` or `worker`. Older builds leave it empty.
     pub node_role: String,
     /// The node's rack, if it names one.

@@ -92,6 +92,14 @@ fn a_restart_waits_for_an_obstacle_and_stops_at_its_timeout() {
 }
 
 #[test]
+fn a_restart_stops_at_once_when_only_two_voters_are_left() {
+    let mut cluster = Cluster::new();
+    restart(&mut cluster, &[1, 2]).unwrap();
+    cluster.edit(Edit::Merge { joining: [].into(), leaving: [NodeId(3)].into() });
+    assert!(cluster.lead(0).contains("stopped the rolling restart: with fewer than three voters"));
+}
+
+#[test]
 fn a_node_follows_only_the_order_for_its_present_turn() {
     let mut cluster = Cluster::new();
     let follows =

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, WireFormat};
+use quorate_controller::levels::Level;
 use quorate_roster::{Member, Role};
 use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::address::reachable;
@@ -96,7 +97,9 @@ impl MemberClient {
     pub(crate) async fn status(&self) -> Option<NodeStatus> {
         let status = self.inbox.status().await?;
         let expiries = self.announced_expiries();
-        Some(NodeStatus { certificates: self.certificates.status(), expiries, ..status })
+        let is_level_held = Level::stored(&self.members.records()).is_held;
+        let certificates = self.certificates.status();
+        Some(NodeStatus { certificates, expiries, is_level_held, ..status })
     }
 
     /// Fetches every member's status in parallel. It leaves out the workers.

@@ -47,6 +47,7 @@ pub(super) fn in_detail(rows: &[Row], all: All, colours: bool) -> String {
         remarks.push(format!("and {more} more warnings; --workers shows them all"));
     }
     remarks.extend(super::expiries::advice(rows));
+    remarks.extend(held_level(rows));
     if !failing.is_empty() || !remarks.is_empty() {
         text += "\n";
     }
@@ -214,6 +215,14 @@ pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     let clocks: Vec<_> = nodes.map(|status| (status.id, status.clock)).collect();
     remarks.extend(crate::clock::remarks(&clocks));
     remarks
+}
+
+/// Reminds of an upgrade that is not finished. That is advice, so `--strict` ignores it.
+fn held_level(rows: &[Row]) -> Option<String> {
+    let level = rows.iter().flat_map(|row| &row.status).find(|it| it.is_level_held)?.cluster_level;
+    Some(format!(
+        "level {level} is held, so an older binary can come back: `quorate upgrade --finish` ends that"
+    ))
 }
 
 /// Warns if the nodes have different cluster ids. This happens if every node was formatted without
