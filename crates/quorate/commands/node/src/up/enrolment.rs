@@ -3,6 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use quorate_cli::cluster::{NodeEntry, Role, is_enrolled, node_config, node_directory};
 use quorate_cli::data_dir::unwritable;
@@ -11,7 +12,7 @@ use quorate_runtime::disk::write_atomically;
 use quorate_server::NewNode;
 use serde_json::{Value, json};
 
-use super::write_private;
+use super::{POLL, TIMEOUT, write_private};
 
 pub(super) struct Enrolment<'a> {
     directory: &'a Path,
@@ -55,7 +56,18 @@ impl<'a> Enrolment<'a> {
         // Other users could read a token on the command line.
         let file = self.directory.join("join.token");
         write_private(&file, &token).map_err(|error| unwritable(&file, error))?;
-        let joined = run(node, self.creating("join", node).arg("--token-file").arg(&file));
+        // Each attempt is short, so that none holds the node's directory for long after `up` is killed.
+        let mut command = self.creating("join", node);
+        command.args(["--wait", "1s", "--token-file"]).arg(&file);
+        let began = Instant::now();
+        let joined = loop {
+            match run(node, &mut command) {
+                Err(failure)
+                    if failure.kind() == Kind::Unreachable && began.elapsed() < TIMEOUT => {}
+                joined => break joined,
+            }
+            std::thread::sleep(POLL);
+        };
         _ = std::fs::remove_file(file);
         joined.map(drop)
     }
@@ -125,18 +137,20 @@ fn quorate(verb: &str) -> Command {
 
 /// Runs a command for a node, and returns what it has printed.
 fn run(node: &NodeEntry, command: &mut Command) -> Result<String, Failure> {
-    let failed = |cause: &str| {
+    let failed = |kind, cause: &str| {
         let help = "correct that, and repeat the command: it continues where it has stopped";
         Failure::new(
-            Kind::Data,
+            kind,
             format!("create node {}", node.id),
             cause.trim().replace('\n', "\n    "),
             help,
         )
     };
-    let done = command.output().map_err(|error| failed(&error.to_string()))?;
+    let done = command.output().map_err(|error| failed(Kind::Data, &error.to_string()))?;
     if !done.status.success() {
-        return Err(failed(&String::from_utf8_lossy(&done.stderr)));
+        let is_unreachable = done.status.code() == Some(Kind::Unreachable.code().into());
+        let kind = if is_unreachable { Kind::Unreachable } else { Kind::Data };
+        return Err(failed(kind, &String::from_utf8_lossy(&done.stderr)));
     }
     Ok(String::from_utf8_lossy(&done.stdout).into())
 }
