@@ -37,6 +37,18 @@ def is_named(cluster: SecureCluster, node: int, name: str, ca: Path | None = Non
     return True
 
 
+def a_task_is_no_administrator(cluster: SecureCluster) -> None:
+    folders = [cluster.dir / f"n{node}" / "local" for node in (1, 2, 3)]
+    wait_until("the hosts' folders", lambda: all(it.exists() for it in folders), PATIENCE)
+    tokens = " ".join(str(it / "token") for it in folders)
+    (cluster.dir / "mapper.sh").write_text(f"cat {tokens} 2>/dev/null; {cluster.binary} user list >/dev/null 2>&1 || echo refused; cat >/dev/null\n")
+    (cluster.dir / "input").write_text("line\n")
+    ann = cluster.add("ann", "jobs", "files")
+    cluster.shell(ann, "quorate mr run --mapper 'sh ./mapper.sh' --input ./input --output ./output")
+    assert [it.read_text().split() for it in (cluster.dir / "output").glob("part-*")] == [["refused"]]
+    cluster.quorate("user", "remove", "ann")
+
+
 def every_voter_issues_an_admin_folder(cluster: SecureCluster) -> None:
     local = cluster.dir / "n3" / "local"
     wait_until("the host's folder", local.exists, PATIENCE)
@@ -151,7 +163,7 @@ def main() -> int:
     record = Record()
     with SecureCluster(args.quorate) as cluster:
         for case in (
-            every_voter_issues_an_admin_folder, a_restart_waits_for_a_node_that_is_down, a_node_checks_its_file_first, a_node_gets_a_new_address_and_names,
+            a_task_is_no_administrator, every_voter_issues_an_admin_folder, a_restart_waits_for_a_node_that_is_down, a_node_checks_its_file_first, a_node_gets_a_new_address_and_names,
             the_level_is_held_until_the_upgrade_is_finished, a_ca_is_tried_and_a_rotation_is_abandoned, a_host_that_stops_voting_loses_its_administrator,
         ):
             record.case(case.__name__.replace("_", " "), case, cluster)

@@ -8,7 +8,7 @@ use quorate_controller::joining::{
 };
 use quorate_controller::rotation::{Issuers, may_retire};
 use quorate_controller::stored::{put, users};
-use quorate_controller::{Refusal, addresses, hosts};
+use quorate_controller::{Refusal, RunId, addresses, hosts};
 use quorate_roster::{Change, Edit, Member, RoleChange, Section};
 use quorate_users::{Credential, User};
 
@@ -174,13 +174,16 @@ fn a_node_moves_to_a_free_address_and_an_operators_move_stays() {
         |member: &Member, address: &str| Member { address: address.into(), ..member.clone() };
     let record = |cluster: &mut Cluster, claim: &Applicant| {
         while let Some(change) =
-            cluster.survey(|it| addresses::next_change(it.view, NodeId(3), claim, moved))?
+            cluster.survey(|it| addresses::next_change(it, NodeId(3), RunId(3), claim, moved))?
         {
             cluster.apply(change).unwrap();
         }
         assert_eq!(Enrolled::read(cluster.records(), NodeId(3)).unwrap().applicant, *claim);
         Ok::<_, Refusal>(cluster.placement().addresses()[&NodeId(3)].clone())
     };
+    cluster.report(3).run = RunId(9);
+    assert_outcome("a copy", record(&mut cluster, &applicant("key 3", "new")), "a copy of it");
+    cluster.stop(3, 0);
     assert_outcome("a worker's", record(&mut cluster, &applicant("key 3", "h5")), "node 5 has");
     assert_eq!(record(&mut cluster, &applicant("key 3", "new")).unwrap(), "new:1");
     let member = moved(&cluster.placement().roster.members[&NodeId(3)], "nat:1");

@@ -92,7 +92,7 @@ impl Enrolment {
     pub async fn renew(&self, request: &RenewRequest) -> Result<Renewed, EnrolError> {
         let applicant = self.verify(request)?;
         let is_recorded = match request.claim {
-            Some(_) => match self.record(NodeId(request.node), &applicant).await {
+            Some(_) => match self.record(request, &applicant).await {
                 Err(Unavailable(_)) => false,
                 recorded => recorded.map(|()| true)?,
             },
@@ -103,7 +103,7 @@ impl Enrolment {
 
     /// Returns what a request's node says about itself, if the signatures are right.
     fn verify(&self, request: &RenewRequest) -> Result<Applicant, EnrolError> {
-        let RenewRequest { node, ref signature, ref claim } = *request;
+        let RenewRequest { node, ref signature, ref claim, .. } = *request;
         let (records, authority) = self.authority()?;
         if records.is_revoked(&node_name(NodeId(node))) {
             return Err(Denied(format!("node {node} was removed from the cluster")));
@@ -135,14 +135,16 @@ impl Enrolment {
         Ok(self.authority()?.1.issue_node(node, &public_key, &hosts)?)
     }
 
-    async fn record(&self, node: NodeId, claim: &Applicant) -> Result<(), EnrolError> {
+    async fn record(&self, request: &RenewRequest, claim: &Applicant) -> Result<(), EnrolError> {
+        let node = NodeId(request.node);
         let catalog = self.reporter.client().catalog;
         // A node that is cut off has an old view, and would only wait for its proposal to time out.
         let progress = self.roles.node.membership.is_through().await;
         progress.filter(|(_, is_through)| *is_through).ok_or_else(not_ready)?;
         loop {
             let moved = |member: &_, address: &str| catalog.moved(member, address);
-            match next_change(self.roles.knowledge().view(), node, claim, moved)? {
+            let known = self.roles.survey_members().await;
+            match next_change(known.survey(), node, request.run, claim, moved)? {
                 Some(change) => self.roles.propose(change).await?,
                 None => return Ok(()),
             }

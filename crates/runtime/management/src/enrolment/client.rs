@@ -6,6 +6,7 @@ use std::net::{IpAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_controller::RunId;
 use quorate_http1::{Connection, Head, connect};
 use quorate_runtime::address::host_of;
 use quorate_runtime::tls::provider;
@@ -64,12 +65,13 @@ pub fn join(
 
 pub(super) fn renew_request(
     node: u64,
+    run: RunId,
     key: &NodeKey,
     claim: Option<&Claim>,
 ) -> io::Result<RenewRequest> {
     let sign = |claim: &Claim| key.sign(&move_statement(node, claim)).map(|it| (claim.clone(), it));
     let claim = claim.map(sign).transpose()?;
-    Ok(RenewRequest { node, signature: key.sign(&renew_statement(node))?, claim })
+    Ok(RenewRequest { node, signature: key.sign(&renew_statement(node))?, claim, run })
 }
 
 pub(super) fn renew(

@@ -38,7 +38,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_contracts::NodeId;
-use quorate_controller::Refusal;
+use quorate_controller::{Refusal, RunId};
 use quorate_roster::{NotChanged, Placement};
 use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::ADMIN;
@@ -125,6 +125,9 @@ pub struct RenewRequest {
     /// The node's new address or names, and a signature for them. Older builds ignore both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     claim: Option<(Claim, String)>,
+    /// The run that makes the claim.
+    #[serde(default)]
+    run: RunId,
 }
 
 /// The answer to `POST /renew`.

@@ -12,7 +12,7 @@ use quorate_runtime::groups::Progress;
 use quorate_runtime::level::{USERS_AND_OBJECTS, WORKERS};
 use quorate_runtime::members::Move;
 use quorate_runtime::status::BUILD_LEVEL;
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use serde::Deserialize;
 
 use super::reporting::system_group;
@@ -24,6 +24,7 @@ use crate::settings::{self, Facts, Settings};
 const ROUND_MIN: Duration = Duration::from_millis(20);
 const ROUND: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(1);
+const ALONE_FOR: Duration = Duration::from_secs(10);
 const DELAY_KEY: &str = "replace_dead_voters";
 
 /// The delay that applies while the cluster has no setting for it.
@@ -37,6 +38,7 @@ impl Roles {
         self.node.level.reached(WORKERS).await;
         let mut controller = Controller::new(BUILD_LEVEL);
         let mut pause = ROUND_MIN;
+        spawn_local(self.clone().warn_if_alone());
         loop {
             tokio::time::sleep(pause).await;
             pause = (pause * 5 / 4).min(ROUND);
@@ -45,6 +47,21 @@ impl Roles {
             self.pass_on_hold().await;
             self.find_moved_members().await;
             self.lead(&mut controller).await;
+        }
+    }
+
+    /// A copy of a node waits like this for ever, because the members dial the original.
+    async fn warn_if_alone(self: Rc<Self>) {
+        tokio::time::sleep(ALONE_FOR).await;
+        let client = &self.node.client;
+        let members = client.members.roster().members;
+        if let Some(own) = members.get(&client.own).filter(|_| members.len() > 1)
+            && client.members.connected().is_empty()
+        {
+            tracing::warn!(
+                address = own.address,
+                "no member has connected to this node: they are down, or find another host at its address"
+            );
         }
     }
 

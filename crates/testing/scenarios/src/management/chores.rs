@@ -109,7 +109,9 @@ impl Site {
         let moved =
             |member: &Member, address: &str| Member { address: address.into(), ..member.clone() };
         let claim = &self.hosts[&node].applicant;
-        match addresses::next_change(self.knowledge(voter).view(), node, claim, moved) {
+        let Some(process) = &self.hosts[&node].process else { return };
+        let known = self.survey_all(voter);
+        match addresses::next_change(known.survey(), node, process.run, claim, moved) {
             Ok(Some(change)) => self.propose(voter, "a node has moved", change, Then::Nothing),
             Ok(None) => self.host(node).is_announced = true,
             Err(_) => {}

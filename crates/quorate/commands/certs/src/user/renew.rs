@@ -42,7 +42,7 @@ impl Issue {
         let body = json!({ "id": id, "certificate_sha256": issued.fingerprint });
         let user = change(cluster, &what, &format!("POST /users/{name}/renewed"), body)?.user;
         let text = format!(
-            "{} has a new certificate of {name} for {days} days, and the current CAs and addresses.\n\
+            "The folder {} has a new certificate of {name} for {days} days, and the current CAs and addresses.\n\
              The token and the S3 keys are unchanged. Let clients load the certificate before the previous one expires.",
             path.display()
         );
