@@ -39,7 +39,8 @@ def rotate_authority(year: Year) -> None:
     fetch_admin_folder(year)
     create_company_ca(cluster.seat)
     cluster.admin("authority rotate --ca company.pem --ca-key company.key")
-    wait_until("the nodes' new certificates", lambda: all(is_signed_by_company(year, host) for host in cluster.nodes.values()), PATIENCE_S, 1)
+    wait_until_accepted(year, "company.pem")
+    year.note("the nodes have new certificates, and the clients know only the old CA")
     year.check()
     year.note("the old CA cannot be retired while users depend on it")
     assert "shop" in cluster.admin("authority retire", status=1)
@@ -48,18 +49,21 @@ def rotate_authority(year: Year) -> None:
     year.check()
     cluster.admin("authority retire")
     cluster.admin("authority show")
-    assert all(is_signed_by_company(year, host) for host in cluster.nodes.values())
+    wait_until_accepted(year, "root.pem")
     year.note("a client that trusts only the company's root accepts every node")
     year.workstation.type("quorate user list --cluster admin")
 
 
-def is_signed_by_company(year: Year, host: Host) -> bool:
-    context = ssl.create_default_context(cafile=year.cluster.seat.home / "root.pem")
-    try:
-        with socket.create_connection((host.address, 8080), 30) as connection, context.wrap_socket(connection, server_hostname=host.address):
-            return True
-    except ssl.SSLCertVerificationError:
-        return False
+def wait_until_accepted(year: Year, trusted: str) -> None:
+    """Waits until a client that trusts only this file accepts every node."""
+    context = ssl.create_default_context(cafile=year.cluster.seat.home / trusted)
+    def accepts(host: Host) -> bool:
+        try:
+            with socket.create_connection((host.address, 8080), 30) as connection, context.wrap_socket(connection, server_hostname=host.address):
+                return True
+        except ssl.SSLCertVerificationError:
+            return False
+    wait_until(f"certificates from {trusted}", lambda: all(map(accepts, year.cluster.nodes.values())), PATIENCE_S, 1)
 
 
 def wait_for_all_nodes(year: Year, what: str, condition: Callable[[Any], bool]) -> None:
