@@ -100,6 +100,14 @@ def a_node_gets_a_new_address_and_names(cluster: SecureCluster) -> None:
     allowed(cluster, "quorate status --strict")
 
 
+def a_leader_takes_the_unused_groups_too(cluster: SecureCluster) -> None:
+    cluster.quorate("node", "lead", "2")
+    wait_until("the transfers", lambda: "already" in cluster.run(cluster.admin, "quorate node lead 2").stdout, PATIENCE, 0.5)
+    cluster.shell(cluster.admin, "redis-cli --tls --cacert $ETCDCTL_CACERT set first use")
+    groups = json.loads(cluster.request(Proof.of(cluster.admin), ADMIN + 1, "GET", "/status")[1])["groups"]
+    assert [it["leader"] for it in groups if it["name"] == "views"] == [2], groups
+
+
 def the_level_is_held_until_the_upgrade_is_finished(cluster: SecureCluster) -> None:
     def is_held() -> bool:
         return bool(json.loads(cluster.request(Proof.of(cluster.admin), ADMIN, "GET", "/level")[1])["is_held"])
@@ -116,10 +124,12 @@ def the_level_is_held_until_the_upgrade_is_finished(cluster: SecureCluster) -> N
 
 
 def company_ca(cluster: SecureCluster, name: str, *extensions: str) -> str:
-    """Makes a CA, and returns the options that name it."""
-    added = [word for it in extensions for word in ("-addext", it)]
-    command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {name}.key -out {name}.pem"
-    subprocess.run([*command.split(), *added], cwd=cluster.dir, check=True, capture_output=True)
+    """Makes an intermediate CA below a root, and returns the options that name it."""
+    for own, options in (("root", ["-addext", "keyUsage=critical,keyCertSign"]), (name, ["-CA", "root.pem", "-CAkey", "root.key", *(word for it in extensions for word in ("-addext", it))])):
+        command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={own} -keyout {own}.key -out {own}.pem"
+        subprocess.run([*command.split(), *options], cwd=cluster.dir, check=True, capture_output=True)
+    with (cluster.dir / f"{name}.pem").open("a") as chain:
+        chain.write((cluster.dir / "root.pem").read_text())
     return f"--ca {name}.pem --ca-key {name}.key"
 
 
@@ -132,7 +142,10 @@ def a_ca_is_tried_and_a_rotation_is_abandoned(cluster: SecureCluster) -> None:
     cluster.refused(cluster.admin, "quorate authority abandon", "not being replaced")
     old = Path(shutil.copy(cluster.admin / "ca.pem", cluster.dir / "old.pem"))
     good = company_ca(cluster, "company", signs, "nameConstraints=critical,permitted;DNS:corp.example,permitted;DNS:localhost")
-    cluster.shell(cluster.admin, f"quorate authority rotate {good}; quorate user renew second --to second; quorate authority abandon")
+    cluster.shell(cluster.admin, f"quorate authority rotate {good}")
+    wait_until("the new certificate", lambda: is_named(cluster, 1, HOST, cluster.dir / "company.pem"), PATIENCE, 0.5)
+    assert is_named(cluster, 1, HOST, old)
+    cluster.shell(cluster.admin, "quorate user renew second --to second; quorate authority abandon")
     cluster.shell(cluster.dir / "second", "etcdctl put after abandon")
     assert is_named(cluster, 1, HOST, old)
 
@@ -164,7 +177,7 @@ def main() -> int:
     with SecureCluster(args.quorate) as cluster:
         for case in (
             a_task_is_no_administrator, every_voter_issues_an_admin_folder, a_restart_waits_for_a_node_that_is_down, a_node_checks_its_file_first, a_node_gets_a_new_address_and_names,
-            the_level_is_held_until_the_upgrade_is_finished, a_ca_is_tried_and_a_rotation_is_abandoned, a_host_that_stops_voting_loses_its_administrator,
+            a_leader_takes_the_unused_groups_too, the_level_is_held_until_the_upgrade_is_finished, a_ca_is_tried_and_a_rotation_is_abandoned, a_host_that_stops_voting_loses_its_administrator,
         ):
             record.case(case.__name__.replace("_", " "), case, cluster)
     return int(record.close())

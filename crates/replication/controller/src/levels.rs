@@ -74,7 +74,7 @@ fn offered(survey: Survey<'_>) -> Result<u32, Refusal> {
     let mut level = u32::MAX;
     for member in survey.view.placement.roster.members.keys() {
         let Some(report) = survey.reports.get(member) else {
-            return Err(Refused(format!("{member} does not answer")));
+            return Err(NotYet(format!("{member} does not answer")));
         };
         if report.holds_level {
             return Err(NotYet(format!("{member} has not passed its hold to the cluster yet")));

@@ -25,8 +25,8 @@ pub enum Rejection {
     OtherCluster = 1,
     #[error(
         "this node id is known with another data directory. If two nodes have the same id, give the new one its own. \
-         If the disk was replaced, run `quorate member remove` and `quorate member add`, and start the node on a \
-         newly formatted directory with `join = true`"
+         If the disk was replaced, use `quorate join --replace`. In a cluster that was set up by hand, run `quorate \
+         member remove` and `quorate member add`, and start the node on a newly formatted directory with `join = true`"
     )]
     OtherDirectory = 2,
     #[error(

@@ -166,7 +166,13 @@ impl Signer {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes.to_vec();
-        Ok(self.issue(params, key)? + &self.cross)
+        let own = self.issue(params, key)?;
+        // OpenSSL follows the first certificate that fits, and does not turn back. The clients of the
+        // former CA need the cross-certificate, unless they trust the same parents.
+        Ok(match !self.parents.is_empty() && self.cross.ends_with(&self.parents) {
+            true => own + &self.intermediates() + &self.cross,
+            false => own + &self.cross + &self.intermediates(),
+        })
     }
 
     /// Returns `next` with a cross-certificate from this CA.
@@ -188,19 +194,23 @@ impl Signer {
         let mut params = as_ca(params("", &[], Term::from_now(CA_LIFETIME))?);
         parse(&next.certificate, |_, it| copy_identity(it, &mut params))?;
         let key = KeyPair::from_pem(&next.key).map_err(io::Error::other)?;
-        Ok(Self { cross: self.issue(params, &key)?, ..next })
+        Ok(Self { cross: self.issue(params, &key)? + &self.intermediates(), ..next })
     }
 
     fn issue(&self, mut params: CertificateParams, key: &impl PublicKeyData) -> io::Result<String> {
         let own = KeyPair::from_pem(&self.key).map_err(io::Error::other)?;
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, own).map_err(io::Error::other)?;
         params.use_authority_key_identifier_extension = true;
-        let signed = params.signed_by(key, &issuer).map_err(io::Error::other)?.pem();
-        Ok(if self.parents.is_empty() {
-            signed
+        Ok(params.signed_by(key, &issuer).map_err(io::Error::other)?.pem())
+    }
+
+    /// What a peer needs that trusts only the root. A root itself needs nothing.
+    fn intermediates(&self) -> String {
+        if self.parents.is_empty() {
+            String::new()
         } else {
-            signed + &self.certificate + &self.parents
-        })
+            self.certificate.clone() + &self.parents
+        }
     }
 }
 

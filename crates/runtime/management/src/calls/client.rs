@@ -20,6 +20,7 @@ use quorate_runtime::status::{GroupStatus, NodeStatus};
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::Certificates;
 use quorate_runtime::users::UserWatch;
+use quorate_runtime::views;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -147,6 +148,7 @@ impl MemberClient {
         if status.is_worker() {
             return Err("this node is a worker; ask a voter".to_owned());
         }
+        self.hand_over_unused(&status, to).await;
         let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to.0));
         // Start the transfers in parallel, so that no group waits for another group's election.
         let asked: Vec<_> = led_by_others
@@ -171,6 +173,25 @@ impl MemberClient {
             (_, true) => Ok(done),
             (true, false) => Err(failed.join("; ")),
             (false, false) => Err(format!("{}; {done}", failed.join("; "))),
+        }
+    }
+
+    /// The status names no leader for a group that is still unused, so every voter is asked.
+    async fn hand_over_unused(&self, status: &NodeStatus, to: NodeId) {
+        let groups = self.catalog.groups().map(|group| group.id).chain([views::GROUP]);
+        let mut up = self.members.connected();
+        up.insert(self.own);
+        let mut asked = Vec::new();
+        for group in groups.filter(|id| status.groups.iter().all(|it| it.id != id.0)) {
+            for voter in (&self.members.roster().voters() & &up).into_iter().filter(|it| *it != to)
+            {
+                let client = self.clone();
+                let ask = async move { client.hand_over(group, Some(voter.0), to).await };
+                asked.push(spawn_local(tokio::time::timeout(STATUS_TIMEOUT, ask)));
+            }
+        }
+        for answer in asked {
+            _ = answer.await;
         }
     }
 

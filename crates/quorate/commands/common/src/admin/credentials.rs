@@ -78,8 +78,7 @@ impl Credentials {
         let Some(token_only) = &self.token_only else { return request(self.tls.as_ref()) };
         if self.fault.get().is_none() {
             let first = request(self.tls.as_ref());
-            let is_refused = first.as_ref().map_or_else(is_alert, |it| it.status == 401);
-            if !is_refused {
+            if !first.as_ref().is_err_and(is_alert) {
                 let may_repeat = is_read && first.as_ref().is_err_and(is_closed);
                 return if may_repeat { request(Some(token_only)).or(first) } else { first };
             }

@@ -87,7 +87,7 @@ pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path)
         ),
         "quorate status".into(),
         "quorate kv put greeting hello".into(),
-        "quorate user add ann --grant etcd:/ann/   # writes her folder to ./ann".into(),
+        "quorate user add ann --grant etcd:/ann/   # writes the folder ./ann".into(),
         "quorate dashboard   # prints a link that logs in".into(),
         format!("kill -9 {}   # crash node {}", first.pid, first.id),
         format!("quorate node start --dir {} --id {}", quoted(directory), first.id),
