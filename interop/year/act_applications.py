@@ -58,5 +58,7 @@ def run(year: Year) -> None:
     for application, summary in zip(applications, side_by_side(applications, lambda it: it.finish()), strict=True):
         year.note(f"{application.name}: {summary}")
     side_by_side(applications, lambda it: it.stop())
+    for application in applications:
+        year.cluster.admin(f"user remove {application.user}")
     if missing := [name for it in wanted for name in it.missing()]:
         raise Missing(missing[0])
