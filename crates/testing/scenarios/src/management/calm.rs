@@ -65,10 +65,14 @@ impl Run {
         self.site.cluster.servers.say(None, || "the faults stop".into());
         self.site.end_faults();
         self.operator.joiners.clear();
-        for node in self.site.ids() {
-            self.upgrade(node, None, u64::MAX)?;
-            self.start_unless_restarting(node);
+        let placement = self.site.newest().placement;
+        let (late, listed): (Vec<NodeId>, Vec<NodeId>) = (self.site.ids().into_iter())
+            .partition(|it| placement.role(*it).is_none() && !self.site.is_awake(*it));
+        self.start_with_new_build(&listed)?;
+        if !late.is_empty() {
+            self.hurry_rotation()?;
         }
+        self.start_with_new_build(&late)?;
         self.run_for(QUIET)?;
         // The hosts that have never got their answer lose their places.
         self.site.skipped_s += 2 * DAY_S;
@@ -88,6 +92,27 @@ impl Run {
             Ok(run.wrong_administrator(newest))
         })?;
         self.check_writes()
+    }
+
+    fn start_with_new_build(&mut self, nodes: &[NodeId]) -> Result<(), Failure> {
+        for node in nodes {
+            self.upgrade(*node, None, u64::MAX)?;
+            self.start_unless_restarting(*node);
+        }
+        Ok(())
+    }
+
+    /// Tries a whole rotation before a host that has joined gets started.
+    fn hurry_rotation(&mut self) -> Result<(), Failure> {
+        let end = self.site.now() + QUIET;
+        while self.site.now() < end {
+            if let Some(at) = self.site.any_member() {
+                self.site.renew_user(at);
+                self.site.rotate(at, false);
+            }
+            self.run_for(3 * WISH_EVERY)?;
+        }
+        Ok(())
     }
 
     fn remove_lost(&mut self, at: NodeId, newest: &Knowledge) -> Missing {

@@ -136,6 +136,8 @@ impl Run {
             self.site.start(node);
         }
         self.run_until("the cluster begins", |run| {
+            // A disk's fault may have ended a node.
+            run.site.ids().into_iter().for_each(|node| run.site.start(node));
             if run.site.newest().records.version() == 0 {
                 let change = first_records(run.site.unix_s());
                 run.site.submit(NodeId(1), change)?;
