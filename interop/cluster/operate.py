@@ -87,10 +87,13 @@ class Operator:
         assert "did you mean `files.replication`" in self.run("config", "set", "replication", 1, code=64)
         assert "value is missing" in self.run("config", "set", "files.replication", 1, "files.trash_ms", code=64)
         self.run("config", "unset", "redis.replicas")
-        assert self.run("config", "get", "files.replication") == "2\nfiles.replication is 3 on n1 to n4 until `quorate restart`\n"
-        assert [key for key, it in json.loads(self.run("config", "get", "--json").splitlines()[0]).items() if it["source"] == "cluster"] == ["files.replication"]
+        assert self.run("config", "get", "files.replication") == "2\n"
+        assert "run `quorate restart` to apply it on n1 to n4" in self.run("config", "set", "files.chunk_bytes", "32M")
+        assert self.run("config", "get", "files.chunk_bytes") == "33554432\nfiles.chunk_bytes is 67108864 on n1 to n4 until `quorate restart`\n"
+        assert [key for key, it in json.loads(self.run("config", "get", "--json").splitlines()[0]).items() if it["source"] == "cluster"] == ["files.chunk_bytes", "files.replication"]
 
     def settings_apply(self):
+        assert self.run("config", "get", "files.chunk_bytes") == "33554432\n"
         assert self.run("config", "get", "files.replication") == "2\n"
         for i in (1, 4):
             self.run("fs", "put", "words", f"/through-{i}", "--servers", self.cluster.members()[i]["webhdfs"])
@@ -139,7 +142,7 @@ def with_folder(binary):
         wait_until("the first node", lambda: attempt("status").returncode == 0, 90, 0.5)
         Path(place, "words").write_text("hello\n")
         for words in (["zk", "create", "/a", "b"], ["kv", "put", "a", "b"], ["fs", "put", "words", "words"], ["mr", "list"], ["backup", "--to", "backup", "--unencrypted-secrets"],
-                      ["bench", "redis", "--seconds", "1", "--clients", "1", "--reads", "100"], ["config", "set", "files.trash_ms", "0"]):
+                      ["bench", "redis", "--seconds", "1", "--clients", "1", "--reads", "100"], ["config", "set", "files.trash_ms", "0", "hibernate_after_ms", "0"]):
             run(*words)
         site, code = run("dashboard").split("/dashboard/login#link=")
         browser = urllib.request.build_opener(urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=f"{place}/first/admin/ca.pem")),
@@ -151,7 +154,7 @@ def with_folder(binary):
         def settings_of_worker():
             with browser.open(site + "/cluster") as answer:
                 return [(worker["status"] or {}).get("settings", {}).get("from_cluster") for worker in json.load(answer).get("workers", {}).values()]
-        wait_until("a new node with the cluster's settings", lambda: settings_of_worker() == [{"files.trash_ms": 0}], 90, 0.5)
+        wait_until("a new node with the cluster's settings", lambda: settings_of_worker() == [{"files.trash_ms": 0, "hibernate_after_ms": 0}], 90, 0.5)
         assert "--allow-downtime" in attempt("upgrade").stderr
 
 

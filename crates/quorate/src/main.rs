@@ -31,8 +31,8 @@ struct Arguments {
     #[command(subcommand)]
     verb: Verb,
 
-    /// The cluster to use: any node's admin address, a user's folder, or the directory of
-    /// `quorate up` [default: QUORATE_CLUSTER]
+    /// The cluster to use: any node's admin address, a user's folder, or the directory of a voter or
+    /// of `quorate up` [default: QUORATE_CLUSTER, or quorate-data, or this host's node]
     #[arg(long, global = true, value_name = "HOST[:PORT]|DIR")]
     cluster: Option<String>,
 
@@ -88,6 +88,8 @@ enum Verb {
     Invite(node::Invite),
     /// Show or replace the cluster's certificate authority
     Authority(node::Authority),
+    /// Show or change the address and the names of this host's node
+    Address(node::Address),
     /// Run a production node
     Serve(node::Serve),
     /// Initialize a node's data directory
@@ -95,7 +97,7 @@ enum Verb {
     /// Inspect and verify a node's log files, or skip a fatal Redis command in them
     #[command(subcommand)]
     Log(node::Log),
-    /// Restart a node or transfer leadership in a local cluster
+    /// Drain or remove a node, transfer leadership to it, or restart one of `quorate up`
     #[command(subcommand)]
     Node(node::Node),
     /// List, add and remove members of a running cluster
@@ -187,7 +189,7 @@ impl Verb {
             Self::Up(_) | Self::Serve(_) | Self::Format(_) | Self::Log(_) | Self::Doctor(_) => true,
             Self::MrTask | Self::RedisReplica | Self::Certs(_) | Self::Token(_) => true,
             Self::Restore(restore) => restore.is_local(),
-            Self::Recover(_) | Self::Import(_) => true,
+            Self::Recover(_) | Self::Import(_) | Self::Address(_) => true,
             Self::Sim(_) | Self::Trace(_) | Self::Check(_) => true,
             Self::Init(_) | Self::Join(_) | Self::Completions(_) | Self::Man(_) => true,
             _ => false,
@@ -246,6 +248,7 @@ fn main() -> ExitCode {
         Verb::Join(join) => join.run(arguments.log_format.arguments()),
         Verb::Invite(invite) => invite.run(),
         Verb::Authority(authority) => authority.run(),
+        Verb::Address(address) => address.run(),
         Verb::RedisReplica => node::run_redis_replica(),
         Verb::View(view) => view.run(),
         Verb::Format(format) => format.run(),

@@ -3,19 +3,23 @@
 
 mod config;
 mod config_file;
+mod keys;
 mod managed;
 mod services;
 mod settings;
 mod zoo_cfg;
 
+use quorate_management::addresses::AddressFiles;
+use quorate_management::roles::RestartCheck;
 use quorate_management::serve::Setup;
 
 pub use config::ServeConfig;
+pub use keys::{Key, cluster_key, cluster_keys};
 pub use managed::{NewNode, OFFSET_MAX};
 pub use quorate_admin::serve_router;
 pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};
 pub use quorate_files_service::{State as FilesState, Status as FilesStatus};
-pub use quorate_guests_service::{Config as GuestsConfig, GuestStatus};
+pub use quorate_guests_service::{Config as GuestsConfig, GROUP as GUESTS_GROUP, GuestStatus};
 pub use quorate_jobs_service::{can_close_ports, enter_task};
 pub use quorate_management::calls::MemberListed;
 pub use quorate_management::offline::{
@@ -40,14 +44,13 @@ pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::status::{
-    BUILD_LEVEL, ClockStatus, DiskState, GroupStatus, SettingsStatus, Stats, TimeSource,
+    BUILD_LEVEL, ClockStatus, DiskState, Expiry, GroupStatus, SettingsStatus, Stats, TimeSource,
     ViewStatus, WritesStatus, seconds_between,
 };
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;
 pub use quorate_zookeeper_service::{PORT as ZOOKEEPER_PORT, TLS_PORT as ZOOKEEPER_TLS_PORT};
 pub use services::{CATALOG, ServicesConfig, ServicesStatus, WEB};
-pub use settings::{check_cluster_key, cluster_keys};
 pub use zoo_cfg::ZooCfg;
 
 /// The status of a node and its services.
@@ -56,11 +59,17 @@ pub type NodeStatus = quorate_runtime::status::NodeStatus<ServicesStatus>;
 pub type ClusterStatus = quorate_management::calls::ClusterStatus<NodeStatus>;
 
 /// Runs a node until `stop` completes or its role changes.
-pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<Ended, ServeError> {
+pub fn serve(
+    config: &ServeConfig,
+    check_restart: RestartCheck,
+    stop: impl Future<Output = Stop>,
+) -> Result<Ended, ServeError> {
     config.check()?;
     let (config, cluster_settings) = settings::apply_stored(config);
     let mut config = config.with_one_rack();
     config.take_stored_role();
+    let names = AddressFiles::of(&config).into_iter().flat_map(|files| files.admin_names());
+    config.own.admin_names.extend(names);
     let config = &config;
     let setup = Setup {
         config,
@@ -68,6 +77,7 @@ pub fn serve(config: &ServeConfig, stop: impl Future<Output = Stop>) -> Result<E
         catalog: CATALOG,
         services: &config.services.all(),
         cluster_settings,
+        check_restart,
         plan: config.plan(None),
         open_admin: &|node| quorate_admin::open(node, WEB),
     };

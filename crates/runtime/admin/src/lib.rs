@@ -7,6 +7,7 @@
 //! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
 //! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
+//! | `/restarts`, `/level` | rolling restarts, and the hold of the level (`nodes`) |
 //! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
 //! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |
@@ -290,7 +291,12 @@ async fn give_health(State(admin): State<AdminHandle>) -> Response {
 
 async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
     let status = admin.status().await?;
-    let text = admin.ask(TIMEOUT, async move |node| node.services.metrics(&status).await).await?;
+    let text = admin.ask(TIMEOUT, async move |node| {
+        let mut expiries = quorate_runtime::status::Metrics::default();
+        expiries.add_expiries(&node.reporter.client().expiries());
+        node.services.metrics(&status).await + &expiries.to_string()
+    });
+    let text = text.await?;
     let text = text + &backup::metrics(&admin.records().current());
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }

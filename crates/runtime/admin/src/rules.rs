@@ -75,10 +75,15 @@ const RULES: &[Rule] = &[
     Rule::any("/remove/*", Need::Grant(MEMBERS)),
     Rule::any("/demote/*", Need::Grant(MEMBERS)),
     Rule::any("/restart/*", Need::Grant(MEMBERS)),
+    Rule::any("/restarts", Need::Grant(MEMBERS)),
+    Rule::any("/level*", Need::Grant(MEMBERS)),
     Rule::any("/invitations*", Need::Grant(MEMBERS)),
     // Users may renew their own credentials.
     Rule::any("/users/{name}/rotate", Need::User),
     Rule::any("/users/{name}/keep", Need::User),
+    Rule::any("/users/{name}/renew", Need::User),
+    Rule::any("/users/{name}/renewed", Need::User),
+    Rule::get("/users/{name}/refusals", Need::User),
 ];
 
 pub(crate) fn is_read(method: &Method) -> bool {

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use quorate_scenarios::{
     Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, clocks,
-    divergence, files, jobs, kv, labs, lessons, raft, roster, views, zk,
+    divergence, files, jobs, kv, labs, lessons, management, raft, roster, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -76,6 +76,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::on_views::NAME => chain::on_views::run(seed, &options),
         chain::durability::NAME => chain::durability::run(seed, &options),
         chain::placed::NAME => chain::placed::run(seed, &options),
+        chain::supervised::NAME => chain::supervised::run(seed, &options),
         chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),
         chain::divergence::NAME => chain::divergence::run(seed, &options),
         clocks::NAME => clocks::run(seed, &options),
@@ -84,11 +85,13 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         files::WORKERS => files::run_with_workers(seed, &options),
         files::OBJECTS => files::run_with_objects(seed, &options),
         kv::NAME => kv::run(seed, &options),
+        kv::locks::NAME => kv::locks::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),
         jobs::ON_WORKERS => jobs::run_on_workers(seed, &options),
         raft::NAME => raft::run_over(nodes, seed, &options),
         roster::NAME => roster::run(seed, &options),
         roster::replacement::NAME => roster::replacement::run(seed, &options),
+        management::NAME => management::run(seed, &options),
         roster::UPGRADE => roster::run_upgrade(seed, &options),
         all_services::NAME => all_services::run(seed, &options),
         views::NAME => views::run(seed, &options),

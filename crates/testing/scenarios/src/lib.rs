@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | [`raft`] | a [`ledger`] of unique values on three to seven servers, under all faults |
 //! | [`roster`] | three groups that follow one member list under faults |
+//! | [`management`] | the controller: joins, roles, restarts, upgrades and rotations overlap under faults |
 //! | [`labs`] | every test of the MIT 6.824 Raft labs, under its own name |
 //! | [`zk`] | the coordination service, with checks of its client guarantees |
 //! | [`lessons`] | bugs reported in other Raft implementations |
 //! | [`kv`] | the key/value service with Clerks and watchers, under all faults |
+//! | [`kv::locks`] | its locks and elections, with clients that cancel, repeat and expire |
 //! | [`chain`] | chain replication: clients at every node, while members and views change |
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
 //! | [`chain::on_views`] | a chain whose views and leases come from the `views` Raft group on the same hosts |
@@ -39,6 +41,7 @@ pub mod kv;
 pub mod labs;
 pub mod ledger;
 pub mod lessons;
+pub mod management;
 pub mod raft;
 mod report;
 pub mod roster;

@@ -17,9 +17,13 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{self, Address};
 use crate::data_dir::unwritable;
 use crate::failure::{Failure, Kind};
+use crate::target::learn_voters;
 
 /// The directory in which `quorate up` stores a cluster if `--dir` is not given.
 pub const DEFAULT_DIRECTORY: &str = "quorate-data";
+
+/// The configuration in the directory of a node that `init` or `join` has made.
+pub const NODE_CONFIG: &str = "quorate.toml";
 
 /// The contents of `cluster.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -32,6 +36,9 @@ pub struct ClusterFile {
     /// How many of the last nodes were first started as workers.
     #[serde(default)]
     pub workers: u16,
+    /// The administrator's folder of a cluster from `quorate up --secure`, relative to its directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admin_folder: Option<PathBuf>,
 }
 
 /// What a node holds.
@@ -182,14 +189,26 @@ impl ClusterFile {
     }
 }
 
-/// The data directory of a node.
+/// The directory of a node.
 pub fn node_directory(directory: &Path, id: u64) -> PathBuf {
     directory.join(format!("n{id}"))
 }
 
+/// Whether `init` or `join` has made a node, as in a cluster from `quorate up --secure`.
+pub fn is_enrolled(directory: &Path, id: u64) -> bool {
+    node_directory(directory, id).join(NODE_CONFIG).exists()
+}
+
+/// The data directory of a node.
+pub fn node_data(directory: &Path, id: u64) -> PathBuf {
+    let node = node_directory(directory, id);
+    if is_enrolled(directory, id) { node.join("data") } else { node }
+}
+
 /// The configuration file of a node.
 pub fn node_config(directory: &Path, id: u64) -> PathBuf {
-    node_directory(directory, id).join("serve.toml")
+    let name = if is_enrolled(directory, id) { NODE_CONFIG } else { "serve.toml" };
+    node_directory(directory, id).join(name)
 }
 
 /// The little that load generators and testers read from the services' parts of a node's status.
@@ -234,8 +253,11 @@ pub fn ask_status_within<S: Default + DeserializeOwned>(
 pub fn ask_cluster<S: Default + DeserializeOwned>(
     admin: impl Into<Address>,
 ) -> std::io::Result<ClusterStatus<NodeStatus<S>>> {
-    let (_, body) = ask_admin(admin, "GET /cluster", Duration::from_secs(4))?;
-    serde_json::from_str(&body).map_err(std::io::Error::other)
+    let admin = admin.into();
+    let (_, body) = ask_admin(admin.clone(), "GET /cluster", Duration::from_secs(4))?;
+    let cluster = serde_json::from_str(&body).map_err(std::io::Error::other)?;
+    learn_voters(&admin, &cluster);
+    Ok(cluster)
 }
 
 /// Sends a request to an admin port. Returns a success flag and the response body.

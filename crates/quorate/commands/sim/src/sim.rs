@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_scenarios::{
     CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, jobs, kv,
-    labs, lessons, raft, roster, views, zk,
+    labs, lessons, management, raft, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -36,6 +36,8 @@ pub enum Sim {
     Roster(Storm),
     /// Test the replacement of dead voters by workers under faults
     Replacement(Storm),
+    /// Test the controller: joins, roles, restarts, upgrades and rotations overlap under faults
+    Management(Storm),
     /// Test a rolling upgrade that adds a Raft group
     Upgrade(Storm),
     /// Test ZooKeeper's consistency guarantees under faults
@@ -46,6 +48,8 @@ pub enum Sim {
     /// Test the key-value service under faults for linearizability, exactly-once writes and
     /// gap-free watches
     Kv(Recorded),
+    /// Test etcd's locks and elections under faults, checking mutual exclusion, fairness and cleanup
+    KvLocks(Storm),
     /// Test the chain configuration service under faults, checking that no node acts on an expired
     /// view
     Views(Storm),
@@ -67,6 +71,8 @@ pub enum Sim {
     ChainViews(Recorded),
     /// Test a chain whose replicas move between voters and workers, and replace dead ones
     ChainPlacement(Recorded),
+    /// Test that nodes restart the replicas of a chain whose processes die, hang or do not start
+    ChainSupervision(Recorded),
     /// Test what a chain promises in each durability mode, after graceful shutdowns and in backups
     ChainDurability(Storm),
     /// Test that a Raft group notices and rebuilds replicas whose state changes silently
@@ -170,10 +176,12 @@ impl Sim {
             Self::Replacement(storm) => {
                 storm.run(roster::replacement::NAME, None, &roster::replacement::run)
             }
+            Self::Management(storm) => storm.run(management::NAME, None, &management::run),
             Self::Upgrade(storm) => storm.run(roster::UPGRADE, None, &roster::run_upgrade),
             Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
             Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),
             Self::Kv(recorded) => recorded.run(kv::NAME, &kv::run),
+            Self::KvLocks(storm) => storm.run(kv::locks::NAME, None, &kv::locks::run),
             Self::Files(storm) => {
                 storm.run(quorate_scenarios::files::NAME, None, &quorate_scenarios::files::run)
             }
@@ -196,6 +204,9 @@ impl Sim {
             }
             Self::ChainPlacement(recorded) => {
                 recorded.run(chain::placed::NAME, &chain::placed::run)
+            }
+            Self::ChainSupervision(recorded) => {
+                recorded.run(chain::supervised::NAME, &chain::supervised::run)
             }
             Self::ChainDurability(storm) => {
                 storm.run(chain::durability::NAME, None, &chain::durability::run)

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, WireFormat};
+use quorate_controller::levels::Level;
 use quorate_roster::{Member, Role};
 use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::address::reachable;
@@ -18,6 +19,8 @@ use quorate_runtime::membership::AskAddress;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::Certificates;
+use quorate_runtime::users::UserWatch;
+use quorate_runtime::views;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -84,6 +87,7 @@ pub struct MemberClient {
     /// This node's own groups.
     pub inbox: Inbox,
     pub(crate) certificates: Certificates,
+    pub(crate) users: UserWatch,
     pub(crate) calls: RequestQueue<calls::CallInput>,
     /// A connected voter, unless this node is one.
     pub(crate) relay: Rc<Cell<Option<NodeId>>>,
@@ -91,9 +95,12 @@ pub struct MemberClient {
 
 impl MemberClient {
     /// This node's status with its certificates, or `None` if the node is shutting down.
-    pub(super) async fn status(&self) -> Option<NodeStatus> {
+    pub(crate) async fn status(&self) -> Option<NodeStatus> {
         let status = self.inbox.status().await?;
-        Some(NodeStatus { certificates: self.certificates.status(), ..status })
+        let expiries = self.announced_expiries();
+        let is_level_held = Level::stored(&self.members.records()).is_held;
+        let certificates = self.certificates.status();
+        Some(NodeStatus { certificates, expiries, is_level_held, ..status })
     }
 
     /// Fetches every member's status in parallel. It leaves out the workers.
@@ -141,6 +148,7 @@ impl MemberClient {
         if status.is_worker() {
             return Err("this node is a worker; ask a voter".to_owned());
         }
+        self.hand_over_unused(&status, to).await;
         let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to.0));
         // Start the transfers in parallel, so that no group waits for another group's election.
         let asked: Vec<_> = led_by_others
@@ -151,7 +159,7 @@ impl MemberClient {
             })
             .collect();
         if asked.is_empty() {
-            return Err(format!("{to} leads every group already"));
+            return Ok(format!("{to} leads every group already"));
         }
         let (mut moved, mut failed) = (Vec::new(), Vec::new());
         for (name, handed) in asked {
@@ -165,6 +173,25 @@ impl MemberClient {
             (_, true) => Ok(done),
             (true, false) => Err(failed.join("; ")),
             (false, false) => Err(format!("{}; {done}", failed.join("; "))),
+        }
+    }
+
+    /// The status names no leader for a group that is still unused, so every voter is asked.
+    async fn hand_over_unused(&self, status: &NodeStatus, to: NodeId) {
+        let groups = self.catalog.groups().map(|group| group.id).chain([views::GROUP]);
+        let mut up = self.members.connected();
+        up.insert(self.own);
+        let mut asked = Vec::new();
+        for group in groups.filter(|id| status.groups.iter().all(|it| it.id != id.0)) {
+            for voter in (&self.members.roster().voters() & &up).into_iter().filter(|it| *it != to)
+            {
+                let client = self.clone();
+                let ask = async move { client.hand_over(group, Some(voter.0), to).await };
+                asked.push(spawn_local(tokio::time::timeout(STATUS_TIMEOUT, ask)));
+            }
+        }
+        for answer in asked {
+            _ = answer.await;
         }
     }
 
@@ -187,10 +214,17 @@ impl MemberClient {
 
     /// Returns the function that asks a member at which address it reaches this node.
     pub(crate) fn into_ask_address(self) -> AskAddress {
-        Rc::new(move |member| {
-            let answer = self.ask(member, MemberRequest::AddressOf(self.own), ADDRESS_TIMEOUT);
-            Box::pin(async { String::from_utf8(answer.await.ok()?.ok()?.to_vec()).ok() })
-        })
+        Rc::new(move |member| Box::pin(self.ask_address(member, self.own)))
+    }
+
+    /// Asks a member, at once, for a node's address in its roster.
+    pub(crate) fn ask_address(
+        &self,
+        member: NodeId,
+        of: NodeId,
+    ) -> impl Future<Output = Option<String>> + use<> {
+        let answer = self.ask(member, MemberRequest::AddressOf(of), ADDRESS_TIMEOUT);
+        async { String::from_utf8(answer.await.ok()?.ok()?.to_vec()).ok() }
     }
 
     /// Makes a call on behalf of another node.

@@ -29,7 +29,7 @@ use quorate_runtime::disk::DataDir;
 use quorate_runtime::status::BUILD_LEVEL;
 
 pub(crate) use admission::Admission;
-pub(crate) use registering::keep_registered;
+pub(crate) use registering::{keep_registered, with_published};
 pub(crate) use switch::Switch;
 pub(crate) use uplinks::Uplinks;
 
@@ -57,11 +57,6 @@ wire_format!(enum Control {
     5 => Released(roster),
     6 => Records(update),
 });
-
-/// The level of the build that has made a registration.
-fn level_of(registration: &Registration) -> u32 {
-    registration.build.rsplit(' ').next().and_then(|level| level.parse().ok()).unwrap_or(0)
-}
 
 /// Describes this node for the placement table.
 pub(crate) fn registration(
