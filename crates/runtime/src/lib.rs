@@ -20,7 +20,9 @@
 //! | `restore`, `set_up` | reads a service's state from a backup; how a service configures a new node |
 //! | `threads`, `event_loop` | the event loop, and queues between tasks and threads |
 //! | `tls`, `disk` | certificates; the data directory, and file I/O on dedicated threads |
-//! | `os`, `address`, `sync`, `tasks`, `permits`, `log_rate_limit` | clocks, limits and small tools |
+//! | `os`, `address`, `tasks`, `permits`, `log_rate_limit` | clocks, limits and small tools |
+//! | `supervision` | logs panics, and restarts what has failed |
+//! | `sync` | locks |
 
 pub mod address;
 pub mod budget;
@@ -46,6 +48,7 @@ pub mod restore;
 pub mod service;
 pub mod set_up;
 pub mod status;
+pub mod supervision;
 pub mod sync;
 pub mod tasks;
 pub mod threads;

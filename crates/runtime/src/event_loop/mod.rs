@@ -19,7 +19,7 @@ use tokio::time::{Sleep, sleep_until};
 
 use pace::Pace;
 
-use crate::tasks::spawn_local;
+use crate::tasks::spawn_essential;
 
 pub use queues::{KEPT, Mailbox, Queue, RequestQueue};
 
@@ -158,7 +158,8 @@ pub fn local_runtime(name: &str) -> io::Result<LocalRuntime> {
 }
 
 /// Starts a thread with its own async runtime, and runs `main` on it. `main` runs as a spawned
-/// task, because waking a runtime's main future costs two system calls.
+/// task, because waking a runtime's main future costs two system calls. If it panics, the node
+/// restarts.
 pub fn spawn_thread<F: Future<Output = ()> + 'static>(
     name: &'static str,
     main: impl FnOnce() -> F + Send + 'static,
@@ -170,8 +171,7 @@ pub fn spawn_thread<F: Future<Output = ()> + 'static>(
             Err(error) => return drop(report.send(Err(error))),
         };
         _ = report.send(Ok(()));
-        // The panic hook has already logged a panic.
-        _ = runtime.block_on(async { spawn_local(main()).await });
+        _ = runtime.block_on(async { spawn_essential(name, async { main().await }).await });
     })?;
     started.recv().map_err(io::Error::other)?.map(|()| thread)
 }

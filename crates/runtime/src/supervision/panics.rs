@@ -1,0 +1,98 @@
+//! Logs and counts every panic, whether or not something catches it.
+
+use std::any::Any;
+use std::backtrace::Backtrace;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
+use std::pin::pin;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use crate::sync::lock;
+
+/// Each location is logged at most once in this time, so that a client cannot flood the log.
+const QUIET: Duration = Duration::from_secs(60);
+const MESSAGE_BYTES_MAX: usize = 4_096;
+
+static PANICS: AtomicU64 = AtomicU64::new(0);
+static LOGGED: Mutex<Locations> = Mutex::new(Locations(BTreeMap::new()));
+
+/// Sends the process's panics to the log, with their backtraces. The hook ignores a panic in a
+/// source file for which `is_expected` returns true.
+pub fn install_panic_hook(is_expected: fn(&str) -> bool) {
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.location().is_some_and(|location| is_expected(location.file())) {
+            log(panic);
+        }
+    }));
+}
+
+/// The number of panics in this process.
+pub fn panic_count() -> u64 {
+    PANICS.load(Ordering::Relaxed)
+}
+
+fn log(panic: &PanicHookInfo<'_>) {
+    PANICS.fetch_add(1, Ordering::Relaxed);
+    let location = panic.location().map(ToString::to_string).unwrap_or_default();
+    let Some(suppressed) = lock(&LOGGED).admit(Instant::now(), &location) else { return };
+    let thread = std::thread::current();
+    tracing::error!(
+        thread = thread.name().unwrap_or("unnamed"),
+        %location,
+        suppressed = (suppressed > 0).then_some(suppressed),
+        backtrace = %Backtrace::force_capture(),
+        "{}; this is a bug, please report it",
+        panic_message(panic.payload()),
+    );
+}
+
+/// Describes the payload of a panic, as `catch_unwind` returns it.
+pub fn panic_message(payload: &(dyn Any + Send)) -> String {
+    let text = payload.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("no message");
+    format!("panic: {}", &text[..text.floor_char_boundary(MESSAGE_BYTES_MAX)])
+}
+
+/// Runs a future. If it panics, returns the [`panic_message`].
+pub async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T, String> {
+    let mut future = pin!(future);
+    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
+        Ok(poll) => poll.map(Ok),
+        Err(payload) => Poll::Ready(Err(panic_message(&*payload))),
+    })
+    .await
+}
+
+/// When each location was last logged, and its number of panics since. The program's size bounds it.
+struct Locations(BTreeMap<String, (Instant, u64)>);
+
+impl Locations {
+    /// Records a panic. If it should be logged, returns the number of suppressed repeats.
+    fn admit(&mut self, now: Instant, location: &str) -> Option<u64> {
+        if let Some((_, suppressed)) = self.0.get_mut(location).filter(|it| now < it.0 + QUIET) {
+            *suppressed += 1;
+            return None;
+        }
+        Some(self.0.insert(location.to_owned(), (now, 0)).map_or(0, |(_, suppressed)| suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_location_is_logged_once_a_minute() {
+        let (mut locations, began) = (Locations(BTreeMap::new()), Instant::now());
+        let at = |seconds| began + Duration::from_secs(seconds);
+        assert_eq!(locations.admit(at(0), "a.rs:1:1"), Some(0));
+        assert_eq!(locations.admit(at(1), "a.rs:1:1"), None);
+        assert_eq!(locations.admit(at(59), "a.rs:1:1"), None);
+        assert_eq!(locations.admit(at(59), "a.rs:2:1"), Some(0));
+        assert_eq!(locations.admit(at(60), "a.rs:1:1"), Some(2));
+    }
+}
