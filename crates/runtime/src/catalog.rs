@@ -159,7 +159,7 @@ impl Catalog {
 
     /// The status of services that are off.
     pub fn empty_status(self) -> Sections {
-        Sections(self.services().map(|service| (service.status)()).collect())
+        Sections(self.services().map(|service| (service.status)().into()).collect())
     }
 
     /// Whether each service accepts writes.

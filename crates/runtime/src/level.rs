@@ -17,6 +17,8 @@ pub const USERS_AND_OBJECTS: u32 = 4;
 pub const SAFEGUARDS: u32 = 5;
 /// The controller restarts nodes, and etcd and ZooKeeper accept a user's token.
 pub const CONTROLLER: u32 = 6;
+/// Replicas report that they have failed or stalled, and an entry of a Raft group can be skipped.
+pub const CONTAINMENT: u32 = 7;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]

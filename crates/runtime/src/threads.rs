@@ -1,24 +1,22 @@
-//! Threads that serve client connections. They handle socket I/O, TLS and framing, which reduces
-//! the load on the control thread. The control thread owns the replicated state.
+//! Handles to values on other threads, and the threads that serve client connections. Those handle
+//! socket I/O, TLS and framing, which reduces the load on the thread of the service's group.
 //!
 //! Threads share only limits and counters. They exchange batches of requests and replies over
-//! ordered channels, and each connection stays on one thread. From a service's point of view, a
-//! connection thread therefore only adds a little latency.
+//! ordered channels, and each connection stays on one thread. A connection thread waits while its
+//! group is behind, so services do not share them.
 
 use std::collections::VecDeque;
-use std::io;
 use std::rc::Rc;
 
 use tokio::sync::{mpsc, oneshot};
 
 use crate::event_loop::{RequestQueue, spawn_thread};
 use crate::permits::Permits;
-use crate::tasks::spawn_local;
+use crate::tasks::{spawn_essential, spawn_local};
 
-/// A connection thread blocks once it has queued this many batches for the control thread.
+/// A connection thread blocks once it has queued this many batches for its group.
 const BATCHES_MAX: usize = 8;
-/// The upper limit on the default number of threads. The control thread could not keep more threads
-/// busy.
+/// The upper limit on the default number of threads. A group could not keep more threads busy.
 const DEFAULT_THREADS_MAX: usize = 8;
 
 type Job<T> = Box<dyn FnOnce(&Rc<T>) + Send>;
@@ -46,7 +44,7 @@ impl<T: 'static> Remote<T> {
     /// Creates a handle to a value on the current thread.
     pub fn new(value: Rc<T>) -> Self {
         let (remote, jobs) = Self::channel();
-        spawn_local(jobs.serve(value));
+        spawn_essential("jobs from other threads", jobs.serve(value));
         remote
     }
 
@@ -81,8 +79,8 @@ impl<T: 'static> Remote<T> {
     }
 
     /// Returns a function that sends a batch to the owning thread. The function applies
-    /// backpressure by blocking when that thread falls behind. This cannot deadlock, because the
-    /// control thread never waits for another thread.
+    /// backpressure by blocking when that thread falls behind. This cannot deadlock, because a
+    /// group's thread never waits for another thread.
     pub fn request_sender<R: Send + 'static>(self, deliver: fn(&Rc<T>, R)) -> impl Fn(VecDeque<R>) {
         let permits = Permits::new(BATCHES_MAX);
         move |batch| {
@@ -110,7 +108,18 @@ where
     results
 }
 
-impl<T> Jobs<T> {
+impl<T: 'static> Jobs<T> {
+    /// Starts a thread that creates the value and runs the jobs.
+    pub fn serve_on_thread(
+        self,
+        name: &'static str,
+        create: impl FnOnce() -> Rc<T> + Send + 'static,
+    ) {
+        if let Err(error) = spawn_thread(name, || self.serve(create())) {
+            crate::supervision::restart_node(name, error);
+        }
+    }
+
     /// Runs jobs until the last handle is dropped.
     pub async fn serve(mut self, value: Rc<T>) {
         while let Some(job) = self.0.recv().await {
@@ -119,28 +128,11 @@ impl<T> Jobs<T> {
     }
 }
 
-/// A connection thread. Dropping this handle ends the thread and closes its connections.
-pub struct ConnectionThread(Remote<()>);
-
-impl ConnectionThread {
-    /// Starts the configured number of threads. If no number is configured, it is derived from the
-    /// number of cores.
-    pub fn start_all(configured: Option<u8>) -> io::Result<Vec<Self>> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        (0..configured.map_or(default_count(cores), usize::from)).map(|_| Self::start()).collect()
-    }
-
-    fn start() -> io::Result<Self> {
-        let (remote, jobs) = Remote::channel();
-        spawn_thread("connections", || jobs.serve(Rc::new(()))).map(|_| Self(remote))
-    }
-
-    /// Creates a value that is owned by this connection thread.
-    pub fn create<T: 'static>(&self, create: impl FnOnce() -> Rc<T> + Send + 'static) -> Remote<T> {
-        let (remote, jobs) = Remote::channel();
-        self.0.run(|_| drop(spawn_local(jobs.serve(create()))));
-        remote
-    }
+/// The number of connection threads of each service that has them. If none is configured, it is
+/// derived from the number of cores.
+pub fn connection_threads(configured: Option<u8>) -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    configured.map_or(default_count(cores), usize::from)
 }
 
 /// Returns the default number of connection threads. A machine with fewer than four cores gets

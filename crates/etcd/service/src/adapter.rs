@@ -1,11 +1,11 @@
 //! The front end of the key/value group. It passes requests to `quorate_etcd` and routes the
 //! replies back to the client connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use quorate_contracts::{GroupId, Histogram, StateMachine};
@@ -14,13 +14,12 @@ use quorate_etcd::server::{CallId, ClientReply, ClientRequest, Context, Rights, 
 use quorate_etcd::store::Store;
 use quorate_etcd::{Held, Refusal};
 use quorate_node::ClientAdapter;
-use quorate_raft::Replica;
+use quorate_raft::{Outage, Replica};
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::{Incoming, Inspect};
+use quorate_runtime::groups::{Arrival, Bell, GroupQueue, Incoming, Inspect, Movable};
 use quorate_runtime::query::{LISTED_MAX, PendingQuery, Query};
 use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
-use quorate_runtime::tasks::spawn_local;
-use quorate_runtime::threads::ask_all;
+use quorate_runtime::threads::{Remote, ask_all};
 use quorate_runtime::users::Refusals;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
@@ -29,18 +28,30 @@ use super::api::Control;
 use super::budget::Meters;
 use super::connections::CallerView;
 use super::jwt::Signed;
-use super::message::{Caller, GroupMessage, Listener, Packed, StreamResponse};
+use super::listening::Waiting;
+use super::message::{Caller, GroupMessage, Listener, NodeMessage, Packed, StreamResponse};
 use super::status::Status;
 use super::users::note_refusal;
-use super::{dashboard, passwords};
+use super::{dashboard, outage, passwords};
+
+/// What the adapter has of the node. All of it can move to the group's thread.
+pub(super) struct Parts {
+    pub(super) bell: Bell,
+    pub(super) from_node: GroupQueue<NodeMessage>,
+    /// The JWT verifier, if one is configured.
+    pub(super) signed: Option<Signed>,
+    pub(super) control: Remote<Control>,
+    pub(super) connections: Arc<AtomicUsize>,
+    pub(super) meters: Meters,
+    pub(super) refusals: Refusals,
+}
 
 /// The front end of the key/value group.
 pub(super) struct EtcdAdapter {
+    parts: Parts,
+    /// The port, until the group has its thread.
+    waiting: Option<Waiting>,
     queue: RequestQueue<GroupMessage>,
-    /// The JWT verifier, if one is configured.
-    signed: Option<Signed>,
-    control: Rc<Control>,
-    meters: Meters,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
     is_open: bool,
@@ -55,28 +66,21 @@ pub(super) struct EtcdAdapter {
     stream_response: Vec<(StreamId, StreamResponse)>,
     /// Set during graceful shutdown, when new calls are refused.
     draining: bool,
-    /// Set while a majority contradicts this node's store. Calls and streams are refused.
-    is_quarantined: bool,
-    refusals: Refusals,
+    /// While it lasts, calls and streams are refused.
+    outage: Option<Outage>,
+    /// The open streams that were refused, of which the service knows nothing.
+    refused_streams: BTreeSet<StreamId>,
     /// The rights of the watch streams of the cluster's users.
     watchers: BTreeMap<StreamId, Arc<Rights>>,
 }
 
 impl EtcdAdapter {
-    pub(crate) fn new(
-        queue: RequestQueue<GroupMessage>,
-        serving: Rc<Notify>,
-        signed: Option<Signed>,
-        control: Rc<Control>,
-        meters: Meters,
-        refusals: Refusals,
-    ) -> Self {
+    pub(crate) fn new(parts: Parts, waiting: Option<Waiting>) -> Self {
         Self {
-            queue,
-            signed,
-            control,
-            meters,
-            serving,
+            queue: parts.bell.local_queue(),
+            parts,
+            waiting,
+            serving: Rc::default(),
             is_open: false,
             calls: FxHashMap::default(),
             next_call: CallId(1),
@@ -84,23 +88,31 @@ impl EtcdAdapter {
             streams: BTreeMap::new(),
             stream_response: Vec::new(),
             draining: false,
-            is_quarantined: false,
-            refusals,
+            outage: None,
+            refused_streams: BTreeSet::new(),
             watchers: BTreeMap::new(),
+        }
+    }
+
+    /// Accepts connections once they can be served, or be told why not.
+    fn accept_if_ready(&self) {
+        if self.is_open || self.outage.is_some_and(|outage| outage.entry().is_some()) {
+            self.serving.notify_one();
         }
     }
 
     /// Records where to send the reply, and returns the request that must be passed to the service.
     fn admit(&mut self, now: Instant, group_message: GroupMessage) -> Option<ClientRequest> {
         match group_message {
-            GroupMessage::Call { caller, .. } if self.draining || self.is_quarantined => {
-                caller.answer(Err(Refusal::Stopped), Held::default());
+            GroupMessage::Call { caller, .. } if self.draining || self.outage.is_some() => {
+                let refusal = self.outage.map_or(Refusal::Stopped, outage::refusal);
+                caller.answer(Err(refusal), Held::default());
                 None
             }
             GroupMessage::Call { mut context, request, caller } => {
                 self.recognize(&mut context);
                 if let Some(rights) = &context.rights {
-                    note_refusal(&self.refusals, rights, rights.ungranted(&request));
+                    note_refusal(&self.parts.refusals, rights, rights.ungranted(&request));
                 }
                 let call = self.next_call;
                 self.next_call = CallId(call.0 + 1);
@@ -109,8 +121,10 @@ impl EtcdAdapter {
             }
             GroupMessage::Opened { stream, watcher, listener } => {
                 self.streams.insert(stream, listener);
-                if self.is_quarantined {
-                    self.reply(ClientReply::End { stream, refusal: Refusal::Stopped });
+                if let Some(refusal) = self.outage.map(outage::refusal) {
+                    self.reply(ClientReply::End { stream, refusal });
+                    self.refused_streams.insert(stream);
+                    return None;
                 }
                 let mut context = watcher?;
                 self.recognize(&mut context);
@@ -122,10 +136,17 @@ impl EtcdAdapter {
                     ClientRequest::StreamClosed { stream } => {
                         self.streams.remove(stream);
                         self.watchers.remove(stream);
+                        if self.refused_streams.remove(stream) {
+                            return None;
+                        }
                     }
                     ClientRequest::Watch { stream, request } => {
                         if let Some(rights) = self.watchers.get(stream) {
-                            note_refusal(&self.refusals, rights, rights.ungranted_watch(request));
+                            note_refusal(
+                                &self.parts.refusals,
+                                rights,
+                                rights.ungranted_watch(request),
+                            );
                         }
                     }
                     ClientRequest::KeepAlive { context, .. } => self.recognize(context),
@@ -137,32 +158,60 @@ impl EtcdAdapter {
     }
 
     fn recognize(&mut self, context: &mut Context) {
-        if let Some(signed) = &mut self.signed {
+        if let Some(signed) = &mut self.parts.signed {
             signed.recognize(context);
         }
     }
 
     fn connections(&self) -> usize {
-        self.control.connections.load(Ordering::Relaxed)
+        self.parts.connections.load(Ordering::Relaxed)
     }
 
     /// Collects the client lists from all threads, then resubmits the dashboard query with the
     /// combined list attached.
     fn collect_clients(&self, mut pending: PendingQuery) {
-        let control = self.control.clone();
-        spawn_local(async move {
-            let threads: Vec<_> =
-                ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
+        let has_handlers = self.waiting.is_none();
+        drop(self.parts.control.ask(move |control| async move {
+            let apis = if has_handlers { &control.apis[..] } else { &[] };
+            let threads: Vec<_> = ask_all(apis, |api| ready(api.connected.view(LISTED_MAX))).await;
             let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();
             pending.query = Query::own(clients);
             control.inbox.push(Incoming::Query(GroupId::KEY_VALUE, pending));
-        });
+        }));
+    }
+}
+
+impl Movable<Server> for EtcdAdapter {
+    fn is_used(&self, replica: &Replica<Server>) -> bool {
+        let store = replica.machine();
+        store.revision().0 > 1 || store.leases().len() > 0
+    }
+
+    fn depart(self) -> Arrival<Self> {
+        let Self { parts, waiting, is_open, next_call, answers, draining, outage, .. } = self;
+        // Without a thread there are no connections, so only the node's tasks have made calls.
+        let of_task = |(call, (asked, caller))| match caller {
+            Caller::Task(task) => Some((call, asked, task)),
+            Caller::DirectReply(_) | Caller::Relay(..) => None,
+        };
+        let calls: Vec<_> = self.calls.into_iter().filter_map(of_task).collect();
+        Box::new(move || {
+            let calls =
+                calls.into_iter().map(|(call, asked, task)| (call, (asked, Caller::Task(task))));
+            let (calls, new) = (calls.collect(), Self::new(parts, None));
+            let adapter = Self { is_open, calls, next_call, answers, draining, outage, ..new };
+            waiting.into_iter().for_each(|it| it.listen(&adapter.queue, adapter.serving.clone()));
+            adapter.accept_if_ready();
+            adapter
+        })
     }
 }
 
 impl ClientAdapter<Server> for EtcdAdapter {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
         let (now, mut arrivals) = (Instant::now(), self.queue.take());
+        let from_node = self.parts.from_node.take().into_iter();
+        requests.extend(from_node.filter_map(|message| self.admit(now, message.into())));
         requests
             .extend(arrivals.drain(..).filter_map(|group_message| self.admit(now, group_message)));
         self.queue.give_back(arrivals);
@@ -186,7 +235,7 @@ impl ClientAdapter<Server> for EtcdAdapter {
                 self.stream_response.push((stream, StreamResponse::End(refusal)))
             }
             ClientReply::CheckPassword { call, password, hash, caller } => {
-                let signer = self.signed.as_ref().map(Signed::signer);
+                let signer = self.parts.signed.as_ref().map(Signed::signer);
                 passwords::check(self.queue.clone(), call, (password, hash), caller, signer);
             }
             ClientReply::HashPassword { call, password } => {
@@ -206,18 +255,27 @@ impl ClientAdapter<Server> for EtcdAdapter {
 
     fn open(&mut self) {
         self.is_open = true;
-        self.serving.notify_one();
+        self.accept_if_ready();
     }
 
-    fn set_quarantined(&mut self, is_quarantined: bool) {
-        self.is_quarantined = is_quarantined;
-        if is_quarantined {
+    fn set_outage(&mut self, outage: Option<Outage>) {
+        outage::set(outage);
+        if std::mem::replace(&mut self.outage, outage).is_none() {
             let end = |stream: &StreamId| (*stream, StreamResponse::End(Refusal::Stopped));
             self.stream_response.extend(self.streams.keys().map(end));
             for (_, (_, caller)) in self.calls.drain() {
                 caller.answer(Err(Refusal::Stopped), Held::default());
             }
         }
+        self.accept_if_ready();
+    }
+
+    /// Calls and streams that get here have been ended by [`Self::set_outage`].
+    fn turn_away(&mut self, request: ClientRequest, _: Outage) -> Option<ClientRequest> {
+        use ClientRequest::{Call, KeepAlive, Watch, WatchOpened};
+        let is_ended =
+            matches!(request, Call { .. } | WatchOpened { .. } | Watch { .. } | KeepAlive { .. });
+        (!is_ended).then_some(request)
     }
 
     fn drain(&mut self) {
@@ -247,10 +305,10 @@ fn why_writes_fail(store: &Store, service: &Server) -> Option<String> {
 impl Inspect<Server> for EtcdAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
         let (store, service) = (replica.machine(), replica.service());
-        self.meters.update(store, service);
+        self.parts.meters.update(store, service);
         status.services.set(Status {
             clients: ClientsStatus {
-                serving: self.is_open && !self.is_quarantined,
+                serving: self.is_open && self.outage.is_none(),
                 connections: self.connections(),
                 watches: service.watches(),
                 outstanding: self.calls.len(),
@@ -273,6 +331,9 @@ impl Inspect<Server> for EtcdAdapter {
     }
 
     fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
+        if self.outage.is_some() {
+            return;
+        }
         let (store, service) = (replica.machine(), replica.service());
         let collected = match &mut pending.query {
             Query::Clients => return self.collect_clients(pending),

@@ -79,7 +79,6 @@ pub(super) struct Control {
     pub(super) membership: MembershipHandle,
     /// The state of each thread that serves connections.
     pub(super) apis: Vec<Remote<Api>>,
-    pub(super) connections: Arc<AtomicUsize>,
 }
 
 impl Api {

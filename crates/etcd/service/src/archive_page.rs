@@ -1,4 +1,4 @@
-//! The archive's pages and files. The control thread reads a page while the archive's thread moves
+//! The archive's pages and files. The group's thread reads a page while the archive's thread moves
 //! it to disk.
 
 use std::fs::File;

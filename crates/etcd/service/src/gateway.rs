@@ -79,7 +79,8 @@ pub(super) async fn answer(
 /// An error response in the gateway's format.
 pub(super) fn refused(status: &Status) -> Response<Body> {
     let code = status.code as u8;
-    let text = json!({ "error": status.message, "code": code, "message": status.message });
+    let message = crate::outage::explain(status);
+    let text = json!({ "error": message, "code": code, "message": message });
     body::json(http_code(status.code), Body::text(text.to_string()))
 }
 
@@ -211,7 +212,7 @@ fn error(status: &Status) -> Bytes {
         "code": status.code as u8,
         "grpc_code": status.code as u8,
         "http_code": code.as_u16(),
-        "message": status.message,
+        "message": crate::outage::explain(status),
         "http_status": code.canonical_reason(),
     }});
     (line.to_string() + "\n").into()

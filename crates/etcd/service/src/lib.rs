@@ -28,6 +28,8 @@
 //! | `admission` | finds the user of the cluster who makes a call |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `archive` | old versions of keys in temporary files |
+//! | `listening` | starts the handlers and the port when the group gets its thread |
+//! | `outage` | tells clients why the replica does not serve |
 //! | `relay`, `message` | messages between connections and the front, also across threads |
 //! | `direct_reply`, `watcher` | fast paths: replies and watch events written directly to a connection |
 //! | `upload`, `incoming`, `json` | request bodies; JSON encoding |
@@ -63,11 +65,13 @@ mod incoming;
 mod json;
 mod jwt;
 mod listen;
+mod listening;
 mod locks;
 mod maintenance;
 mod message;
 mod methods;
 mod metrics;
+mod outage;
 mod outgoing;
 mod pages;
 mod passwords;

@@ -1,5 +1,6 @@
 //! Messages exchanged between client connections and the front end of the key/value group.
 
+use std::convert::Infallible;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -23,6 +24,33 @@ pub(crate) enum GroupMessage<C = Caller, L = Listener> {
     Opened { stream: StreamId, watcher: Option<Context>, listener: L },
     /// A request that is passed on to the service.
     Asked(ClientRequest),
+}
+
+/// A message from the control thread, which opens no streams.
+pub(crate) type NodeMessage = GroupMessage<oneshot::Sender<(Answer, Held)>, Infallible>;
+
+impl GroupMessage {
+    /// Converts a message of the control thread, so that it can leave that thread.
+    pub(super) fn of_node(self) -> Option<NodeMessage> {
+        match self {
+            Self::Call { context, request, caller: Caller::Task(caller) } => {
+                Some(GroupMessage::Call { context, request, caller })
+            }
+            Self::Asked(request) => Some(GroupMessage::Asked(request)),
+            Self::Call { .. } | Self::Opened { .. } => None,
+        }
+    }
+}
+
+impl From<NodeMessage> for GroupMessage {
+    fn from(message: NodeMessage) -> Self {
+        match message {
+            GroupMessage::Call { context, request, caller } => {
+                Self::Call { context, request, caller: Caller::Task(caller) }
+            }
+            GroupMessage::Asked(request) => Self::Asked(request),
+        }
+    }
 }
 
 /// The destination of a call's reply.

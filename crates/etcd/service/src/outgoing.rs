@@ -52,7 +52,8 @@ fn refuse(wire: &ConnectionState, stream: StreamId, status: &Status) {
 fn with_status(status: &Status, send: impl FnOnce(Field<'_>, Field<'_>)) {
     let mut code = String::new();
     let _ = write!(code, "{}", status.code as u16);
-    let text = escape(&status.message);
+    let message = crate::outage::explain(status);
+    let text = escape(&message);
     send(Field::new("grpc-status", code.as_bytes()), Field::once("grpc-message", text.as_bytes()));
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Relay {
     answers: Jobs<RefCell<Destinations>>,
 }
 
-/// The control thread's end of a relay.
+/// The group's end of a relay.
 struct RelayReceiver {
     adapter: RequestQueue<GroupMessage>,
     answers: Rc<RequestQueue<Relayed>>,
@@ -40,7 +40,7 @@ struct Destinations {
 }
 
 impl Relay {
-    /// Creates a relay. This must be called on the control thread.
+    /// Creates a relay. This must be called on the group's thread.
     pub(super) fn new(adapter: RequestQueue<GroupMessage>) -> Self {
         let (destinations, jobs) = Remote::<RefCell<Destinations>>::channel();
         let answers = destinations

@@ -2,9 +2,11 @@
 //! shutdown.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
@@ -20,8 +22,8 @@ use quorate_runtime::config::{ConfigError, MemberAddress};
 use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::first_request;
-use quorate_runtime::level::{BOUNDED_WORK, SAFEGUARDS, WORKERS};
+use quorate_runtime::groups::{Bell, GroupQueue, first_request};
+use quorate_runtime::level::{BOUNDED_WORK, ClusterLevel, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::restore::read_snapshot;
@@ -30,21 +32,22 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::ClientPort;
-use quorate_runtime::tasks::spawn_local;
-use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
+use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::{Remote, ask_all, connection_threads};
 use quorate_runtime::tls::ClientTls;
+use quorate_runtime::users::Lobby;
 use serde_json::Value;
-use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
 
-use super::adapter::EtcdAdapter;
+use super::adapter::{EtcdAdapter, Parts};
 use super::api::{Api, ApiLimits, Control, NodeInfo, Shared};
 use super::archive::FileArchive;
 use super::budget::{Budget, Memory, Meters};
 use super::group_handle::GroupHandle;
 use super::jwt::Signed;
-use super::message::GroupMessage;
-use super::relay::Relay;
+use super::listening::Waiting;
+use super::message::{GroupMessage, NodeMessage};
 use super::{config, dashboard, listen};
 use crate::{Config, Status};
 
@@ -103,6 +106,9 @@ fn published(member: &MemberAddress) -> Option<String> {
 
 const GROUPS: [ServiceGroup; 1] = [ServiceGroup { id: GroupId::KEY_VALUE, recovery_index_gap: 0 }];
 
+/// A stalled group must not keep the node from stopping.
+const SHUTDOWN_STEP_MAX: Duration = Duration::from_secs(1);
+
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         let config = self.clone();
@@ -145,7 +151,8 @@ fn start(
     port: Option<Port>,
     signed: Option<Signed>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let queue = node.inbox.requests(GroupId::KEY_VALUE);
+    let bell = node.groups.bell(GroupId::KEY_VALUE);
+    let queue = bell.queue();
     let server = Server::new(server_config(node, config, budget)?, random_u64()?);
     let memory = Memory {
         requests: Buffers::new(budget.request_memory_bytes),
@@ -155,64 +162,62 @@ fn start(
     let meters = Meters::new(node.budgets, DESCRIPTOR.name, budget, &memory);
     let requests_memory = memory.requests.clone();
     let shared = Shared::new(memory, budget.conversions_max);
-    let (serving, control) =
-        (Rc::new(Notify::new()), start_apis(node, config, budget, shared, &queue));
-    let refusals = node.users.refusals().clone();
-    let adapter =
-        EtcdAdapter::new(queue.clone(), serving.clone(), signed, control.clone(), meters, refusals);
-    let (level, requests) = (node.level.clone(), queue.clone());
-    spawn_local(async move {
-        level.reached(BOUNDED_WORK).await;
-        requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
-        level.reached(WORKERS).await;
-        requests.push(GroupMessage::Asked(ClientRequest::AllowAnyDeletion));
-        level.reached(SAFEGUARDS).await;
-        requests.push(GroupMessage::Asked(ClientRequest::Resubmit));
-    });
+    let threads = connection_threads(node.config.connection_threads);
+    let (apis, jobs): (Vec<_>, Vec<_>) = (0..threads.max(1)).map(|_| Remote::channel()).unzip();
+    let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
+    let control = Remote::new(Rc::new(Control { inbox, membership, apis: apis.clone() }));
+    let parts = Parts {
+        bell: bell.clone(),
+        from_node: queue.clone(),
+        signed,
+        control: control.clone(),
+        connections: shared.connections.clone(),
+        meters,
+        refusals: node.users.refusals().clone(),
+    };
+    let (watcher, (open, closed)) = (bell.start_thread_for_client(&port), oneshot::channel());
+    let waiting = Waiting {
+        port,
+        info: NodeInfo::new(node, config, budget, control),
+        shared,
+        apis: apis.iter().cloned().zip(jobs).collect(),
+        has_connection_threads: threads > 0,
+        names_users: config.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_needed()),
+        // A token must not travel without TLS.
+        lobby: config.needs_tls().then(|| Lobby::new(budget.connections_max)),
+        watcher: watcher.clone(),
+        closed,
+    };
+    spawn_essential("etcd's level", follow_level(node.level.clone(), queue.clone()));
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
-    node.groups.host((GroupId::KEY_VALUE, Some("kv")), (store, server), adapter)?;
+    let (group, adapter) =
+        ((GroupId::KEY_VALUE, Some("kv")), EtcdAdapter::new(parts, Some(waiting)));
+    node.groups.host_service(group, (store, server), adapter, |_| {})?;
 
-    let group_handle = GroupHandle::new(queue.clone());
-    let apis = control.apis.clone();
-    let names_users = config.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_needed());
-    // A token must not travel without TLS.
-    let lobby =
-        config.needs_tls().then(|| quorate_runtime::users::Lobby::new(budget.connections_max));
-    let acceptor = port.map(|port| {
-        let apis = apis.clone();
-        spawn_local(async move {
-            serving.notified().await;
-            listen::accept(apis, port, names_users, lobby).await;
-        })
-    });
-    let share = node.budgets.share(DESCRIPTOR.name);
-    Ok(Box::new(RunningEtcd { apis, group_handle, acceptor, queue, share, requests_memory }))
+    let for_calls = queue.clone();
+    let group_handle = GroupHandle::new(RequestQueue::with_handler(move |calls| {
+        calls.into_iter().filter_map(GroupMessage::of_node).for_each(|call| for_calls.push(call));
+    }));
+    let (share, open) = (node.budgets.share(DESCRIPTOR.name), Cell::new(Some(open)));
+    Ok(Box::new(RunningEtcd {
+        bell,
+        apis,
+        group_handle,
+        watcher,
+        open,
+        queue,
+        share,
+        requests_memory,
+    }))
 }
 
-/// Creates the request handlers' state on each connection thread. If there are no connection
-/// threads, creates it on the current thread.
-fn start_apis(
-    node: &StartContext<'_>,
-    config: &Config,
-    budget: &Budget,
-    shared: Shared,
-    adapter: &RequestQueue<GroupMessage>,
-) -> Rc<Control> {
-    let (control, jobs) = Remote::channel();
-    let (info, connections) =
-        (NodeInfo::new(node, config, budget, control), shared.connections.clone());
-    let start = |thread: &ConnectionThread| {
-        let (relay, info, shared) = (Relay::new(adapter.clone()), info.clone(), shared.clone());
-        thread.create(|| Api::new(GroupHandle::new(relay.attach()), info, shared))
-    };
-    let mut apis: Vec<_> = node.threads.iter().map(start).collect();
-    if apis.is_empty() {
-        apis.push(Remote::new(Api::new(GroupHandle::new(adapter.clone()), info, shared)));
-    }
-    let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
-    let control = Rc::new(Control { inbox, membership, apis, connections });
-    spawn_local(jobs.serve(control.clone()));
-    control
+async fn follow_level(level: ClusterLevel, requests: GroupQueue<NodeMessage>) {
+    level.reached(BOUNDED_WORK).await;
+    requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
+    level.reached(WORKERS).await;
+    requests.push(GroupMessage::Asked(ClientRequest::AllowAnyDeletion));
+    level.reached(SAFEGUARDS).await;
+    requests.push(GroupMessage::Asked(ClientRequest::Resubmit));
 }
 
 fn server_config(
@@ -235,12 +240,26 @@ fn server_config(
 
 /// The running service.
 struct RunningEtcd {
+    bell: Bell,
+    /// They answer only once the group has its thread.
     apis: Vec<Remote<Api>>,
     group_handle: GroupHandle,
-    acceptor: Option<JoinHandle<()>>,
-    queue: RequestQueue<GroupMessage>,
+    watcher: AbortHandle,
+    /// Dropping this closes the port.
+    open: Cell<Option<oneshot::Sender<()>>>,
+    queue: GroupQueue<NodeMessage>,
     share: Share,
     requests_memory: Buffers,
+}
+
+impl RunningEtcd {
+    /// Runs a step of the shutdown on each thread that serves connections.
+    async fn ask_apis<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<Api>) -> F) {
+        if self.bell.has_thread() {
+            _ = tokio::time::timeout(SHUTDOWN_STEP_MAX, ask_all::<_, _, ()>(&self.apis, task))
+                .await;
+        }
+    }
 }
 
 impl Running for RunningEtcd {
@@ -256,18 +275,19 @@ impl Running for RunningEtcd {
     }
 
     fn close(&self) {
-        self.acceptor.iter().for_each(JoinHandle::abort);
+        self.watcher.abort();
+        self.open.take();
     }
 
     fn quiesce(&self) -> LocalFuture<'_, ()> {
-        Box::pin(ask_all(&self.apis, |api| async move {
+        Box::pin(self.ask_apis(|api| async move {
             api.http2_connections.send_goaway();
             tokio::task::yield_now().await;
         }))
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(ask_all(&self.apis, |api| async move {
+        Box::pin(self.ask_apis(|api| async move {
             // Yield so that the last replies reach their connections before the flush.
             tokio::task::yield_now().await;
             api.stopping.stop();

@@ -15,7 +15,7 @@ fn lock<T>(mutex: &Mutex<T>) -> loom::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap()
 }
 
-/// The control thread reads and compacts pages, while the archive's thread moves them to a file
+/// The group's thread reads and compacts pages, while the archive's thread moves them to a file
 /// and deletes unused files.
 #[test]
 fn a_page_reads_the_same_while_it_moves_and_its_neighbour_is_dropped() {

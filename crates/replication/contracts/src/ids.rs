@@ -72,6 +72,11 @@ impl GroupId {
 }
 
 impl RequestId {
+    /// The first id of a service. `random` must differ with each start, so that no id is reused.
+    pub fn first(random: u64) -> Self {
+        Self(random & !0xffff_ffff)
+    }
+
     /// The id after this one.
     #[must_use]
     pub fn next(self) -> Self {

@@ -220,7 +220,7 @@ pub enum SnapshotInput {
         /// The snapshot's metadata.
         meta: SnapshotMeta,
         /// A reader for the snapshot's content.
-        reader: Box<dyn Read>,
+        reader: Box<dyn Read + Send>,
     },
 }
 

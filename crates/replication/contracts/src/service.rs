@@ -35,6 +35,14 @@ pub trait Service: Sized {
         false
     }
 
+    /// Creates the service that replaces this one after a panic. It is as after a restart of the
+    /// node, but has this one's settings and whatever else its host tells it only once. It must take
+    /// nothing that a step could have left half changed, and must derive new request ids from `seed`.
+    /// By default there is none, and the panic ends the thread.
+    fn restarted(&self, _seed: u64) -> Option<Self> {
+        None
+    }
+
     /// Lets the service modify a proposal just before the leader appends it. `newest` is the preceding command, or
     /// `None` if `machine` has applied all commands. By default, the proposal is unchanged.
     fn before_append(

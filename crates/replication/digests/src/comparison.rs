@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{EntryId, LogIndex, NodeId, PendingDigest, StateMachine, Time};
+use send_wrapper::SendWrapper;
 
 use crate::schedule::Schedule;
 use crate::{DigestMessage, Report};
@@ -66,7 +67,8 @@ enum Own {
     None,
     Computing {
         at: EntryId,
-        pending: PendingDigest,
+        /// Chains' digests share data with their machines, so a digest stays on its thread.
+        pending: SendWrapper<PendingDigest>,
         began: Option<Time>,
         slice_at: Time,
     },
@@ -127,6 +129,11 @@ impl Comparison {
         &self.findings
     }
 
+    /// Whether a digest is in progress. The comparison must not change threads meanwhile.
+    pub fn is_computing(&self) -> bool {
+        matches!(self.own, Own::Computing { .. })
+    }
+
     /// Whether a majority has had this replica's state, at `index` or later.
     pub fn is_confirmed(&self, index: LogIndex) -> bool {
         self.confirmed >= Some(index)
@@ -159,7 +166,7 @@ impl Comparison {
     pub fn executed<M: StateMachine>(&mut self, at: EntryId, machine: &M) {
         self.executed = at;
         if self.target.take_if(|index| *index <= at.index) == Some(at.index) {
-            let pending = machine.begin_digest();
+            let pending = SendWrapper::new(machine.begin_digest());
             self.own = Own::Computing { at, pending, began: None, slice_at: Time::ZERO };
         }
     }

@@ -66,6 +66,11 @@ impl<P: Process> GatedProcess<P> {
         &self.process
     }
 
+    /// The process, for changes that have no outputs.
+    pub(crate) fn process_mut(&mut self) -> &mut P {
+        &mut self.process
+    }
+
     /// Passes one input to the process and executes the resulting outputs.
     pub fn step(&mut self, now: Time, input: Input<P>, sink: &mut impl OutputSink<P>) {
         let mut out = std::mem::take(&mut self.out);

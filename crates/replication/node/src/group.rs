@@ -2,7 +2,8 @@
 //! the replica's service to clients. The replica's outputs are held back until the writes they
 //! depend on are durable.
 
-use std::rc::Rc;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,14 +12,15 @@ use quorate_contracts::{
     SnapshotOutput, Time, When, WireFormat, WriteMark,
 };
 use quorate_raft::{
-    ChangeOutcome, Members, Membership, Replica, ReplicaMessage, ReplicaReply, ReplicaRequest,
-    TransferOutcome,
+    ChangeOutcome, Members, Membership, Outage, Replica, ReplicaMessage, ReplicaReply,
+    ReplicaRequest, Skips, TransferOutcome, panic_message,
 };
 use quorate_roster::{
     Convergence, GroupMembers, LeaderAction, Roster, View, convergence, next_act,
 };
 
 use crate::gated_process::{GatedProcess, OutputSink};
+use crate::proxy::{Delivery, Summary};
 
 /// The capacity that the request buffer keeps between rounds. Keeping it avoids allocating and
 /// freeing a large block in every round, which is slow because the allocator then scans all its
@@ -66,9 +68,18 @@ pub trait ClientAdapter<S: Service> {
     /// Called once, when the replica has caught up and can serve clients.
     fn open(&mut self) {}
 
-    /// Called when the replica enters or leaves quarantine. The adapter should send its clients to
-    /// other nodes in the meantime. Any request that it passes on waits for the quarantine's end.
-    fn set_quarantined(&mut self, _is_quarantined: bool) {}
+    /// Called when an outage of the replica begins, changes or ends. The service may have been
+    /// replaced by one that knows no clients. When an outage begins, the adapter must therefore fail
+    /// the requests that wait for a reply, whose outcome is unknown. The state is meaningless until
+    /// the outage ends.
+    fn set_outage(&mut self, _outage: Option<Outage>) {}
+
+    /// Gets each request during an outage, before the service has seen it. The adapter refuses those
+    /// of clients, and returns those that must wait, such as settings. An outage can last for days,
+    /// so it must return nothing that arrives regularly.
+    fn turn_away(&mut self, request: S::Request, _outage: Outage) -> Option<S::Request> {
+        Some(request)
+    }
 
     /// Returns a request that gives the service information about its host. This method is called
     /// about once a second.
@@ -194,7 +205,7 @@ pub enum Event {
     /// Transfer leadership before a graceful shutdown.
     HandOver,
     /// A new roster has taken effect in the groups.
-    Members(Rc<Roster>),
+    Members(Arc<Roster>),
     /// Stop accepting client requests.
     Drain,
     /// Tell these members that this node is waiting for the group to be bootstrapped.
@@ -203,6 +214,10 @@ pub enum Event {
     Bootstrap(Membership),
     /// Compare digests with the other replicas at this interval from now on.
     CompareDigests(Duration),
+    /// Every member understands the reports of failed and stalled replicas.
+    ReportFailures,
+    /// These are all the entries of the group that an operator skips.
+    Skip(Skips),
 }
 
 /// A group or other component that shares a node's log, connections and timers.
@@ -280,9 +295,10 @@ pub struct Group<S: Service, F, P> {
     probe: P,
     requests: Vec<S::Request>,
     is_open: bool,
-    is_quarantined: bool,
+    outage: Option<Outage>,
     is_handing_over: bool,
     is_draining: bool,
+    shutdown_steps: u32,
 }
 
 impl<S: Service, F, P> Group<S, F, P> {
@@ -295,7 +311,8 @@ impl<S: Service, F, P> Group<S, F, P> {
             probe,
             requests: Vec::new(),
             is_open: false,
-            is_quarantined: false,
+            outage: None,
+            shutdown_steps: 0,
             is_handing_over: false,
             is_draining: false,
         }
@@ -311,11 +328,6 @@ impl<S: Service, F, P> Group<S, F, P> {
         &self.front
     }
 
-    /// Returns a mutable reference to the client adapter and a shared reference to the replica.
-    pub fn front_mut(&mut self) -> (&mut F, &Replica<S>) {
-        (&mut self.front, self.replica.process())
-    }
-
     /// The group's probe.
     pub fn probe(&self) -> &P {
         &self.probe
@@ -324,6 +336,116 @@ impl<S: Service, F, P> Group<S, F, P> {
     /// Mutable access to the probe.
     pub fn probe_mut(&mut self) -> &mut P {
         &mut self.probe
+    }
+
+    /// Exchanges the client adapter, for example to move the group to another thread.
+    pub fn map_front<G>(self, map: impl FnOnce(F) -> G) -> Group<S, G, P> {
+        let Self { id, replica, front, probe, requests, is_open, outage, .. } = self;
+        let (is_handing_over, is_draining) = (self.is_handing_over, self.is_draining);
+        let (front, shutdown_steps) = (map(front), self.shutdown_steps);
+        Group {
+            id,
+            replica,
+            front,
+            probe,
+            requests,
+            is_open,
+            outage,
+            is_handing_over,
+            is_draining,
+            shutdown_steps,
+        }
+    }
+
+    /// Lets the client adapter read the replica. If that panics, the replica fails.
+    pub fn inspect<T, E: Environment>(
+        &mut self,
+        now: Time,
+        environment: &mut E,
+        read: impl FnOnce(&mut F, &Replica<S>) -> T,
+    ) -> Option<T>
+    where
+        F: ClientAdapter<S>,
+        P: Probe<S, E>,
+    {
+        let (front, replica) = (&mut self.front, self.replica.process());
+        let fail = match catch_unwind(AssertUnwindSafe(|| read(front, replica))) {
+            Ok(value) => return Some(value),
+            Err(panic) => ReplicaRequest::Fail(panic_message(&*panic).to_owned()),
+        };
+        self.input(now, Input::Requested(fail), environment);
+        None
+    }
+
+    /// Handles what a [`Proxy`](crate::Proxy) has posted.
+    pub fn deliver<E: Environment>(
+        &mut self,
+        now: Time,
+        delivery: Delivery,
+        environment: &mut E,
+    ) -> Result<(), (NodeId, Malformed)>
+    where
+        F: ClientAdapter<S>,
+        P: Probe<S, E>,
+    {
+        match delivery {
+            Delivery::Event(event) => self.step(now, event, environment),
+            Delivery::Message(from, body) => {
+                return self.received(now, from, &body, environment).map_err(|why| (from, why));
+            }
+            Delivery::Follow(follow) => {
+                let seen = &follow.seen;
+                if seen.term == self.replica().raft().term() && seen.members == self.group_members()
+                {
+                    self.follow(now, &follow.wanted, follow.may_part, environment);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings a summary up to date, and returns whether it has changed.
+    pub fn summarize(&self, summary: &mut Summary) -> bool
+    where
+        F: ClientAdapter<S>,
+    {
+        let (raft, before) = (self.replica().raft(), std::mem::take(&mut summary.members));
+        let Membership { voters, learners, .. } = raft.membership();
+        let mut new = Summary {
+            members: GroupMembers::default(),
+            term: raft.term(),
+            is_settled: raft.has_settled_membership(),
+            is_caught_up: self.is_caught_up(),
+            is_led: raft.leader().is_some(),
+            leads: raft.is_leader(),
+            is_busy: self.has_unfinished_work(),
+            shutdown_steps: self.shutdown_steps,
+        };
+        let has_same_members = (voters, learners) == (&before.voters, &before.learners);
+        let has_changed = new != *summary || !has_same_members;
+        new.members = if has_same_members { before } else { self.group_members() };
+        *summary = new;
+        has_changed
+    }
+
+    /// Whether the replica knows the group's newest members. A parked group applies nothing, but must
+    /// not keep the cluster from replacing a member.
+    fn is_caught_up(&self) -> bool {
+        let raft = self.replica().raft();
+        let has_all_entries = || {
+            raft.leader().is_some()
+                && raft.commit() >= raft.leader_commit()
+                && raft.term_at(raft.commit()) == Some(raft.term())
+        };
+        let is_parked = matches!(self.outage, Some(Outage::Parked(_)));
+        if is_parked { has_all_entries() } else { self.replica().is_up_to_date() }
+    }
+
+    fn has_unfinished_work(&self) -> bool
+    where
+        F: ClientAdapter<S>,
+    {
+        self.is_handing_over || (self.is_draining && self.front.is_busy(self.replica()))
     }
 
     /// The current voters and learners.
@@ -381,9 +503,13 @@ impl<S: Service, F, P> Group<S, F, P> {
             self.is_open = true;
             self.front.open();
         }
-        if self.is_quarantined != replica.raft().is_quarantined() {
-            self.is_quarantined = !self.is_quarantined;
-            self.front.set_quarantined(self.is_quarantined);
+        let outage = replica.outage();
+        if std::mem::replace(&mut self.outage, outage) != outage {
+            self.front.set_outage(outage);
+        }
+        if let Some(outage) = outage {
+            let front = &mut self.front;
+            self.replica.process_mut().screen_withheld(|request| front.turn_away(request, outage));
         }
     }
 
@@ -408,6 +534,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         F: ClientAdapter<S>,
         P: Probe<S, E>,
     {
+        self.shutdown_steps += 1;
         if self.replica().raft().is_leader() {
             self.is_handing_over = true;
             self.input(now, Input::Requested(ReplicaRequest::Transfer(None)), environment);
@@ -492,8 +619,11 @@ where
             Event::Persisted(mark) => return self.persisted(now, mark, environment),
             Event::Second { unix_ms, uptime } => {
                 self.input(now, Input::WallClock { unix_ms }, environment);
-                let facts = self.front.facts(self.replica.process(), uptime);
-                let Some(facts) = facts.filter(|_| !self.is_quarantined) else { return };
+                if self.outage.is_some() {
+                    return;
+                }
+                let facts = self.inspect(now, environment, |front, it| front.facts(it, uptime));
+                let Some(facts) = facts.flatten() else { return };
                 Input::Requested(ReplicaRequest::Client(facts))
             }
             Event::MemberLost(member) => Input::MemberLost { member },
@@ -515,10 +645,12 @@ where
             Event::Announce(to) => Input::Requested(ReplicaRequest::Announce(to)),
             Event::Bootstrap(members) => Input::Requested(ReplicaRequest::Bootstrap(members)),
             Event::CompareDigests(every) => Input::Requested(ReplicaRequest::CompareDigests(every)),
+            Event::ReportFailures => Input::Requested(ReplicaRequest::ReportFailures),
+            Event::Skip(skips) => Input::Requested(ReplicaRequest::Skip(skips)),
             Event::HandOver => return self.hand_over(now, environment),
             Event::Members(roster) => return self.front.members(&roster),
             Event::Drain => {
-                self.is_draining = true;
+                (self.is_draining, self.shutdown_steps) = (true, self.shutdown_steps + 1);
                 return self.front.drain();
             }
         };
@@ -554,7 +686,7 @@ where
 
     fn is_through(&self, wanted: &Roster) -> bool {
         let settled = || Hosted::<E>::convergence(self, wanted) > Convergence::Unsettled;
-        Hosted::<E>::is_waiting(self) || (self.replica().is_up_to_date() && settled())
+        Hosted::<E>::is_waiting(self) || (self.is_caught_up() && settled())
     }
 
     fn is_waiting(&self) -> bool {
@@ -597,6 +729,6 @@ where
     }
 
     fn is_busy(&self) -> bool {
-        self.is_handing_over || (self.is_draining && self.front.is_busy(self.replica()))
+        self.has_unfinished_work()
     }
 }

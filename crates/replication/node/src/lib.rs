@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `gated_process` | executes a process's outputs once the writes they depend on are durable |
 //! | `group` | one Raft group: a replica behind its gate, and its client-facing front |
+//! | `proxy` | stands for a group that runs on another thread, and notices when it stalls |
 //! | `node` | routes events and timers to a node's groups |
 //! | `deadlines` | the timers of many groups in one structure |
 //! | `detector` | decides when a silent member is suspected |
@@ -28,9 +29,11 @@ mod group;
 mod group_bootstrap;
 mod membership_tracker;
 mod node;
+mod proxy;
 
 pub use detector::Detector;
 pub use gated_process::{GatedProcess, OutputSink};
 pub use group::{ClientAdapter, Environment, Event, Group, Hosted, Probe};
 pub use membership_tracker::{Due, MembershipTracker, RosterComparison};
 pub use node::Node;
+pub use proxy::{Delivery, Post, Proxy, Summary};

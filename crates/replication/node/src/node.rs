@@ -1,7 +1,7 @@
 //! Routes events to a node's groups, runs their timers and coordinates their membership changes.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time};
@@ -248,7 +248,7 @@ impl<G: ?Sized> Node<G> {
         let is_led = self.groups.iter().any(|group| group.is_led());
         let due = self.tracker.reached(now, convergence, is_led);
         if due.tell {
-            let roster = Rc::new(self.tracker.roster().clone());
+            let roster = Arc::new(self.tracker.roster().clone());
             self.step_all(now, || Event::Members(roster.clone()), environment);
         }
         due.confirm

@@ -145,6 +145,9 @@ pub struct Config {
     pub limits: Limits,
     /// Enables lease reads, which depend on clocks.
     pub lease: Option<Lease>,
+    /// Whether a replica survives a panic of its state machine or service. Tests leave this off, so
+    /// that they see every panic.
+    pub contains_panics: bool,
 }
 
 impl Config {
@@ -158,6 +161,7 @@ impl Config {
             timing: Timing::default(),
             limits: Limits::default(),
             lease: None,
+            contains_panics: false,
         }
     }
 

@@ -378,8 +378,10 @@ impl Raft {
     pub(crate) fn handle_persisted(&mut self, now: Time, out: &mut Outputs) {
         self.count_own_vote(now, out);
         self.lead(|leader, cx| leader.advance_commit(cx));
-        let keep = self.config.limits.memory_bytes;
-        self.log.shed(keep, self.durability.index().min(self.commit));
+        if self.durability.is_durable(self.rewritten) {
+            let keep = self.config.limits.memory_bytes;
+            self.log.shed(keep, self.durability.index().min(self.commit));
+        }
     }
 }
 

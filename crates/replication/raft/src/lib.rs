@@ -25,6 +25,7 @@
 //! | not in the paper: adding a group to an existing cluster | `bootstrap` |
 //! | FAST '18: repairing a damaged log from the leader, and reporting when that is impossible | `log_repair` |
 //! | not in the paper: rebuilding a replica whose state has diverged | `quarantine` |
+//! | not in the paper: surviving a panic of the state machine | `containment`, `parking`, `skips` |
 //! | not in the paper: entries that take several steps to apply | `long_entry` |
 //! | not in the paper: behaviour on a full disk | `disk_full` |
 //!
@@ -61,6 +62,7 @@ mod bootstrap;
 mod candidate;
 mod change;
 mod config;
+mod containment;
 mod context;
 mod disk_full;
 mod durability;
@@ -76,22 +78,27 @@ mod long_entry;
 mod membership;
 mod message;
 mod node;
+mod parking;
 mod progress;
 mod quarantine;
 mod read_index;
 mod replica;
 mod replication;
 mod rounds;
+mod skips;
 mod snapshot_create;
 mod snapshot_send;
 mod transfer;
 mod wire;
 pub use change::{ChangeOutcome, Members};
 pub use config::{Config, Lease, Limits, Timing};
+pub use containment::{Failures, Outage, panic_message};
 pub use log_repair::Missing;
 pub use membership::Membership;
 pub use message::{Attempt, Body, Message};
 pub use node::{Raft, Reply, Request, RoleName};
+pub use parking::Condition;
 pub use progress::FollowerView;
 pub use replica::{Replica, ReplicaMessage, ReplicaReply, ReplicaRequest, Status};
+pub use skips::{Skip, Skips};
 pub use transfer::TransferOutcome;

@@ -25,7 +25,7 @@ pub(crate) enum Loading<M> {
 /// A snapshot that is being read.
 pub(crate) struct Reading<M> {
     meta: SnapshotMeta,
-    reader: Box<dyn Read>,
+    reader: Box<dyn Read + Send>,
     /// The partially restored state.
     machine: M,
 }
@@ -58,17 +58,20 @@ impl<S: Service> Replica<S> {
     fn read_slice(&mut self, now: Time) {
         let Loading::Reading(mut reading) = std::mem::take(&mut self.loading) else { return };
         let Reading { meta, reader, machine } = &mut *reading;
-        // The data passed its checksum, so an error here means an unknown format or a bug. Panic,
-        // because the replica would otherwise serve clients from an empty state.
-        let progress = machine
-            .restore_slice(reader, self.raft.config.limits.apply_bytes)
-            .unwrap_or_else(|error| panic!("snapshot {}: {error}", meta.last));
+        // An error here is a failed read, an unknown format or a bug. The replica fails, because it
+        // would otherwise serve clients from an empty state.
+        let progress = self.contain(now, None, |replica| {
+            let progress = machine.restore_slice(reader, replica.raft.config.limits.apply_bytes);
+            progress.unwrap_or_else(|error| panic!("snapshot {}: {error}", meta.last))
+        });
+        let Some(progress) = progress else { return };
         if progress == Progress::More {
             (self.loading, self.go_on_at) = (Loading::Reading(reading), now.next());
             return;
         }
         (self.applied, self.machine) = (meta.last, std::mem::take(machine));
-        self.reading = false;
+        (self.loaded, self.reading) = (meta.last.index, false);
+        self.continue_from_snapshot();
         self.snapshot_progress.forget();
         let long_entry = self.long_entry.take();
         self.events.clear();
@@ -79,7 +82,12 @@ impl<S: Service> Replica<S> {
     }
 
     /// Starts reading a snapshot that the disk has opened.
-    pub(crate) fn begin_reading(&mut self, now: Time, meta: SnapshotMeta, reader: Box<dyn Read>) {
+    pub(crate) fn begin_reading(
+        &mut self,
+        now: Time,
+        meta: SnapshotMeta,
+        reader: Box<dyn Read + Send>,
+    ) {
         // Ignore a superseded snapshot. Its replacement has been requested separately.
         if matches!(self.loading, Loading::Asked) && meta.last.index >= self.raft.base().index {
             let machine = self.machine.blank();

@@ -229,8 +229,18 @@ impl Log {
     }
 
     /// The first index in memory, or `last + 1` if memory is empty.
-    fn first_in_memory(&self) -> LogIndex {
+    pub(crate) fn first_in_memory(&self) -> LogIndex {
         LogIndex(self.last.index.0 + 1 - self.memory.len() as u64)
+    }
+
+    /// Takes evicted entries back into memory. They must reach up to those that are still there.
+    pub(crate) fn restore_front(&mut self, entries: Vec<Entry>) {
+        let first = self.first_in_memory();
+        for entry in entries.into_iter().rev().filter(|entry| entry.id.index < first) {
+            assert_eq!(entry.id.index.next(), self.first_in_memory(), "memory has no gap");
+            self.memory_bytes += cost(&entry);
+            self.memory.push_front(entry);
+        }
     }
 
     fn pop_memory_front(&mut self) {

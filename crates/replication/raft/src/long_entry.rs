@@ -1,4 +1,4 @@
-//! Entries that take several steps to apply, so that Raft and the other groups continue meanwhile.
+//! Entries that take several steps to apply, so that heartbeats and votes continue meanwhile.
 //!
 //! Invariant: neither the service, nor a snapshot, nor a digest sees a half-applied entry. The
 //! service's inputs wait until the entry is complete, or until a snapshot has replaced the state.
@@ -27,6 +27,14 @@ enum Deferred<S: Service> {
 impl<S: Service> LongEntry<S> {
     pub(crate) fn new(entry: Entry) -> Self {
         Self { entry, resume_at: Time::ZERO, deferred: Vec::new() }
+    }
+
+    /// Gives up the entry, and returns the requests that have waited for it.
+    pub(crate) fn into_requests(self) -> impl Iterator<Item = S::Request> {
+        self.deferred.into_iter().filter_map(|deferred| match deferred {
+            Deferred::Requested(request) => Some(request),
+            _ => None,
+        })
     }
 
     pub(crate) fn defer(&mut self, now: Time, input: ServiceInput<'_, S>) {

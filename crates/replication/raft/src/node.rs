@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_contracts::{
     DiskSpace, EntryId, EntryKind, HardState, Incarnation, Input, LogIndex, NodeId, Output,
     Process, Random, Record, Recovered, Refusal, RequestId, SnapshotMeta, Term, Time, When,
-    WireFormat,
+    WireFormat, WriteMark,
 };
 
 use crate::candidate::Candidate;
@@ -72,6 +72,13 @@ pub struct Raft {
     pub(crate) log_repair: LogRepair,
     /// Set while a majority contradicts this server's state.
     pub(crate) quarantine: Option<Quarantine>,
+    /// Set while the state is rebuilt after a panic. The server then takes no proposals.
+    pub(crate) lacks_state: bool,
+    /// The index that a snapshot from the leader must cover to end a failure, and when to ask again.
+    pub(crate) wanted_snapshot: Option<(LogIndex, Time)>,
+    /// The write that has moved old entries to the end of the log. Until it is durable, they cannot
+    /// be read from the disk.
+    pub(crate) rewritten: WriteMark,
     pub(crate) role: Role,
     /// The leader of this term, if it is known.
     pub(crate) leader: Option<NodeId>,
@@ -251,6 +258,9 @@ impl Raft {
             ),
             log_repair,
             quarantine: None,
+            lacks_state: false,
+            wanted_snapshot: None,
+            rewritten: WriteMark(0),
             role: Role::Follower,
             leader: None,
             leader_heard_at: Time::ZERO,

@@ -95,7 +95,7 @@ impl Raft {
         self.quarantine.is_some()
     }
 
-    fn enter_quarantine(&mut self, now: Time, since: LogIndex) {
+    pub(crate) fn enter_quarantine(&mut self, now: Time, since: LogIndex) {
         self.quarantine =
             Some(Quarantine { since, stage: Stage::Entered, has_offered_leadership: false });
         if self.lead(|leader, _| leader.record_activity()).is_none() {
@@ -117,16 +117,20 @@ impl Raft {
         has_no_successor == Some(true)
     }
 
-    /// Whether this snapshot would end the quarantine. It is then needed even though the log has
-    /// all its entries.
+    /// Whether this snapshot would end a quarantine or a failure. It is then needed even though the
+    /// log has all its entries.
     pub(crate) fn is_replacement(&self, meta: &SnapshotMeta) -> bool {
         let stage = self.quarantine.as_ref().map(|quarantine| quarantine.stage);
         matches!(stage, Some(Stage::Asking { at_least, .. }) if meta.last.index >= at_least)
+            || self.wanted_snapshot.is_some_and(|(at_least, _)| meta.last.index >= at_least)
     }
 
     /// Restarts the timer that repeats the request for a snapshot.
     pub(crate) fn postpone_rebuild_request(&mut self, now: Time) {
         if let Some(Quarantine { stage: Stage::Asking { ask_at, .. }, .. }) = &mut self.quarantine {
+            *ask_at = now + self.config.timing.snapshot_retry;
+        }
+        if let Some((_, ask_at)) = &mut self.wanted_snapshot {
             *ask_at = now + self.config.timing.snapshot_retry;
         }
     }
@@ -215,16 +219,19 @@ impl<S: Service> Replica<S> {
 
     /// Advances the comparison of digests, and acts on its verdict.
     pub(crate) fn compare_digests(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        let state = self.long_entry.is_none().then_some((self.applied, &self.machine));
-        for (to, message) in self.digests.advance(now, state, &self.raft) {
+        let messages = self.contain(now, None, |it| {
+            let is_whole = it.long_entry.is_none() && it.recovery.is_none();
+            it.digests.advance(now, is_whole.then_some((it.applied, &it.machine)), &it.raft)
+        });
+        for (to, message) in messages.unwrap_or_default() {
             out.push(Output::Send {
                 when: When::Now,
                 to,
                 message: ReplicaMessage::Digest(message),
             });
         }
-        let Some(contradiction) = &self.digests.findings().contradiction else { return };
         if !self.raft.is_quarantined() {
+            let Some(contradiction) = &self.digests.findings().contradiction else { return };
             self.raft.enter_quarantine(now, contradiction.index);
         }
         self.set_snapshot_aside(now, out);
@@ -238,7 +245,8 @@ impl<S: Service> Replica<S> {
             && !self.raft.is_receiving_snapshot();
         let Some(quarantine) = &mut self.raft.quarantine else { return };
         if quarantine.stage == Stage::Entered && is_free {
-            quarantine.stage = Stage::Asking { at_least: self.applied.index, ask_at: now };
+            let at_least = self.recovery.as_ref().map_or(self.applied.index, |it| it.resumes_after);
+            quarantine.stage = Stage::Asking { at_least, ask_at: now };
             out.push(Output::Snapshot(SnapshotOutput::SetAside));
         }
     }
@@ -259,17 +267,18 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Handles a contradicted replica's request for this leader's state.
+    /// Handles the request of a contradicted or failed replica for this leader's state.
     pub(crate) fn handle_rebuild_request(
         &mut self,
         now: Time,
         from: NodeId,
         (since, at_least): (LogIndex, LogIndex),
     ) {
-        if !self.raft.is_leader() || self.raft.is_quarantined() {
+        if !self.raft.is_leader() || self.outage().is_some() {
             return;
         }
-        if !self.digests.is_confirmed(since) {
+        // Failed replicas have no digests, so they may be the majority that cannot confirm this one.
+        if !self.digests.is_confirmed(since) && !self.parking.has_failed(from) {
             return self.digests.want();
         }
         let (digests, out) = (&self.digests, &mut self.raft_out);
@@ -286,8 +295,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Keeps the inputs from the service that would make it act on a contradicted state. Requests
-    /// wait for the new state.
+    /// Keeps the inputs from the service that would make it act on a contradicted or incomplete
+    /// state. Requests wait for the new state.
     pub(crate) fn withhold<'a>(
         &mut self,
         input: ServiceInput<'a, S>,
@@ -296,9 +305,18 @@ impl<S: Service> Replica<S> {
             ServiceInput::Requested(request) => self.withheld.push(request),
             ServiceInput::Wake | ServiceInput::WallClock { .. } | ServiceInput::Received { .. } => {
             }
+            _ if self.recovery.is_some() => {}
             other => return Some(other),
         }
         None
+    }
+
+    /// Passes each request that has begun to wait since the last call to `screen`, which returns
+    /// those that should continue to.
+    pub fn screen_withheld(&mut self, screen: impl FnMut(S::Request) -> Option<S::Request>) {
+        let new = self.withheld.split_off(self.screened);
+        self.withheld.extend(new.into_iter().filter_map(screen));
+        self.screened = self.withheld.len();
     }
 
     /// Resumes work after the state machine has been replaced by a snapshot.
@@ -306,6 +324,7 @@ impl<S: Service> Replica<S> {
         self.raft.quarantine = None;
         self.digests.restored(now, self.applied);
         self.serve(now, ServiceInput::Restored);
+        self.screened = 0;
         for request in std::mem::take(&mut self.withheld) {
             self.serve(now, ServiceInput::Requested(request));
         }

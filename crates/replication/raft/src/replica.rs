@@ -23,13 +23,15 @@ use quorate_contracts::{
 };
 use quorate_digests::{Comparison, DigestMessage};
 
+use crate::containment::{Failures, Recovery};
 use crate::disk_full::LeaderFull;
 use crate::loading::Loading;
 use crate::long_entry::LongEntry;
+use crate::parking::Parking;
 use crate::snapshot_create::SnapshotProgress;
 use crate::{
-    Body, ChangeOutcome, Config, Members, Membership, Message, Missing, Raft, Reply, Request,
-    RoleName, TransferOutcome,
+    Body, ChangeOutcome, Condition, Config, Members, Membership, Message, Missing, Raft, Reply,
+    Request, RoleName, Skips, TransferOutcome,
 };
 
 /// A message between replicas.
@@ -50,9 +52,11 @@ pub enum ReplicaMessage<M> {
     Service(M),
     /// A message about the digests of the replicas' states.
     Digest(DigestMessage),
-    /// A replica in quarantine asks the leader for its state.
+    /// The sender has failed, or has recovered.
+    Condition(Condition),
+    /// A replica that is in quarantine or is stuck asks the leader for its state.
     Rebuild {
-        /// The index at which a majority contradicted the sender.
+        /// The index at which the sender was contradicted, or failed.
         since: LogIndex,
         /// The snapshot must cover this index.
         at_least: LogIndex,
@@ -90,6 +94,14 @@ pub enum ReplicaRequest<R> {
     /// Compare digests at this interval from now on. Every member must understand
     /// [`ReplicaMessage::Digest`]. There is no reply.
     CompareDigests(Duration),
+    /// Report failures to the other replicas from now on. Every member must understand
+    /// [`ReplicaMessage::Condition`]. There is no reply.
+    ReportFailures,
+    /// These are all the skips of the group. There is no reply.
+    Skip(Skips),
+    /// Code outside the replica has panicked with this message while it read the state. There is no
+    /// reply.
+    Fail(String),
 }
 
 /// A reply from a replica.
@@ -107,9 +119,11 @@ pub enum ReplicaReply<R> {
 pub struct Replica<S: Service> {
     pub(crate) raft: Raft,
     pub(crate) machine: S::Machine,
-    service: S,
+    pub(crate) service: S,
     /// The last entry applied.
     pub(crate) applied: EntryId,
+    /// The last entry of the snapshot that the state began with.
+    pub(crate) loaded: LogIndex,
     /// The progress of loading a snapshot. No entries are applied until loading has finished.
     pub(crate) loading: Loading<S::Machine>,
     /// The entry after `applied`, if it is partly applied.
@@ -127,14 +141,23 @@ pub struct Replica<S: Service> {
     /// The reads that are waiting for their read index to be applied.
     reads: Vec<(LogIndex, Vec<RequestId>)>,
     /// The leader and term last reported to the service.
-    told: (Option<NodeId>, Term),
+    pub(crate) told: (Option<NodeId>, Term),
     /// The index of the membership last reported to the service.
-    announced_members: Option<LogIndex>,
+    pub(crate) announced_members: Option<LogIndex>,
     serving: bool,
     pub(crate) snapshot_progress: SnapshotProgress,
     pub(crate) digests: Comparison,
-    /// The requests that wait for the end of a quarantine.
+    /// Set from a panic until the service resumes.
+    pub(crate) recovery: Option<Recovery>,
+    pub(crate) failures: Failures,
+    pub(crate) parking: Parking,
+    pub(crate) skips: Skips,
+    /// The last time of day, and when it was told.
+    pub(crate) wall_clock: Option<(i64, Time)>,
+    /// The requests that wait for the end of an outage.
     pub(crate) withheld: Vec<S::Request>,
+    /// The number of those that the driver has agreed to keep.
+    pub(crate) screened: usize,
     pub(crate) raft_out: Vec<Output<Raft>>,
     service_out: Vec<ServiceOutput<S>>,
     /// A reusable buffer that collects new service outputs while earlier ones are processed.
@@ -187,7 +210,8 @@ impl<S: Service> Process for Replica<S> {
         let question = self.leader_full.map(|full| (full.ask_at, "probe the leader's disk space"));
         let rest = self.has_more_to_do().then_some((self.go_on_at, "resume applying or loading"));
         let slice = self.long_entry.as_ref().map(|it| (it.resume_at, "apply the next slice"));
-        [self.raft.deadline(), service, question, rest, slice, self.digests_deadline()]
+        let failures = if self.parking.is_quiet() { None } else { self.failures_deadline() };
+        [self.raft.deadline(), service, question, rest, slice, self.digests_deadline(), failures]
             .into_iter()
             .flatten()
             .min()
@@ -196,7 +220,10 @@ impl<S: Service> Process for Replica<S> {
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
         match input {
             Input::Wake => self.wake(now, out),
-            Input::WallClock { unix_ms } => self.serve(now, ServiceInput::WallClock { unix_ms }),
+            Input::WallClock { unix_ms } => {
+                self.wall_clock = Some((unix_ms, now));
+                self.serve(now, ServiceInput::WallClock { unix_ms });
+            }
             Input::Received { from, message } => self.receive(now, from, message, out),
             Input::MemberLost { member } => self.raft_step(now, Input::MemberLost { member }),
             Input::Requested(ReplicaRequest::Client(request)) => {
@@ -219,6 +246,9 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ReplicaRequest::CompareDigests(interval)) => {
                 self.digests.start(now, interval);
             }
+            Input::Requested(ReplicaRequest::ReportFailures) => self.parking.may_report = true,
+            Input::Requested(ReplicaRequest::Skip(skips)) => self.set_skips(now, skips),
+            Input::Requested(ReplicaRequest::Fail(cause)) => self.fail(now, None, Box::new(cause)),
             Input::Persisted { mark } => self.raft_step(now, Input::Persisted { mark }),
             Input::Read { from, entries } => self.handle_entries_read(now, from, entries),
             Input::Snapshot(news) => self.handle_snapshot(now, news, out),
@@ -247,11 +277,18 @@ impl<S: Service> Replica<S> {
         Self {
             snapshot_progress: SnapshotProgress::new(snapshot_bytes),
             digests: Comparison::new(config.node),
+            recovery: None,
+            failures: Failures::default(),
+            parking: Parking::default(),
+            skips: Skips::new(),
+            wall_clock: None,
             withheld: Vec::new(),
+            screened: 0,
             raft: Raft::new(config, recovered, seed),
             machine,
             service,
             applied: EntryId::ZERO,
+            loaded: LogIndex::ZERO,
             loading,
             long_entry: None,
             reading: false,
@@ -292,7 +329,12 @@ impl<S: Service> Replica<S> {
 
     /// Whether the replica has caught up since startup and can serve clients.
     pub fn is_serving(&self) -> bool {
-        self.serving && !self.raft.is_quarantined()
+        self.serving && !self.raft.is_quarantined() && self.recovery.is_none()
+    }
+
+    /// Whether the replica can be moved to another thread at this moment.
+    pub fn can_move(&self) -> bool {
+        !self.digests.is_computing()
     }
 
     /// The replica's current status.
@@ -314,14 +356,39 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Whether the state machine may be read and modified.
-    fn is_usable(&self) -> bool {
+    /// Whether the state machine holds exactly the entries up to `applied`, as far as is known.
+    pub(crate) fn is_between_entries(&self) -> bool {
         !self.loading.is_on() && !self.raft.is_quarantined() && self.long_entry.is_none()
     }
 
-    /// Whether at least one entry has been applied, and the state machine is usable.
+    /// Whether the service may read the state machine.
+    fn is_usable(&self) -> bool {
+        self.is_between_entries() && self.recovery.is_none()
+    }
+
+    /// Whether the next entry may be applied.
+    fn may_apply(&self) -> bool {
+        let next = self.applied.index.next();
+        self.is_between_entries() && self.recovery.as_ref().is_none_or(|it| it.may_apply(next))
+    }
+
+    /// Whether at least one entry has been applied, and the state can be saved.
     pub(crate) fn has_state(&self) -> bool {
-        self.is_usable() && self.applied != EntryId::ZERO
+        self.is_between_entries() && self.applied != EntryId::ZERO
+    }
+
+    fn failures_deadline(&self) -> Option<(Time, &'static str)> {
+        let at = self.parking.deadline().into_iter().chain(self.replay_deadline()).min()?;
+        Some((at, "a replica has failed"))
+    }
+
+    /// Drops what belongs to a service that has been discarded.
+    pub(crate) fn forget_service(&mut self) {
+        self.forward.clear();
+        self.reads.clear();
+        self.service_out.clear();
+        self.events.clear();
+        self.loaded = LogIndex::ZERO;
     }
 
     fn has_batched_work(&self) -> bool {
@@ -348,12 +415,16 @@ impl<S: Service> Replica<S> {
     }
 
     pub(crate) fn serve(&mut self, now: Time, input: ServiceInput<'_, S>) {
-        if let Some(long_entry) = &mut self.long_entry {
-            long_entry.defer(now, input);
-        } else if !self.raft.is_quarantined() {
-            self.service.step(now, input, &self.machine, &mut self.service_out);
-        } else if let Some(input) = self.withhold(input) {
-            self.service.step(now, input, &self.machine, &mut self.service_out);
+        let input = match &mut self.long_entry {
+            _ if self.recovery.is_some() => self.withhold(input),
+            Some(long_entry) => return long_entry.defer(now, input),
+            None if self.raft.is_quarantined() => self.withhold(input),
+            None => Some(input),
+        };
+        if let Some(input) = input {
+            self.contain(now, None, |it| {
+                it.service.step(now, input, &it.machine, &mut it.service_out)
+            });
         }
     }
 
@@ -367,7 +438,7 @@ impl<S: Service> Replica<S> {
         self.ask_for_room(now, out);
         self.send_forward(now, out);
         self.raft_step(now, Input::Wake);
-        self.write_snapshot_slice(out);
+        self.write_snapshot_slice(now, out);
     }
 
     fn receive(
@@ -392,6 +463,7 @@ impl<S: Service> Replica<S> {
                 self.serve(now, ServiceInput::Received { from, message });
             }
             ReplicaMessage::Digest(message) => self.digests.receive(now, from, message, &self.raft),
+            ReplicaMessage::Condition(condition) => self.hear_condition(now, from, condition),
             ReplicaMessage::Rebuild { since, at_least } => {
                 self.handle_rebuild_request(now, from, (since, at_least));
             }
@@ -418,8 +490,12 @@ impl<S: Service> Replica<S> {
 
     /// Lets the service modify a proposal, and then appends it to the leader's log.
     pub(crate) fn append(&mut self, now: Time, proposal: Proposal) {
-        let newest = self.newest_command();
-        let proposal = self.service.before_append(now, proposal, newest, &self.machine);
+        let proposal = self.contain(now, None, |it| {
+            let has_state = it.recovery.is_none();
+            has_state
+                .then(|| it.service.before_append(now, proposal, it.newest_command(), &it.machine))
+        });
+        let Some(Some(proposal)) = proposal else { return };
         self.raft_step(now, Input::Requested(Request::Propose(proposal.into_data())));
     }
 
@@ -443,6 +519,9 @@ impl<S: Service> Replica<S> {
         self.pass_on_raft(now, out);
         self.tell_leader(now);
         self.apply_committed(now, out);
+        if !self.parking.is_quiet() {
+            self.handle_failures(now, out);
+        }
         self.tell_members(now);
         self.serve_reads(now);
         self.execute(now, out);
@@ -452,6 +531,16 @@ impl<S: Service> Replica<S> {
         self.execute(now, out);
         self.compare_digests(now, out);
         self.maybe_take_snapshot(now, out);
+    }
+
+    #[cold]
+    fn handle_failures(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        self.recover(now);
+        self.tell_leader(now);
+        self.apply_committed(now, out);
+        self.recover(now);
+        self.tell_leader(now);
+        self.tend_failures(now, out);
     }
 
     /// Passes Raft's outputs to the driver, in order.
@@ -556,7 +645,7 @@ impl<S: Service> Replica<S> {
             self.execute(now, out);
         }
         let mut budget = self.raft.config.limits.apply_bytes;
-        while self.is_usable() && self.applied.index < self.raft.commit() {
+        while self.applied.index < self.raft.commit() && self.may_apply() {
             let postponed = self.service.postpones_applying(now);
             if budget == 0 || postponed.is_some() {
                 self.more_to_apply = true;
@@ -565,7 +654,7 @@ impl<S: Service> Replica<S> {
             }
             let next = self.applied.index.next();
             let Some(entry) = self.raft.entry(next).cloned() else {
-                self.read_committed(next, out);
+                self.read_committed(next, self.raft.commit(), out);
                 break;
             };
             budget = budget.saturating_sub(crate::log::cost(&entry));
@@ -581,6 +670,7 @@ impl<S: Service> Replica<S> {
     /// started.
     pub fn is_up_to_date(&self) -> bool {
         self.raft.leader().is_some()
+            && self.recovery.is_none()
             && self.applied.term == self.raft.term()
             && self.applied.index >= self.raft.leader_commit()
     }
@@ -588,15 +678,20 @@ impl<S: Service> Replica<S> {
     fn apply(&mut self, now: Time, entry: &Entry) {
         assert_eq!(entry.id.index, self.applied.index.next(), "entries are applied in order");
         if entry.kind != EntryKind::Command {
-            return self.mark_applied(entry);
+            return self.mark_applied(now, entry);
+        }
+        if let Some(skip) = self.skips.get(&entry.id).filter(|_| self.long_entry.is_none()) {
+            return self.skip(now, entry, *skip);
         }
         let proposal = Proposal::from_data(entry.data.clone())
             .unwrap_or_else(|| panic!("entry {} is shorter than a proposal's header", entry.id));
         let own = proposal.origin() == self.raft.node();
         let id = own.then(|| proposal.id());
         let mut events = std::mem::take(&mut self.events);
-        let outcome =
-            self.machine.apply_slice(entry.id.index, &proposal.into_command(), &mut events);
+        let (at, command) = (entry.id, proposal.into_command());
+        let applied = self
+            .contain(now, Some(at), |it| it.machine.apply_slice(at.index, &command, &mut events));
+        let Some(outcome) = applied else { return };
         let Some(outcome) = outcome else {
             self.events = events;
             self.long_entry.get_or_insert_with(|| LongEntry::new(entry.clone())).resume_at =
@@ -604,7 +699,7 @@ impl<S: Service> Replica<S> {
             return;
         };
         let long_entry = self.long_entry.take();
-        self.mark_applied(entry);
+        self.mark_applied(now, entry);
         self.serve(now, ServiceInput::Applied { at: entry.id, id, outcome, events: &events });
         events.clear();
         self.events = events;
@@ -613,23 +708,32 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn mark_applied(&mut self, entry: &Entry) {
+    pub(crate) fn mark_applied(&mut self, now: Time, entry: &Entry) {
         self.applied = entry.id;
         self.snapshot_progress.count_applied(crate::log::cost(entry) as u64);
-        self.digests.executed(entry.id, &self.machine);
+        if self.recovery.is_none() {
+            self.contain(now, None, |it| it.digests.executed(entry.id, &it.machine));
+        }
     }
 
-    /// Asks the disk for committed entries that are not in memory, for example after a restart.
-    fn read_committed(&mut self, from: LogIndex, out: &mut Vec<Output<Self>>) {
+    /// Asks the disk for entries that are not in memory, for example after a restart.
+    pub(crate) fn read_committed(
+        &mut self,
+        from: LogIndex,
+        to: LogIndex,
+        out: &mut Vec<Output<Self>>,
+    ) {
         if !self.reading {
             self.reading = true;
             let bytes_max = self.raft.config.limits.apply_bytes;
-            out.push(Output::ReadLog { from, to: self.raft.commit(), bytes_max });
+            out.push(Output::ReadLog { from, to, bytes_max });
         }
     }
 
     fn handle_entries_read(&mut self, now: Time, from: LogIndex, entries: Vec<Entry>) {
-        if self.reading && from == self.applied.index.next() {
+        if self.reading && self.gather(from, &entries) {
+            self.reading = false;
+        } else if self.reading && from == self.applied.index.next() {
             self.reading = false;
             // The disk may return entries that have since been replaced. Apply only those that are still in the log.
             let current = |entry: &&Entry| {
@@ -638,7 +742,7 @@ impl<S: Service> Replica<S> {
             };
             let count = entries.iter().take_while(current).count();
             for entry in &entries[..count] {
-                if self.is_usable() && self.service.postpones_applying(now).is_none() {
+                if self.may_apply() && self.service.postpones_applying(now).is_none() {
                     self.apply(now, entry);
                 }
             }

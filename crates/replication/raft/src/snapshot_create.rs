@@ -21,6 +21,8 @@ pub(crate) struct SnapshotProgress {
     /// Whether a snapshot was explicitly requested. If so, it is taken regardless of the log's
     /// length.
     wanted: bool,
+    /// Whether the state of the snapshot in progress has been discarded.
+    is_abandoned: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,7 +39,8 @@ enum Stage {
 
 impl SnapshotProgress {
     pub(crate) fn new(last_bytes: u64) -> Self {
-        Self { stage: Stage::Idle, log_bytes: 0, log_entries: 0, last_bytes, wanted: false }
+        let (log_bytes, log_entries, wanted, is_abandoned) = Default::default();
+        Self { stage: Stage::Idle, log_bytes, log_entries, last_bytes, wanted, is_abandoned }
     }
 
     /// Counts an applied entry.
@@ -60,6 +63,12 @@ impl SnapshotProgress {
     pub(crate) fn forget(&mut self) {
         self.stage = Stage::Idle;
         (self.log_bytes, self.log_entries) = (0, 0);
+    }
+
+    /// Takes no snapshot until the next one is due by the log's growth.
+    pub(crate) fn postpone(&mut self) {
+        (self.log_bytes, self.log_entries, self.wanted) = (0, 0, false);
+        self.is_abandoned = matches!(self.stage, Stage::Slice { .. } | Stage::Writing { .. });
     }
 
     /// Whether no snapshot is in progress.
@@ -89,13 +98,17 @@ impl<S: Service> Replica<S> {
     /// is due once the log has grown by 64 MiB or by the size of the last snapshot, whichever is
     /// larger.
     pub(crate) fn maybe_take_snapshot(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        if (self.snapshot_progress.is_due(&self.raft.config.limits) || self.holds_back())
+        let is_due = match self.recovery {
+            None => self.snapshot_progress.is_due(&self.raft.config.limits) || self.holds_back(),
+            Some(_) => self.is_pressed_while_stuck(),
+        };
+        if is_due
             && self.has_state()
             && !self.raft.is_receiving_snapshot()
             && !self.is_waiting_for_transfer(now)
+            && self.contain(now, None, |replica| replica.machine.begin_snapshot()).is_some()
         {
-            self.snapshot_progress.wanted = false;
-            self.machine.begin_snapshot();
+            (self.snapshot_progress.wanted, self.snapshot_progress.is_abandoned) = (false, false);
             let membership = self.raft.memberships.at(self.applied.index).to_bytes();
             let meta = SnapshotMeta { last: self.applied, membership };
             out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
@@ -120,8 +133,20 @@ impl<S: Service> Replica<S> {
             && self.raft.snapshot_index().unwrap_or_default() < through
     }
 
+    /// Whether a replica that is stuck must save its last good state, because the log needs room.
+    /// Until then it keeps its snapshot, from which a corrected build can replay more.
+    fn is_pressed_while_stuck(&self) -> bool {
+        let saved = self.raft.snapshot_index().unwrap_or_default();
+        self.has_last_good_state()
+            && self.snapshot_progress.is_idle()
+            && saved < self.raft.compaction_requested.min(self.applied.index)
+    }
+
     /// Writes the next slice if one is due.
-    pub(crate) fn write_snapshot_slice(&mut self, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn write_snapshot_slice(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        if self.snapshot_progress.is_abandoned && self.snapshot_progress.has_work() {
+            self.snapshot_progress.stage = Stage::Idle;
+        }
         if self.raft.is_receiving_snapshot() {
             // Abandon the local snapshot, because the one from the leader has replaced it.
             self.snapshot_progress.stage = Stage::Idle;
@@ -129,7 +154,10 @@ impl<S: Service> Replica<S> {
         if let Stage::Slice { offset } = self.snapshot_progress.stage {
             let mut bytes = Vec::new();
             let piece = self.raft.config.limits.snapshot_piece_bytes;
-            let done = self.machine.snapshot_slice(piece, &mut bytes) == Progress::Done;
+            let progress =
+                self.contain(now, None, |it| it.machine.snapshot_slice(piece, &mut bytes));
+            let Some(progress) = progress else { return };
+            let done = progress == Progress::Done;
             let end = offset + bytes.len() as u64;
             self.snapshot_progress.stage = Stage::Writing { end, done };
             out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes: Bytes::from(bytes) }));

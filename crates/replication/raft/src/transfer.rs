@@ -60,7 +60,7 @@ impl Raft {
         let Some(leader) = self.as_leader() else { return Some(Refusal::NoLeader) };
         // Entries stay in memory until they are both committed and durable on this server.
         let settled = self.commit.min(self.durability.index());
-        if leader.transfer.is_some() || self.is_quarantined() {
+        if leader.transfer.is_some() || self.is_quarantined() || self.lacks_state {
             Some(Refusal::Transferring)
         } else if self.room_to_commit() < DiskSpace::Enough {
             Some(Refusal::NoRoom)

@@ -15,6 +15,7 @@ mod replica_tag {
     pub(super) const SERVICE: u8 = 4;
     pub(super) const DIGEST: u8 = 5;
     pub(super) const REBUILD: u8 = 6;
+    pub(super) const CONDITION: u8 = 7;
 }
 
 impl<M: WireFormat> WireFormat for ReplicaMessage<M> {
@@ -46,6 +47,10 @@ impl<M: WireFormat> WireFormat for ReplicaMessage<M> {
                 out.put(since);
                 out.put(at_least);
             }
+            Self::Condition(condition) => {
+                out.u8(replica_tag::CONDITION);
+                out.put(condition);
+            }
         }
     }
 
@@ -57,6 +62,7 @@ impl<M: WireFormat> WireFormat for ReplicaMessage<M> {
             replica_tag::SERVICE => Self::Service(input.get()?),
             replica_tag::DIGEST => Self::Digest(input.get()?),
             replica_tag::REBUILD => Self::Rebuild { since: input.get()?, at_least: input.get()? },
+            replica_tag::CONDITION => Self::Condition(input.get()?),
             _ => return Err(Malformed("unknown replica message type")),
         };
         match &message {

@@ -23,7 +23,7 @@ pub trait Disk {
 
     /// Opens a file for streaming from `offset`. The reader keeps working if the file is renamed or
     /// removed. This call blocks.
-    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>>;
+    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>>;
 
     /// Starts an operation. Operations on the same file run in the order in which they were
     /// submitted. Operations on different files may be reordered.

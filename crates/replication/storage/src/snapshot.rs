@@ -623,7 +623,7 @@ fn read_of_piece(name: &str, at: u64, length: u32) -> Operation {
 
 /// Streams a snapshot's content, verifying each chunk before returning it.
 struct Content {
-    input: Box<dyn Read>,
+    input: Box<dyn Read + Send>,
     /// The unread part of the current chunk.
     piece: Bytes,
     ended: bool,

@@ -22,7 +22,7 @@ use quorate_runtime::groups::idle::{self, Closed, Idle};
 use quorate_runtime::groups::{
     AllRecovered, GroupBuilder, Host, Inbox, Incoming, Inputs, Peers, Shared, first_request,
 };
-use quorate_runtime::level::{BOUNDED_WORK, ClusterLevel};
+use quorate_runtime::level::{BOUNDED_WORK, CONTAINMENT, ClusterLevel};
 use quorate_runtime::members::{
     Acceptor, Certified, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret,
     Traffic,
@@ -34,7 +34,6 @@ use quorate_runtime::records::{ClusterRecords, Requests};
 use quorate_runtime::service::{NodeService, OpenContext, Services, Start, StartContext};
 use quorate_runtime::status::ClientPort;
 use quorate_runtime::tasks::{LocalFuture, spawn_local};
-use quorate_runtime::threads::ConnectionThread;
 use quorate_runtime::tls::{CertificateLoader, Certificates};
 use quorate_runtime::users::UserWatch;
 use quorate_runtime::views::ViewService;
@@ -140,7 +139,6 @@ async fn run(
     stop: LocalFuture<'_, Stop>,
 ) -> Result<Ended, ServeError> {
     let opened = open_ports(setup, data_dir)?;
-    let threads = ConnectionThread::start_all(setup.config.connection_threads)?;
     let waker = Arc::new(Notify::new());
     let (restart, mut restarts) = (opened.restarter.notify.clone(), false);
     if setup.config.managed && opened.records.0.current().version() == 0 {
@@ -152,7 +150,7 @@ async fn run(
         ));
     }
     let (records, placement) = (opened.records.0.clone(), opened.known.watch());
-    let (mut host, services, switch) = start(setup, data_dir, opened, &threads, &waker)?;
+    let (mut host, services, switch) = start(setup, data_dir, opened, &waker)?;
     host.ports = client_ports(setup);
     setup.cluster_settings.follow(&records, placement, services.clone(), host.settings.clone());
     notify_service_manager("READY=1");
@@ -281,12 +279,12 @@ fn start(
     &Setup { config, catalog, ref settings, ref cluster_settings, .. }: &Setup<'_>,
     data_dir: &Rc<DataDir>,
     opened: Opened<'_>,
-    threads: &[ConnectionThread],
     waker: &Arc<Notify>,
 ) -> Result<(Host, Services, Switch), ServeError> {
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
     let (inbox, events) = (Inbox::new(waker.clone()), Queue::new(waker.clone()));
     let (completions, buffers) = (Mailbox::new(waker.clone()), opened.budgets.buffers());
+    let news = Mailbox::new(waker.clone());
     let log = (!config.is_worker())
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
@@ -307,6 +305,7 @@ fn start(
     let reporter = Reporter::start(client.clone(), incarnation);
     let level = crate::level::start(data_dir, client.clone())?;
     compare_digests(config, level.clone(), inbox.clone());
+    report_failures(level.clone(), inbox.clone());
     spawn_local(parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone()));
     let membership = MembershipHandle::new(inbox.clone(), catalog)
         .with_own_address(opened.own, client.clone().into_ask_address());
@@ -330,11 +329,16 @@ fn start(
         catalog,
         data_dir,
         roster: &roster,
-        groups: GroupBuilder::new(config, buffers, data_dir, recovered.unwrap_or_default())?,
+        groups: GroupBuilder::new(
+            config,
+            buffers,
+            data_dir,
+            recovered.unwrap_or_default(),
+            news.clone(),
+        )?,
         placement: known.watch(),
         budgets: &opened.budgets,
         inbox: &inbox,
-        threads,
         membership: &membership,
         records: records.clone(),
         users: opened.users,
@@ -442,7 +446,7 @@ fn start(
     });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
-    let inputs = Inputs { inbox, events, completions };
+    let inputs = Inputs { inbox, events, completions, news };
     let shared = Shared::new(storage, members);
     Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
 }
@@ -453,6 +457,14 @@ fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
     spawn_local(async move {
         level.reached(BOUNDED_WORK).await;
         inbox.push(Incoming::CompareDigests(interval));
+    });
+}
+
+/// Lets failed and stalled replicas tell the others, once every member understands that.
+fn report_failures(level: ClusterLevel, inbox: Inbox) {
+    spawn_local(async move {
+        level.reached(CONTAINMENT).await;
+        inbox.push(Incoming::ReportFailures);
     });
 }
 

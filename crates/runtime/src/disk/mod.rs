@@ -182,7 +182,7 @@ impl Disk for RealDisk {
         read(&File::open(self.directory.join(name))?, offset, length)
     }
 
-    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
+    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
         let mut file = open_pinned(&self.directory.join(name))?;
         file.seek(SeekFrom::Start(offset))?;
         Ok(Box::new(BufReader::new(file)))

@@ -1,5 +1,5 @@
 //! The event loop. Every thread that hosts replicas runs this loop around a [`Driver`]: the control
-//! thread with all Raft groups, a chain's thread, and a thread that moves bulk data.
+//! thread, a Raft group's thread, a chain's thread, and a thread that moves bulk data.
 //!
 //! Socket tasks and other threads put input into queues and wake the loop. A *round* handles all
 //! queued input together, so that one sync and one packet serve many requests.
@@ -26,6 +26,32 @@ pub use queues::{KEPT, Mailbox, Queue, RequestQueue};
 /// How late the timer may fire. Tokio's timers have a resolution of one millisecond anyway.
 const TIMER_SLACK: Duration = Duration::from_micros(500);
 
+/// The maximum number of times that one round checks for expired timers. The limit prevents timers
+/// from starving the sockets.
+pub(crate) const WAKES_MAX: usize = 64;
+
+/// Estimates from the replies of the last rounds whether many clients are active.
+#[derive(Debug, Default)]
+pub(crate) struct Crowd {
+    /// The moving average of replies per round, multiplied by `ROUNDS`.
+    replies: usize,
+}
+
+impl Crowd {
+    /// The number of rounds that the average covers.
+    const ROUNDS: usize = 4;
+    /// The average from which a crowd is large.
+    const LARGE: usize = 4;
+
+    pub(crate) fn count(&mut self, replies: usize) {
+        self.replies = self.replies - self.replies.div_ceil(Self::ROUNDS) + replies;
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.replies >= Self::ROUNDS * Self::LARGE
+    }
+}
+
 /// Connects pure protocol code to the queues, sockets and disks of one thread.
 pub trait Driver {
     /// The reason why the loop ends.
@@ -44,17 +70,12 @@ pub trait Driver {
 
     /// Reads the clock, drains every queue that wakes the loop, and fires expired timers.
     fn round(&mut self) -> Next<Self::End>;
-
-    /// Sends the output that a round has held back with [`Next::Flush`].
-    fn flush(&mut self) {}
 }
 
 /// What the loop does after a round.
 pub enum Next<End> {
     /// It waits for the next round.
     Wait,
-    /// It lets the socket tasks run, calls [`Driver::flush`], and then waits.
-    Flush,
     /// It ends.
     End(End),
 }
@@ -100,14 +121,9 @@ impl EventLoop {
             tokio::task::yield_now().await;
         }
         match driver.round() {
-            Next::Wait => {}
-            Next::Flush => {
-                tokio::task::yield_now().await;
-                driver.flush();
-            }
-            Next::End(end) => return Some(end),
+            Next::Wait => None,
+            Next::End(end) => Some(end),
         }
-        None
     }
 
     /// Waits until the next round is due. That round must drain every queue that notifies the waker.

@@ -69,6 +69,12 @@ impl<T> Mailbox<T> {
         self.waker.notify_one();
     }
 
+    /// Moves several items in, and wakes the loop once.
+    pub fn append(&self, items: &mut Vec<T>) {
+        lock(&self.items).append(items);
+        self.waker.notify_one();
+    }
+
     /// Takes all items, oldest first.
     pub fn take(&self) -> Vec<T> {
         std::mem::take(&mut *lock(&self.items))

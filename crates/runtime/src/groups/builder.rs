@@ -6,16 +6,18 @@ use std::io;
 
 use quorate_contracts::{EntryId, GroupId, NodeId, Recovered, RequestId, Service, Term};
 use quorate_node::Group;
-use quorate_raft::{Replica, Timing};
+use quorate_raft::{Replica, Skips, Timing};
 use quorate_roster::{GroupRow, Replicas};
 
 use super::group::GroupMonitor;
+use super::moving::Moving;
 use super::remote::{RemoteGroup, StandIn};
 use crate::budget::Buffers;
 use crate::config::{ConfigError, NodeConfig};
 use crate::disk::DataDir;
 use crate::error::ServeError;
-use crate::groups::{Administered, Inspect};
+use crate::event_loop::Mailbox;
+use crate::groups::{Administered, Bell, GroupNews, Inspect, Movable, SendService};
 use crate::os::random_u64;
 use crate::traces::{self, Exporter, Tracer};
 
@@ -31,6 +33,10 @@ pub struct GroupBuilder<'c> {
     /// The trace exporter, if tracing is on.
     exporter: Option<Exporter>,
     hosted: Vec<Box<dyn Administered>>,
+    news: Mailbox<GroupNews>,
+    bells: BTreeMap<GroupId, Bell>,
+    /// The skips that this node has stored. A group must know them before it applies an entry.
+    pub skips: BTreeMap<GroupId, Skips>,
     /// The service whose groups are being added.
     pub service: &'static str,
     /// The rows of the Raft groups, for the placement table.
@@ -44,6 +50,7 @@ impl<'c> GroupBuilder<'c> {
         buffers: Buffers,
         data_dir: &DataDir,
         recovered: AllRecovered,
+        news: Mailbox<GroupNews>,
     ) -> Result<Self, ServeError> {
         let exporter = match &config.tracing {
             Some(tracing) => {
@@ -55,8 +62,21 @@ impl<'c> GroupBuilder<'c> {
         let (mut raft, cluster_id) =
             (config.raft(data_dir.incarnation()), data_dir.identity().cluster.0);
         buffers.fit_raft(&mut raft.limits);
-        let (hosted, service, rows) = Default::default();
-        Ok(Self { config, raft, cluster_id, recovered, exporter, hosted, service, rows })
+        raft.contains_panics = true;
+        let (hosted, bells, skips, service, rows) = Default::default();
+        Ok(Self {
+            config,
+            raft,
+            cluster_id,
+            recovered,
+            exporter,
+            hosted,
+            news,
+            bells,
+            skips,
+            service,
+            rows,
+        })
     }
 
     /// Returns the last entry and the term of a group that has not been started yet.
@@ -65,8 +85,7 @@ impl<'c> GroupBuilder<'c> {
         found.map(|found| (found.last, found.hard_state.term)).unwrap_or_default()
     }
 
-    /// Starts a group on this node. If the group has a name and tracing is enabled, its writes are
-    /// traced under that name.
+    /// Starts a group that stays on the control thread.
     pub fn host<S: Service + 'static>(
         &mut self,
         group: (GroupId, Option<&'static str>),
@@ -77,17 +96,49 @@ impl<'c> GroupBuilder<'c> {
     }
 
     /// Like [`Self::host`], but lets the caller override the configured timeouts.
-    pub fn host_timed<S, F>(
+    pub fn host_timed<S: Service + 'static>(
+        &mut self,
+        group: (GroupId, Option<&'static str>),
+        parts: (S::Machine, S),
+        adapter: impl Inspect<S> + 'static,
+        adjust: fn(&mut Timing),
+    ) -> io::Result<()> {
+        let group = self.build(group, parts, adapter, adjust)?;
+        self.hosted.push(Box::new(group));
+        Ok(())
+    }
+
+    /// The bell of a group that [`Self::host_service`] starts.
+    pub fn bell(&mut self, id: GroupId) -> Bell {
+        self.bells.entry(id).or_insert_with(|| Bell::new(id, self.news.clone())).clone()
+    }
+
+    /// Starts a service's group, which moves to a thread of its own once it is used. If the group
+    /// has a name and tracing is enabled, its writes are traced under that name. `adjust` may
+    /// override the configured timeouts.
+    pub fn host_service<S: SendService>(
+        &mut self,
+        group: (GroupId, Option<&'static str>),
+        parts: (S::Machine, S),
+        adapter: impl Movable<S>,
+        adjust: fn(&mut Timing),
+    ) -> io::Result<()> {
+        let bell = self.bell(group.0);
+        if self.recovered.get(&group.0).is_some_and(is_large) {
+            bell.start_thread();
+        }
+        let group = self.build(group, parts, adapter, adjust)?;
+        self.hosted.push(Box::new(Moving::new(self.service, bell, Box::new(group))));
+        Ok(())
+    }
+
+    fn build<S: Service, F>(
         &mut self,
         (id, name): (GroupId, Option<&'static str>),
         (machine, service): (S::Machine, S),
         adapter: F,
         adjust: fn(&mut Timing),
-    ) -> io::Result<()>
-    where
-        S: Service + 'static,
-        F: Inspect<S> + 'static,
-    {
+    ) -> io::Result<Group<S, F, GroupMonitor>> {
         assert!(!self.config.is_worker(), "a worker holds no Raft state, but hosts group {id}");
         if id.0 < super::idle::FIRST_GROUP {
             let row = GroupRow { service: self.service.into(), shard: 0, replicas: Replicas::Raft };
@@ -98,10 +149,10 @@ impl<'c> GroupBuilder<'c> {
         let mut raft = self.raft.clone().of_group(id);
         adjust(&mut raft.timing);
         let replica = Replica::new(raft, recovered, machine, service, random_u64()?);
+        let replica = replica.with_skips(self.skips.remove(&id).unwrap_or_default());
         let tracer = name.and_then(|name| self.tracer(name));
-        let monitor = GroupMonitor::new(id, tracer);
-        self.hosted.push(Box::new(Group::new(id, replica, durable, adapter, monitor)));
-        Ok(())
+        let monitor = GroupMonitor::new(id, self.service, tracer);
+        Ok(Group::new(id, replica, durable, adapter, monitor))
     }
 
     /// Adds what a worker runs in place of a group.
@@ -126,7 +177,17 @@ impl<'c> GroupBuilder<'c> {
     }
 }
 
+/// Whether a group has more on disk than an unused one. It is then not loaded on the control thread.
+fn is_large(recovered: &Recovered) -> bool {
+    const UNUSED_BYTES_MAX: u64 = 16 << 10;
+    let snapshot_bytes = recovered.snapshot.as_ref().map_or(0, |(_, bytes)| *bytes);
+    let log_bytes: usize = recovered.tail.iter().map(|entry| entry.data.len()).sum();
+    let is_all_read =
+        recovered.last.index.distance_from(recovered.base.index) == recovered.tail.len() as u64;
+    snapshot_bytes + log_bytes as u64 > UNUSED_BYTES_MAX || !is_all_read
+}
+
 /// Picks a random first request id for a service, so that ids are not reused after a restart.
 pub fn first_request() -> io::Result<RequestId> {
-    Ok(RequestId(random_u64()? & !0xffff_ffff))
+    Ok(RequestId::first(random_u64()?))
 }

@@ -5,18 +5,20 @@ use quorate_contracts::{
     WireFormat, WriteMark,
 };
 use quorate_digests::Alarm;
-use quorate_node::{ClientAdapter, Environment, Event, Group, Probe};
-use quorate_raft::{ChangeOutcome, Raft, Replica, ReplicaMessage, TransferOutcome};
+use quorate_node::{ClientAdapter, Environment, Event, Group, Hosted, Probe};
+use quorate_raft::{ChangeOutcome, Outage, Raft, Replica, ReplicaMessage, TransferOutcome};
 use quorate_storage::{Storage, StorageEvent};
 use tokio::sync::oneshot;
 
 use crate::disk::RealDisk;
 use crate::groups::backups::Backups;
+use crate::groups::batch::Feedback;
 use crate::groups::idle;
 use crate::groups::leader_history::LeaderHistory;
 use crate::members;
+use crate::os::Uptime;
 use crate::query::PendingQuery;
-use crate::status::{NodeStatus, log_alarm};
+use crate::status::{GroupStatus, NodeStatus, OutageStatus, log_alarm, log_outage};
 use crate::traces::{Tracer, UnixNanos, stamp};
 
 const NO_LOG: &str = "only a node with a log hosts Raft groups";
@@ -29,10 +31,8 @@ pub struct Shared {
     pub members: members::Members,
     /// Storage events that the groups have yet to receive.
     pub(crate) storage_events: Vec<StorageEvent>,
-    /// Counts the messages and replies that the groups have produced in this round.
-    pub(crate) outputs: OutputCounts,
-    /// Whether a group has done background work, meaning work that no client is waiting for.
-    pub(crate) is_catching_up: bool,
+    /// The clock that all groups of the node share.
+    pub(crate) uptime: Uptime,
     /// Whether cluster time has been corrected since the groups were last told it.
     pub has_time_stepped: bool,
 }
@@ -40,15 +40,8 @@ pub struct Shared {
 impl Shared {
     /// A worker has no `storage`.
     pub fn new(storage: Option<Storage<RealDisk>>, members: members::Members) -> Self {
-        let (storage_events, outputs) = Default::default();
-        Self {
-            storage,
-            members,
-            storage_events,
-            outputs,
-            is_catching_up: false,
-            has_time_stepped: false,
-        }
+        let (storage_events, uptime) = (Vec::new(), Uptime::start());
+        Self { storage, members, storage_events, uptime, has_time_stepped: false }
     }
 }
 
@@ -79,68 +72,47 @@ impl Environment for Shared {
         to: NodeId,
         message: ReplicaMessage<M>,
     ) {
-        let OutputCounts { heartbeats, messages, .. } = &mut self.outputs;
-        *(if message.is_heartbeat() { heartbeats } else { messages }) += 1;
         self.members.push(to, group, &message);
     }
 
-    fn replied(&mut self, _: GroupId, _: When) {
-        self.outputs.replies += 1;
-    }
+    fn replied(&mut self, _: GroupId, _: When) {}
 }
 
-/// The number of messages and replies that the groups produce in one round.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct OutputCounts {
-    /// The number of replies to this node's clients.
-    pub(crate) replies: usize,
-    /// The number of heartbeats. A heartbeat only announces the leader and its commit index.
-    heartbeats: usize,
-    /// The number of other messages sent to members.
-    messages: usize,
-}
-
-/// The order in which output is sent at the end of a round.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SendOrder {
-    /// Messages to members are sent first, so that the members can write to disk while this node
-    /// replies to its clients.
-    MembersFirst,
-    /// The client's reply is sent first. This order is used when a round produces only one reply
-    /// and some heartbeats. In that case the members have nothing to write to disk, and the reply
-    /// is quicker to send.
-    AnswerFirst,
-}
-
-impl OutputCounts {
-    pub(crate) fn send_order(self) -> SendOrder {
-        match self {
-            Self { replies: 1, heartbeats: 1.., messages: 0 } => SendOrder::AnswerFirst,
-            _ => SendOrder::MembersFirst,
-        }
-    }
+/// What an operator or the dashboard wants of a group.
+pub enum Order {
+    /// Answer a query about the group's state.
+    Query(PendingQuery),
+    /// Take a snapshot. Once it is durable, send the id of its last entry.
+    TakeSnapshot(oneshot::Sender<EntryId>),
+    /// Transfer leadership to a member, and send the outcome.
+    Lead(NodeId, oneshot::Sender<TransferOutcome>),
 }
 
 /// Extends a hosted group with administrative operations.
-pub trait Administered: quorate_node::Hosted<Shared> {
+pub trait Administered: Hosted<Shared> {
     /// Adds the group's status to the node's status.
     fn report(&self, status: &mut NodeStatus);
 
     /// Answers a dashboard query about the group's state.
     fn query(&mut self, _looking: PendingQuery) {}
 
-    /// Takes a snapshot. Once the snapshot is durable, the id of its last entry is sent to `taken`.
-    fn take_snapshot(&mut self, _now: Time, _taken: oneshot::Sender<EntryId>, _: &mut Shared) {}
-
-    /// Transfers leadership to a member. `answer` receives the outcome.
-    fn lead(
-        &mut self,
-        _now: Time,
-        _to: NodeId,
-        _answer: oneshot::Sender<TransferOutcome>,
-        _: &mut Shared,
-    ) {
+    /// Carries out an order. Only Raft groups know others than queries.
+    fn order(&mut self, _now: Time, order: Order, _: &mut Shared) {
+        if let Order::Query(pending) = order {
+            self.query(pending);
+        }
     }
+
+    /// Asks a group on another thread for its current status.
+    fn begin_report(&mut self) {}
+
+    /// Whether that status is on its way.
+    fn is_reporting(&self) -> bool {
+        false
+    }
+
+    /// Takes what the group's thread says about it.
+    fn hear(&mut self, _feedback: Feedback) {}
 }
 
 /// Extends a group's client adapter with monitoring queries.
@@ -162,7 +134,10 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
 #[derive(Default)]
 pub(crate) struct GroupMonitor {
     id: GroupId,
+    service: &'static str,
     backups: Backups,
+    /// The outage that was last logged.
+    outage: Option<Outage>,
     /// Whether the last check found that no member could repair this node's log.
     stranded: bool,
     /// The alarm about digests that was last logged.
@@ -180,8 +155,8 @@ pub(crate) struct GroupMonitor {
 }
 
 impl GroupMonitor {
-    pub(crate) fn new(id: GroupId, tracer: Option<Tracer>) -> Self {
-        Self { id, tracer: tracer.map(|tracer| Box::new((tracer, 0))), ..Self::default() }
+    pub(crate) fn new(id: GroupId, service: &'static str, tracer: Option<Tracer>) -> Self {
+        Self { id, service, tracer: tracer.map(|tracer| Box::new((tracer, 0))), ..Self::default() }
     }
 
     /// Records the outcome of a membership change. Returns whether it should be logged.
@@ -230,7 +205,7 @@ impl GroupMonitor {
     }
 }
 
-impl<S: Service> Probe<S, Shared> for GroupMonitor {
+impl<S: Service, E> Probe<S, E> for GroupMonitor {
     fn requested(&mut self) {
         if let Some(tracer) = &mut self.tracer {
             tracer.0.received();
@@ -243,25 +218,19 @@ impl<S: Service> Probe<S, Shared> for GroupMonitor {
         }
     }
 
-    fn persists(&mut self, _: &Replica<S>, mark: WriteMark, record: &Record, _: &mut Shared) {
+    fn persists(&mut self, _: &Replica<S>, mark: WriteMark, record: &Record, _: &mut E) {
         if let Some(tracer) = &mut self.tracer {
             tracer.0.logged(mark, record);
         }
     }
 
-    fn made(
-        &mut self,
-        _: &Replica<S>,
-        _: When,
-        message: &ReplicaMessage<S::Message>,
-        _: &mut Shared,
-    ) {
+    fn made(&mut self, _: &Replica<S>, _: When, message: &ReplicaMessage<S::Message>, _: &mut E) {
         if let (Some(tracer), ReplicaMessage::Forward(proposals)) = (&mut self.tracer, message) {
             tracer.0.forwarded(proposals);
         }
     }
 
-    fn durable(&mut self, mark: WriteMark, _: &mut Shared) {
+    fn durable(&mut self, mark: WriteMark, _: &mut E) {
         if let Some(tracer) = &mut self.tracer {
             tracer.0.durable(mark);
         }
@@ -271,14 +240,14 @@ impl<S: Service> Probe<S, Shared> for GroupMonitor {
         self.backups.notify(input);
     }
 
-    fn transferred(&mut self, outcome: TransferOutcome, _: &mut Shared) {
+    fn transferred(&mut self, outcome: TransferOutcome, _: &mut E) {
         if let Some(answer) = self.transfer.take() {
             let _ = answer.send(outcome);
         }
         tracing::info!(group = %self.id, ?outcome, "leadership transfer ended");
     }
 
-    fn members_changed(&mut self, outcome: &ChangeOutcome, _: &mut Shared) {
+    fn members_changed(&mut self, outcome: &ChangeOutcome, _: &mut E) {
         if !self.record_change(outcome) {
             return;
         }
@@ -290,12 +259,15 @@ impl<S: Service> Probe<S, Shared> for GroupMonitor {
         }
     }
 
-    fn stepped(&mut self, now: Time, replica: &Replica<S>, shared: &mut Shared) {
+    fn stepped(&mut self, now: Time, replica: &Replica<S>, _: &mut E) {
         let raft = replica.raft();
         if let Some(tracer) = &mut self.tracer {
             tracer.0.reached(tracer.1, raft.commit(), replica.applied().index);
         }
-        shared.is_catching_up |= replica.is_catching_up();
+        if std::mem::replace(&mut self.outage, replica.outage()) != self.outage {
+            self.backups = Backups::default();
+            log_outage(&self.id, replica);
+        }
         self.record_leader(now, raft);
         if self.stranded != raft.is_stranded() {
             self.log_stranded(replica);
@@ -313,49 +285,71 @@ impl<S: Service> Probe<S, Shared> for GroupMonitor {
     }
 }
 
-/// The administrative operations that the event loop performs on a Raft group.
 impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
     fn report(&self, status: &mut NodeStatus) {
-        let (own, monitor) = (status.groups.len(), self.probe());
+        let own = status.groups.len();
         self.front().report(self.replica(), status);
-        if let Some(tracer) = &monitor.tracer {
-            status.spans = Some(tracer.0.counts());
-        }
-        let leaders = &monitor.leaders;
-        for group in &mut status.groups[own..] {
-            let (raft, replica) = (self.replica().raft(), self.replica().status());
-            group.add_log(monitor.id, leaders.seen, raft, &replica);
-            group.digests = self.replica().findings().into();
-            group.reigns = leaders.recent();
-            group.leaders_seen = leaders.count;
-        }
+        add_details(self, own, status);
     }
 
-    fn query(&mut self, pending: PendingQuery) {
-        let (front, replica) = self.front_mut();
-        front.query(replica, pending);
+    fn order(&mut self, now: Time, order: Order, shared: &mut Shared) {
+        carry_out(self, now, order, shared);
     }
+}
 
-    fn take_snapshot(&mut self, now: Time, taken: oneshot::Sender<EntryId>, shared: &mut Shared) {
-        let applied = self.replica().applied().index;
-        self.probe_mut().backups.wait(applied, taken);
-        quorate_node::Hosted::step(self, now, Event::TakeSnapshot, shared);
+/// Completes what a group's adapter has reported, which begins at `status.groups[own]`.
+pub(super) fn add_details<S: Service, F>(
+    group: &Group<S, F, GroupMonitor>,
+    own: usize,
+    status: &mut NodeStatus,
+) {
+    let (replica, monitor) = (group.replica(), group.probe());
+    // An adapter hides a group that looks unused, as a discarded state does.
+    if status.groups.len() == own && replica.outage().is_some() {
+        status.groups.push(GroupStatus::new(monitor.service, &replica.status()));
     }
+    if let Some(tracer) = &monitor.tracer {
+        status.spans = Some(tracer.0.counts());
+    }
+    let leaders = &monitor.leaders;
+    for group in &mut status.groups[own..] {
+        group.add_log(monitor.id, leaders.seen, replica.raft(), &replica.status());
+        group.service = monitor.service.to_owned();
+        group.digests = replica.findings().into();
+        group.outage = OutageStatus::of(replica);
+        (group.failures, group.failure) =
+            (replica.failures().count, replica.failures().cause.clone());
+        (group.reigns, group.leaders_seen) = (leaders.recent(), leaders.count);
+    }
+}
 
-    fn lead(
-        &mut self,
-        now: Time,
-        to: NodeId,
-        answer: oneshot::Sender<TransferOutcome>,
-        shared: &mut Shared,
-    ) {
-        if self.probe().transfer.is_some() {
-            let _ = answer.send(TransferOutcome::Busy); // the caller may have gone
+pub(super) fn carry_out<S: Service, F: Inspect<S>>(
+    group: &mut Group<S, F, GroupMonitor>,
+    now: Time,
+    order: Order,
+    environment: &mut impl Environment,
+) {
+    let event = match order {
+        Order::Query(pending) => {
+            group.inspect(now, environment, |front, it| front.query(it, pending));
             return;
         }
-        self.probe_mut().transfer = Some(answer);
-        quorate_node::Hosted::step(self, now, Event::Transfer(Some(to)), shared);
-    }
+        Order::TakeSnapshot(_) if group.replica().outage().is_some() => return,
+        Order::TakeSnapshot(taken) => {
+            let applied = group.replica().applied().index;
+            group.probe_mut().backups.wait(applied, taken);
+            Event::TakeSnapshot
+        }
+        Order::Lead(_, answer) if group.probe().transfer.is_some() => {
+            _ = answer.send(TransferOutcome::Busy);
+            return;
+        }
+        Order::Lead(to, answer) => {
+            group.probe_mut().transfer = Some(answer);
+            Event::Transfer(Some(to))
+        }
+    };
+    group.step(now, event, environment);
 }
 
 #[cfg(test)]
@@ -368,7 +362,7 @@ mod tests {
     /// every 50 ms.
     #[test]
     fn a_new_member_that_fails_to_catch_up_is_reported_once() {
-        let mut monitor = GroupMonitor::new(GroupId(1), None);
+        let mut monitor = GroupMonitor::new(GroupId(1), "service", None);
         let behind = |node, last| ChangeOutcome::NotCaughtUp {
             node: NodeId(node),
             matched: LogIndex(0),
@@ -379,16 +373,5 @@ mod tests {
             [behind(4, 7), ChangeOutcome::Busy, behind(4, 8), behind(5, 8), done, behind(4, 9)]
                 .map(|outcome| monitor.record_change(&outcome));
         assert_eq!(recent, [true, false, false, true, true, true]);
-    }
-
-    #[test]
-    fn a_single_reply_is_sent_before_the_commit_heartbeats() {
-        let send_order = |replies, heartbeats, messages| {
-            OutputCounts { replies, heartbeats, messages }.send_order()
-        };
-        assert_eq!(send_order(1, 2, 0), SendOrder::AnswerFirst);
-        for (replies, heartbeats, messages) in [(1, 0, 0), (0, 2, 0), (1, 1, 1), (2, 2, 0)] {
-            assert_eq!(send_order(replies, heartbeats, messages), SendOrder::MembersFirst);
-        }
     }
 }

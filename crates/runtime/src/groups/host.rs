@@ -7,7 +7,8 @@
 //! flushes each client's replies. The cost of a round depends on the amount of work, not on the
 //! number of groups.
 //!
-//! The groups decode their own messages, and `quorate_node` tracks their deadlines.
+//! For a group that has its own thread, a round only passes inputs on and executes outputs. It never
+//! waits for that thread. The groups decode their own messages.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,26 +20,20 @@ use quorate_storage::{Completion, Storage, StorageEvent};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::group::SendOrder;
+use super::group::Order;
 use crate::budget::Budgets;
 use crate::catalog::Catalog;
 use crate::disk::{RealDisk, SECTOR_BYTES};
-use crate::event_loop::{Driver, EventLoop, Mailbox, Next};
-use crate::groups::{Administered, Inbox, Incoming, Peers, Shared};
+use crate::event_loop::{Crowd, Driver, EventLoop, Mailbox, Next, WAKES_MAX};
+use crate::groups::{Administered, GroupNews, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
-use crate::os::{Uptime, cpu_ms, resident_bytes, unix_ms, wall_ms};
-use crate::status::{ClientPort, DiskState, NodeStatus, SettingsStatus};
+use crate::os::{cpu_ms, resident_bytes, unix_ms, wall_ms};
+use crate::status::{ClientPort, DiskState, GroupStatus, NodeStatus, SettingsStatus};
 use crate::tasks::spawn_local;
 
-/// The maximum number of times that one round checks for expired timers. The limit prevents timers
-/// from starving the sockets.
-const WAKES_MAX: usize = 64;
 const SECOND: Duration = Duration::from_secs(1);
-/// The number of rounds that the moving average covers.
-const ROUNDS: usize = 4;
-/// If the average number of replies per round reaches this value, the loop yields before each round
-/// so that larger batches can form.
-const CROWD: usize = 4;
+/// How long the status waits for a group's thread. It then shows the group's last report.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The queues that wake the control thread.
 pub struct Inputs {
@@ -48,6 +43,8 @@ pub struct Inputs {
     pub events: MemberEvents,
     /// Finished disk operations.
     pub completions: Mailbox<Completion>,
+    /// The outputs of the groups that have their own threads.
+    pub news: Mailbox<GroupNews>,
 }
 
 /// Runs a node's groups.
@@ -63,11 +60,13 @@ pub struct Host {
     pub ports: BTreeMap<String, ClientPort>,
     /// The values that the node runs with.
     pub settings: watch::Sender<SettingsStatus>,
-    uptime: Uptime,
     now: Time,
     second_at: Time,
-    /// The moving average of replies per round, multiplied by [`ROUNDS`].
-    answers: usize,
+    crowd: Crowd,
+    /// The requests for the status that wait for the next reports of the groups' threads.
+    asking: Vec<oneshot::Sender<NodeStatus>>,
+    /// Those that wait for the reports in progress, and until when.
+    reporting: Option<(Time, Vec<oneshot::Sender<NodeStatus>>)>,
     cluster_level: u32,
     failure: Option<String>,
 }
@@ -78,22 +77,22 @@ impl Driver for Host {
 
     fn deadline(&mut self) -> Instant {
         let storage = self.shared.storage.as_ref().and_then(Storage::deadline);
-        let others = [self.node.deadline(), storage, self.peers.deadline()];
-        self.uptime.instant(others.into_iter().flatten().fold(self.second_at, Time::min))
+        let report = self.reporting.as_ref().map(|(until, _)| *until);
+        let others = [self.node.deadline(), storage, self.peers.deadline(), report];
+        self.shared.uptime.instant(others.into_iter().flatten().fold(self.second_at, Time::min))
     }
 
     fn is_busy(&mut self) -> bool {
-        self.answers >= ROUNDS * CROWD
-    }
-
-    fn has_background_work(&mut self) -> bool {
-        std::mem::take(&mut self.shared.is_catching_up)
+        self.crowd.is_large()
     }
 
     fn round(&mut self) -> Next<String> {
-        let Inputs { inbox, events, completions } = &self.inputs;
+        let Inputs { inbox, events, completions, news } = &self.inputs;
         let (arrived, received, completed) = (inbox.take(), events.take(), completions.take());
-        self.now = self.uptime.read();
+        let news = news.take();
+        self.now = self.shared.uptime.read();
+        let replies = news.into_iter().map(|news| self.hear(news)).sum();
+        self.crowd.count(replies);
         if self.second_at <= self.now {
             self.second();
         }
@@ -122,22 +121,10 @@ impl Driver for Host {
             storage.flush(self.now, &mut self.shared.storage_events);
         }
         self.deliver_storage_events();
-        let outputs = std::mem::take(&mut self.shared.outputs);
-        self.answers = self.answers - self.answers / ROUNDS + outputs.replies;
-        let send_order = outputs.send_order();
-        if send_order == SendOrder::MembersFirst {
-            self.shared.members.flush();
-        }
+        self.answer_status();
         self.node.flush();
-        match (self.failure.take(), send_order) {
-            (Some(failure), _) => Next::End(failure),
-            (None, SendOrder::MembersFirst) => Next::Wait,
-            (None, SendOrder::AnswerFirst) => Next::Flush,
-        }
-    }
-
-    fn flush(&mut self) {
         self.shared.members.flush();
+        self.failure.take().map_or(Next::Wait, Next::End)
     }
 }
 
@@ -160,10 +147,11 @@ impl Host {
             inputs,
             catalog,
             budgets,
-            uptime: Uptime::start(),
             now: Time::ZERO,
             second_at: Time::ZERO,
-            answers: 0,
+            crowd: Crowd::default(),
+            asking: Vec::new(),
+            reporting: None,
             ports: BTreeMap::new(),
             settings: watch::Sender::default(),
             cluster_level: 0,
@@ -224,21 +212,9 @@ impl Host {
     fn take(&mut self, incoming: Incoming) {
         match incoming {
             Incoming::Requests(group) => self.step(group, Event::Requests),
-            Incoming::Query(group, pending) => {
-                if let Some(group) = self.node.group_mut(group) {
-                    group.query(pending);
-                }
-            }
-            Incoming::TakeSnapshot(group, taken) => {
-                if let Some(group) = self.node.group_mut(group) {
-                    group.take_snapshot(self.now, taken, &mut self.shared);
-                }
-            }
-            Incoming::Lead { group, to, answer } => {
-                if let Some(group) = self.node.group_mut(group) {
-                    group.lead(self.now, to, answer, &mut self.shared);
-                }
-            }
+            Incoming::Query(group, pending) => self.order(group, Order::Query(pending)),
+            Incoming::TakeSnapshot(group, taken) => self.order(group, Order::TakeSnapshot(taken)),
+            Incoming::Lead { group, to, answer } => self.order(group, Order::Lead(to, answer)),
             Incoming::Roster(roster) => self.take_roster(roster),
             Incoming::Table(table) => self.peers.take_table(table),
             Incoming::Younger(younger) => self.node.begin(self.now, &younger, &mut self.shared),
@@ -256,14 +232,62 @@ impl Host {
             Incoming::MarkEveryBatch => {
                 self.shared.storage.iter_mut().for_each(|it| it.set_sector_bytes(SECTOR_BYTES));
             }
-            Incoming::CompareDigests(interval) => {
-                let ids: Vec<GroupId> = self.node.groups().map(|group| group.id()).collect();
-                for id in ids.into_iter().filter(|id| id.0 < super::idle::FIRST_GROUP) {
-                    self.step(id, Event::CompareDigests(interval));
+            Incoming::CompareDigests(every) => self.step_named(|| Event::CompareDigests(every)),
+            Incoming::ReportFailures => self.step_named(|| Event::ReportFailures),
+            Incoming::Skip(group, skips) => self.step(group, Event::Skip(skips)),
+            Incoming::Status(answer) => self.asking.push(answer),
+        }
+    }
+
+    fn order(&mut self, group: GroupId, order: Order) {
+        if let Some(group) = self.node.group_mut(group) {
+            group.order(self.now, order, &mut self.shared);
+        }
+    }
+
+    /// Takes the outputs of a group on another thread. Returns the number of its replies.
+    fn hear(&mut self, news: GroupNews) -> usize {
+        match news {
+            GroupNews::Rung(group) => self.step(group, Event::Requests),
+            GroupNews::Round(batch) => {
+                let (group, replies) = (batch.group, batch.replies);
+                let feedback = batch.execute(&mut self.shared);
+                if let Some(group) = self.node.group_mut(group) {
+                    group.hear(feedback);
                 }
+                return replies;
             }
-            Incoming::Status(answer) => {
-                let _ = answer.send(self.status());
+        }
+        0
+    }
+
+    /// The groups other than the idle ones of a benchmark.
+    fn named_groups(&self) -> Vec<GroupId> {
+        let ids = self.node.groups().map(|group| group.id());
+        ids.filter(|id| id.0 < super::idle::FIRST_GROUP).collect()
+    }
+
+    fn step_named(&mut self, event: impl Fn() -> Event) {
+        self.named_groups().into_iter().for_each(|id| self.step(id, event()));
+    }
+
+    /// Answers the requests for the status once all threads have reported. A request that comes
+    /// meanwhile waits for the next reports, so that it sees everything that preceded it.
+    fn answer_status(&mut self) {
+        while self.reporting.is_some() || !self.asking.is_empty() {
+            let Some((until, _)) = self.reporting else {
+                for id in self.named_groups() {
+                    self.node.group_mut(id).into_iter().for_each(|group| group.begin_report());
+                }
+                self.reporting =
+                    Some((self.now + REPORT_TIMEOUT, std::mem::take(&mut self.asking)));
+                continue;
+            };
+            if self.now < until && self.node.groups().any(|group| group.is_reporting()) {
+                return;
+            }
+            for answer in self.reporting.take().into_iter().flat_map(|(_, answers)| answers) {
+                _ = answer.send(self.status());
             }
         }
     }
@@ -334,7 +358,7 @@ impl Host {
 
     fn announce_time(&mut self) {
         // The groups advance the time from `now`, so both must be read at the same moment.
-        self.now = self.uptime.read();
+        self.now = self.shared.uptime.read();
         let unix_ms = unix_ms().cast_signed();
         let uptime = self.now.since(Time::ZERO);
         self.step_all(|| Event::Second { unix_ms, uptime });
@@ -366,6 +390,10 @@ impl Host {
         self.node.groups().for_each(|group| group.report(&mut status));
         status.budgets = self.budgets.status();
         status.writes = self.catalog.writes(&status.services, status.is_worker());
+        for writes in &mut status.writes {
+            let group = status.groups.iter().find(|group| group.service == writes.service);
+            writes.refused = group.and_then(GroupStatus::trouble).or(writes.refused.take());
+        }
         status
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{EntryId, GroupId, NodeId};
-use quorate_raft::TransferOutcome;
+use quorate_raft::{Skips, TransferOutcome};
 use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion, Table};
 use tokio::sync::oneshot;
 
@@ -48,6 +48,10 @@ pub enum Incoming {
     MarkEveryBatch,
     /// Compare the groups' digests at this interval from now on.
     CompareDigests(Duration),
+    /// Every member understands the reports of failed and stalled replicas.
+    ReportFailures,
+    /// These are all the skips of a group. They are stored on this node.
+    Skip(GroupId, Skips),
     /// Report this node's status.
     Status(oneshot::Sender<NodeStatus>),
 }
@@ -56,7 +60,7 @@ pub enum Incoming {
 pub type Inbox = Queue<Incoming>;
 
 impl Inbox {
-    /// Creates the queue of a group's client requests.
+    /// Creates the queue of client requests for a group that stays on the control thread.
     pub fn requests<R>(&self, group: GroupId) -> RequestQueue<R> {
         let inbox = self.clone();
         RequestQueue::new(move || inbox.push(Incoming::Requests(group)))

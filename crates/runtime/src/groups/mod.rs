@@ -1,4 +1,5 @@
-//! Hosts all Raft groups of a node on the control thread, with one log and one timer queue.
+//! Hosts a node's Raft groups. The control thread owns the log and the members' connections, and
+//! runs the system and views groups. A service's group moves to a thread of its own once it is used.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -6,21 +7,31 @@
 //! | `inbox` | commands for the groups |
 //! | `builder` | creates groups from their recovered state |
 //! | `group` | connects a group to the log, the network and monitoring |
+//! | `moving` | moves a group to its thread |
+//! | `thread`, `distant` | a group's thread, and the control thread's handle to it |
+//! | `bell`, `batch` | requests for a group from any thread; its outputs for the control thread |
 //! | `peers` | applies the member list to the node's connections |
 //! | `remote` | stands for a group on a worker |
 //! | `backups`, `leader_history` | pending snapshots and recent leaders of a group |
 //! | `idle` | empty groups, for measuring the overhead of a group |
 
 mod backups;
+mod batch;
+mod bell;
 mod builder;
+mod distant;
 mod group;
 mod host;
 pub mod idle;
 mod inbox;
 mod leader_history;
+mod moving;
 mod peers;
 mod remote;
+mod thread;
 
+pub use batch::GroupNews;
+pub use bell::{Bell, GroupQueue};
 pub use builder::AllRecovered;
 pub use builder::{GroupBuilder, first_request};
 pub use group::Administered;
@@ -29,6 +40,7 @@ pub use group::Shared;
 pub use host::Host;
 pub use host::Inputs;
 pub use inbox::{Inbox, Incoming};
+pub use moving::{Arrival, Movable, SendService};
 pub use peers::MembershipRequest;
 pub use peers::Peers;
 pub use peers::Progress;

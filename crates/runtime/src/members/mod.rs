@@ -256,6 +256,15 @@ impl Members {
     /// Adds a message to a member's batch. If the member is not connected, or its queue has no room
     /// for the message, drops the message and returns false.
     pub fn push(&self, to: NodeId, group: GroupId, message: &impl WireFormat) -> bool {
+        self.push_with(to, group, |out| out.put(message))
+    }
+
+    /// Like [`Self::push`], for a message that another thread has encoded.
+    pub(crate) fn push_encoded(&self, to: NodeId, group: GroupId, message: &[u8]) -> bool {
+        self.push_with(to, group, |out| out.raw(message))
+    }
+
+    fn push_with(&self, to: NodeId, group: GroupId, encode: impl FnOnce(&mut WireWriter)) -> bool {
         let connections = self.connections.borrow();
         let Some(outbound) = connections.get(&to) else { return false };
         if let Some(outbox) = &*outbound.outbox.borrow() {
@@ -268,7 +277,7 @@ impl Members {
                 }
                 fits
             };
-            if with_frame(group, |out| out.put(message), push) {
+            if with_frame(group, encode, push) {
                 return true;
             }
         }

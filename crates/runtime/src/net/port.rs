@@ -149,11 +149,11 @@ impl Port {
     }
 
     /// Waits until a client connects, without accepting the connection.
-    pub async fn wait_for_client(&self) -> io::Result<()> {
+    pub fn wait_for_client(&self) -> impl Future<Output = io::Result<()>> + use<> {
         // Wrap the listener in a `TcpStream`, because tokio's listener cannot wait for a connection
         // without accepting it.
-        let socket = OwnedFd::from(self.listener.try_clone()?).into();
-        tokio::net::TcpStream::from_std(socket)?.readable().await
+        let listener = self.listener.try_clone();
+        async { tokio::net::TcpStream::from_std(OwnedFd::from(listener?).into())?.readable().await }
     }
 
     /// Passes each new connection to `serve`, until the future is dropped.

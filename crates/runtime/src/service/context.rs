@@ -16,7 +16,6 @@ use crate::members::{Connector, Lane, Lanes, Link, LinkEvent, Links, PlacementWa
 use crate::membership::MembershipHandle;
 use crate::net::Detached;
 use crate::records::ClusterRecords;
-use crate::threads::ConnectionThread;
 use crate::tls::CertificateLoader;
 use crate::users::UserWatch;
 use crate::views::ViewService;
@@ -61,9 +60,6 @@ pub struct StartContext<'a> {
     pub budgets: &'a Budgets,
     /// The event loop's inbox.
     pub inbox: &'a Inbox,
-    /// The threads that serve client connections. If the list is empty, the control thread serves
-    /// them.
-    pub threads: &'a [ConnectionThread],
     /// Reads and changes the member list and the placement table. A worker cannot use it.
     pub membership: &'a MembershipHandle,
     /// The cluster's users and settings.

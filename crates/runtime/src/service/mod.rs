@@ -47,7 +47,7 @@ impl Services {
     }
 
     /// Stops accepting clients, and waits until all requests accepted by other threads have reached
-    /// the control thread.
+    /// the groups' threads.
     pub async fn close(&self) {
         self.running.iter().for_each(|service| service.close());
         for service in &*self.running {

@@ -63,7 +63,7 @@ pub trait Running {
     /// Stops accepting connections, and tells connected clients that the node is shutting down.
     fn close(&self) {}
 
-    /// Waits until all requests accepted by other threads have reached the control thread. This is
+    /// Waits until all requests accepted by other threads have reached the group's thread. This is
     /// called after `close`.
     fn quiesce(&self) -> LocalFuture<'_, ()> {
         Box::pin(async {})

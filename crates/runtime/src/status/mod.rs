@@ -4,6 +4,7 @@ mod clock;
 mod digests;
 mod expiry;
 mod metrics;
+mod outage;
 mod sections;
 mod stats;
 
@@ -27,11 +28,13 @@ pub use digests::DigestStatus;
 pub(crate) use digests::log_alarm;
 pub use expiry::{Expiry, Holder};
 pub use metrics::Metrics;
+pub(crate) use outage::log_outage;
+pub use outage::{OutageKind, OutageStatus};
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
-pub const BUILD_LEVEL: u32 = 6;
+pub const BUILD_LEVEL: u32 = 7;
 
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -307,6 +310,19 @@ pub struct GroupStatus {
     pub stranded: bool,
     /// What the comparisons with the other replicas have found.
     pub digests: DigestStatus,
+    /// The service that the group belongs to. Older builds leave it empty.
+    pub service: String,
+    /// Why the replica serves no clients, if it has failed or was contradicted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage: Option<OutageStatus>,
+    /// How often the replica has failed since the node started.
+    pub failures: u64,
+    /// The cause of the last failure.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub failure: String,
+    /// For how long the group's thread has not run, if it has stalled. The other fields are older.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalled_ms: Option<u64>,
     /// The log begins after this index.
     pub base: u64,
     /// Highest index that is durable on this node.

@@ -1,6 +1,7 @@
 //! The services' parts of a node's status. Each service defines the type of its part.
 
 use std::any::Any;
+use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -49,7 +50,7 @@ pub trait ServiceStatuses {
 
 /// The parts that a running node has collected, found by their type.
 #[derive(Default)]
-pub struct Sections(pub(crate) Vec<Box<dyn ServiceStatus>>);
+pub struct Sections(pub(crate) Vec<Arc<dyn ServiceStatus>>);
 
 impl Sections {
     /// Returns a service's part. Each service in the node's catalog has one.
@@ -60,9 +61,19 @@ impl Sections {
 
     /// Replaces a service's part.
     pub fn set<T: ServiceStatus>(&mut self, status: T) {
-        match self.0.iter_mut().find(|part| (&***part as &dyn Any).is::<T>()) {
-            Some(part) => *part = Box::new(status),
-            None => self.0.push(Box::new(status)),
+        self.put(Arc::new(status));
+    }
+
+    /// Replaces the parts that another thread has collected.
+    pub(crate) fn include(&mut self, other: &Self) {
+        other.0.iter().cloned().for_each(|part| self.put(part));
+    }
+
+    fn put(&mut self, new: Arc<dyn ServiceStatus>) {
+        let type_of = |part: &dyn ServiceStatus| (part as &dyn Any).type_id();
+        match self.0.iter_mut().find(|part| type_of(&***part) == type_of(&*new)) {
+            Some(part) => *part = new,
+            None => self.0.push(new),
         }
     }
 }

@@ -282,7 +282,7 @@ impl Disk for SimDisk {
         Ok(state.file(name).ok_or(io::ErrorKind::NotFound)?.read(offset, length))
     }
 
-    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
+    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
         self.0.borrow_mut().open_file()?;
         Ok(Box::new(Cursor::new(self.read_at(name, offset, usize::MAX)?)))
     }

@@ -62,6 +62,7 @@ fn name<M>(message: &ReplicaMessage<M>) -> &'static str {
         ReplicaMessage::NotTaken { .. } => "NotTaken",
         ReplicaMessage::Digest(_) => "Digest",
         ReplicaMessage::Rebuild { .. } => "Rebuild",
+        ReplicaMessage::Condition(_) => "Condition",
         ReplicaMessage::Service(_) => "Service",
     }
 }

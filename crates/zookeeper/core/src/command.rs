@@ -10,7 +10,7 @@
 //! ([`Outcome::Duplicate`]), out-of-order commands ([`Outcome::Gap`]) and commands from an older
 //! attachment ([`Outcome::Moved`]).
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate_contracts::{NodeId, RequestId};
 
@@ -395,4 +395,4 @@ pub enum Event {
 }
 
 /// An access control list, shared by all znodes that use it.
-pub type AclList = Rc<[AclEntry]>;
+pub type AclList = Arc<[AclEntry]>;

@@ -8,26 +8,44 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{DiskSpace, NodeId, RequestId};
 use quorate_node::ClientAdapter;
-use quorate_raft::Replica;
+use quorate_raft::{Outage, Replica};
 use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersion};
 use quorate_runtime::disk::DiskGauge;
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::Inspect;
+use quorate_runtime::groups::{Arrival, Bell, GroupQueue, Inspect, Movable};
 use quorate_runtime::membership::{Goal, MembershipHandle};
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::Remote;
 use quorate_zk::command::ErrorCode;
 use quorate_zk::ensemble::{EnsembleEdit, Reconfiguration, ServerLine, config_text};
 use quorate_zk::server::{ClientReply, ClientRequest, ConnectionId, HostFacts, Server};
 use tokio::sync::{Notify, mpsc};
 
 use super::budget::Meters;
-use super::clients::{Answer, GroupMessage, thread_of};
+use super::clients::{GroupMessage, thread_of};
+use super::listening::Waiting;
 use super::relay::Replies;
 use super::sockets::Sockets;
 use super::status::Status;
 use super::{admin, dashboard};
+
+/// Receives the output of an admin command.
+pub(super) type Answer = Box<dyn FnOnce(String) + Send>;
+
+/// A message to the group from the node itself.
+pub(crate) enum NodeMessage {
+    /// A setting, or a request on an in-process connection.
+    Request(ClientRequest),
+    /// A four-letter word from the admin port.
+    Word { word: [u8; 4], answer: Answer },
+    /// Calls `answer` once this node has applied all previously acknowledged writes.
+    Barrier { answer: Answer },
+    /// A command of ZooKeeper's AdminServer.
+    Command { name: String, answer: Answer },
+    /// The dashboard's in-process client has connected. Its output goes to `output`.
+    LocalConnection { connection: ConnectionId, output: mpsc::UnboundedSender<Bytes> },
+}
 
 /// Receives the output of an in-process connection, which has no socket.
 enum Listener {
@@ -37,91 +55,91 @@ enum Listener {
 
 /// The first connection id for admin commands.
 const QUESTIONS_FROM: u64 = 1 << 63;
+/// The znodes of an unused tree: the root, and `/zookeeper` with its two children.
+const BUILT_IN_ZNODES: usize = 4;
+
+/// What the adapter has of the node. All of it can move to the group's thread.
+pub(super) struct Parts {
+    pub(super) bell: Bell,
+    pub(super) from_node: GroupQueue<NodeMessage>,
+    pub(super) membership: Remote<MembershipHandle>,
+    pub(super) disk: DiskGauge,
+    pub(super) meters: Meters,
+    /// Whether read-only clients may connect before this node has caught up. The service decides
+    /// which to admit.
+    pub(super) accepts_early: bool,
+}
 
 /// The front end of the coordination group.
 pub(super) struct ZooKeeperAdapter {
+    parts: Parts,
+    /// The ports, until the group has its thread.
+    waiting: Option<Waiting>,
     queue: RequestQueue<GroupMessage>,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
-    /// Set while a majority contradicts this node's tree.
-    is_quarantined: bool,
-    membership: MembershipHandle,
+    is_open: bool,
+    outage: Option<Outage>,
     sockets: Sockets,
     /// The reply queue of each connection thread.
     threads: Vec<Replies>,
     listeners: BTreeMap<ConnectionId, Listener>,
     next_question: u64,
-    disk: DiskGauge,
-    meters: Meters,
 }
 
 impl ZooKeeperAdapter {
-    pub(crate) fn new(
-        queue: RequestQueue<GroupMessage>,
-        serving: Rc<Notify>,
-        membership: MembershipHandle,
-        disk: DiskGauge,
-        threads: Vec<Replies>,
-        meters: Meters,
-    ) -> Self {
+    pub(crate) fn new(parts: Parts, waiting: Option<Waiting>) -> Self {
         Self {
-            queue,
-            serving,
-            membership,
+            queue: parts.bell.local_queue(),
+            parts,
+            waiting,
+            serving: Rc::default(),
+            is_open: false,
+            outage: None,
             sockets: Sockets::default(),
-            threads,
+            threads: Vec::new(),
             listeners: BTreeMap::new(),
             next_question: QUESTIONS_FROM,
-            disk,
-            is_quarantined: false,
-            meters,
         }
     }
 
-    /// Updates the connection tables, and returns the request that must be passed to the service.
-    fn admit(&mut self, message: GroupMessage) -> Option<ClientRequest> {
+    /// Accepts connections once they can be served, or be told why not.
+    fn accept_if_ready(&self) {
+        let is_stuck = self.outage.is_some_and(|outage| outage.entry().is_some());
+        if self.is_open || is_stuck || self.parts.accepts_early {
+            self.serving.notify_one();
+        }
+    }
+
+    fn ask(&self, request: ClientRequest) {
+        self.parts.from_node.push(NodeMessage::Request(request));
+    }
+
+    /// Updates the in-process connections, and returns the request for the service.
+    fn admit(&mut self, message: NodeMessage) -> Option<ClientRequest> {
         match message {
-            GroupMessage::Request(ClientRequest::Closed { connection }) => {
-                self.listeners.remove(&connection);
-                self.sockets.admit(message)
+            NodeMessage::Request(request) => {
+                if let ClientRequest::Closed { connection } = &request {
+                    self.listeners.remove(connection);
+                }
+                Some(request)
             }
-            GroupMessage::Connected { .. } | GroupMessage::Request(_) => {
-                self.sockets.admit(message)
-            }
-            GroupMessage::Barrier { answer } => {
+            NodeMessage::Barrier { answer } => {
                 Some(ClientRequest::Barrier { connection: self.open_admin_connection(answer) })
             }
-            GroupMessage::Command { name, answer } => {
+            NodeMessage::Command { name, answer } => {
                 let connection = self.open_admin_connection(answer);
                 Some(ClientRequest::AdminCommand { connection, name })
             }
-            GroupMessage::Word { word, answer } => {
+            NodeMessage::Word { word, answer } => {
                 let connection = self.open_admin_connection(answer);
                 Some(ClientRequest::FourLetterWord { connection, word, by_administrator: true })
             }
-            GroupMessage::LocalConnection { connection, output } => {
+            NodeMessage::LocalConnection { connection, output } => {
                 self.listeners.insert(connection, Listener::DashboardClient(output));
                 None
             }
         }
-    }
-
-    /// Closes the connection of a client's request, so that the client moves to another node, and
-    /// returns any other request. The service need not be told, because it closes all its
-    /// connections when it gets the new tree.
-    fn turn_away(&mut self, request: ClientRequest) -> Option<ClientRequest> {
-        match request {
-            ClientRequest::Opened { connection, .. }
-            | ClientRequest::Packet { connection, .. }
-            | ClientRequest::FourLetterWord { connection, .. }
-            | ClientRequest::AdminCommand { connection, .. }
-            | ClientRequest::Barrier { connection } => {
-                self.reply(ClientReply::Close { connection })
-            }
-            ClientRequest::Closed { .. } => {}
-            other => return Some(other),
-        }
-        None
     }
 
     /// Opens an in-process connection to run one admin command. The command's output is passed to
@@ -152,23 +170,40 @@ impl ZooKeeperAdapter {
 
     /// Asks the node to change the member list, and reports the outcome to the service.
     fn reconfigure(&self, id: RequestId, wanted: Reconfiguration) {
-        let (queue, membership) = (self.queue.clone(), self.membership.clone());
-        spawn_local(async move {
+        let queue = self.parts.from_node.clone();
+        drop(self.parts.membership.ask(move |membership| async move {
             let changed = membership.change(change(wanted), Goal::InForce).await;
             let outcome = changed.map(|roster| roster.version.0 as i64).map_err(error_code);
-            queue.push(GroupMessage::Request(ClientRequest::Reconfigured { id, outcome }));
-        });
+            queue.push(NodeMessage::Request(ClientRequest::Reconfigured { id, outcome }));
+        }));
+    }
+}
+
+impl Movable<Server> for ZooKeeperAdapter {
+    fn is_used(&self, replica: &Replica<Server>) -> bool {
+        let tree = replica.machine();
+        tree.sessions().len() > 0 || tree.znodes() > BUILT_IN_ZNODES
+    }
+
+    fn depart(self) -> Arrival<Self> {
+        let Self { parts, waiting, is_open, outage, listeners, next_question, .. } = self;
+        Box::new(move || {
+            let mut adapter =
+                Self { is_open, outage, listeners, next_question, ..Self::new(parts, None) };
+            let relays = waiting.map(|it| it.listen(&adapter.queue, adapter.serving.clone()));
+            adapter.threads = relays.iter().flatten().map(Replies::new).collect();
+            adapter.accept_if_ready();
+            adapter
+        })
     }
 }
 
 impl ClientAdapter<Server> for ZooKeeperAdapter {
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
+        requests.extend(self.parts.from_node.take().into_iter().filter_map(|it| self.admit(it)));
         let mut arrivals = self.queue.take();
-        requests.extend(arrivals.drain(..).filter_map(|message| self.admit(message)));
+        requests.extend(arrivals.drain(..).filter_map(|message| self.sockets.admit(message)));
         self.queue.give_back(arrivals);
-        if self.is_quarantined {
-            *requests = requests.drain(..).filter_map(|request| self.turn_away(request)).collect();
-        }
     }
 
     fn reply(&mut self, reply: ClientReply) {
@@ -197,24 +232,58 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
     }
 
     fn open(&mut self) {
-        self.queue.push(GroupMessage::Request(ClientRequest::Serving));
-        self.serving.notify_one();
+        tracing::info!("serving clients");
+        self.is_open = true;
+        self.ask(ClientRequest::Serving);
+        self.accept_if_ready();
     }
 
-    fn set_quarantined(&mut self, is_quarantined: bool) {
-        self.is_quarantined = is_quarantined;
+    /// Clients move to another node when their connections close. At the end of an outage, that
+    /// concerns those that have connected meanwhile and sent nothing, which the service does not know.
+    fn set_outage(&mut self, outage: Option<Outage>) {
+        self.outage = outage;
+        self.sockets.close_all();
+        self.threads.iter().for_each(Replies::close_all);
+        self.listeners.clear();
+        if outage.is_none() && self.is_open {
+            self.ask(ClientRequest::Serving);
+        }
+        self.accept_if_ready();
+    }
+
+    /// The service need not learn of closed connections, because it forgets all when it gets a tree.
+    fn turn_away(&mut self, request: ClientRequest, outage: Outage) -> Option<ClientRequest> {
+        let connection = match request {
+            ClientRequest::FourLetterWord { connection, by_administrator: false, .. } => {
+                let text = format!(
+                    "This ZooKeeper instance is not currently serving requests: {outage}\n"
+                );
+                self.reply(ClientReply::Write { connection, bytes: text.into() });
+                connection
+            }
+            ClientRequest::FourLetterWord { connection, .. }
+            | ClientRequest::Packet { connection, .. }
+            | ClientRequest::HalfClosed { connection }
+            | ClientRequest::AdminCommand { connection, .. }
+            | ClientRequest::Barrier { connection } => connection,
+            ClientRequest::Serving | ClientRequest::Tune(_) | ClientRequest::Ensemble { .. } => {
+                return Some(request);
+            }
+            _ => return None,
+        };
+        self.reply(ClientReply::Close { connection });
+        None
     }
 
     fn members(&mut self, roster: &Roster) {
-        let config = ensemble(roster);
-        self.queue.push(GroupMessage::Request(ClientRequest::Ensemble { config }));
+        self.ask(ClientRequest::Ensemble { config: ensemble(roster) });
     }
 
     fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {
-        self.meters.update(&replica.service().limit_use(replica.machine()));
+        self.parts.meters.update(&replica.service().limit_use(replica.machine()));
         let voters = replica.raft().membership().voters.len();
         let room = replica.raft().room();
-        Some(ClientRequest::HostFacts(Box::new(host_facts(uptime, voters, room, &self.disk))))
+        Some(ClientRequest::HostFacts(Box::new(host_facts(uptime, voters, room, &self.parts.disk))))
     }
 
     fn drain(&mut self) {
@@ -235,11 +304,13 @@ impl Inspect<Server> for ZooKeeperAdapter {
     fn query(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
         if let Some(name) = admin::command_of(&pending.query) {
             let answer = Box::new(|text: String| pending.answer(Some(text.into())));
-            self.queue.push(GroupMessage::Command { name, answer });
+            self.parts.from_node.push(NodeMessage::Command { name, answer });
             return;
         }
-        let shown = dashboard::show(&pending.query, replica.machine(), replica.service());
-        pending.answer(shown);
+        if self.outage.is_none() {
+            let shown = dashboard::show(&pending.query, replica.machine(), replica.service());
+            pending.answer(shown);
+        }
     }
 }
 

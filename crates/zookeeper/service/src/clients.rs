@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::{
@@ -22,7 +22,7 @@ use quorate_runtime::tls::subject;
 use quorate_runtime::users::{Lobby, UserWatch};
 use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::budget::Budget;
@@ -36,24 +36,13 @@ const MEMORY_WAIT_MAX: Duration = Duration::from_secs(600);
 /// How often the group hears that a slow client makes progress.
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 
-/// A message to the group from a client connection or the admin port.
+/// A message to the group from a client connection.
 pub(crate) enum GroupMessage {
     /// A client connected; its requests follow.
     Connected { connection: ConnectionId, client: Client },
     /// A client request.
     Request(ClientRequest),
-    /// A four-letter word from the admin port.
-    Word { word: [u8; 4], answer: Answer },
-    /// Calls `answer` once this node has applied all previously acknowledged writes.
-    Barrier { answer: Answer },
-    /// A command of ZooKeeper's AdminServer.
-    Command { name: String, answer: Answer },
-    /// The dashboard's in-process client has connected. Its output goes to `output`.
-    LocalConnection { connection: ConnectionId, output: mpsc::UnboundedSender<Bytes> },
 }
-
-/// Receives the output of an admin command.
-pub(super) type Answer = Box<dyn FnOnce(String)>;
 
 /// The handle through which the server controls one client connection.
 #[derive(Debug)]

@@ -6,7 +6,7 @@
 //! | `config` | `[zookeeper]` in the configuration |
 //! | `budget` | the limits that follow from the service's share of the node |
 //! | `adapter` | passes requests to the group and routes its replies |
-//! | `clients` | client connections |
+//! | `listening`, `clients` | accepts clients; their connections |
 //! | `users` | the logins and refusals of the cluster's users |
 //! | `sockets`, `relay` | writing replies to connections, also across threads |
 //! | `status`, `metrics` | `/status` and Prometheus metrics |
@@ -24,6 +24,7 @@ mod commands;
 mod conf;
 mod config;
 mod dashboard;
+mod listening;
 mod metrics;
 mod relay;
 mod service;

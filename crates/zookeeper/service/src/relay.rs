@@ -58,9 +58,10 @@ impl Relay {
     }
 }
 
-/// The control thread's end of a relay. It copies small replies into a shared buffer, because
+/// The group's end of a relay. It copies small replies into a shared buffer, because
 /// freeing many small allocations on a different thread is slow.
 pub(super) struct Replies {
+    relay: Remote<Relay>,
     queue: RequestQueue<Addressed>,
     buffer: BytesMut,
     /// The connection to which the buffered bytes will be sent.
@@ -70,7 +71,12 @@ pub(super) struct Replies {
 impl Replies {
     pub(super) fn new(relay: &Remote<Relay>) -> Self {
         let queue = relay.clone().reply_queue(|relay, reply| relay.replies.push(reply));
-        Self { queue, buffer: BytesMut::with_capacity(BUFFER_BYTES), buffered: ConnectionId(0) }
+        Self {
+            relay: relay.clone(),
+            queue,
+            buffer: BytesMut::with_capacity(BUFFER_BYTES),
+            buffered: ConnectionId(0),
+        }
     }
 
     pub(super) fn push(&mut self, connection: ConnectionId, reply: ClientReply) {
@@ -87,6 +93,10 @@ impl Replies {
                 self.queue.push((connection, reply));
             }
         }
+    }
+
+    pub(super) fn close_all(&self) {
+        self.relay.run(|relay| relay.sockets.borrow_mut().close_all());
     }
 
     pub(super) fn flush(&mut self) {

@@ -9,7 +9,6 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
 use quorate_runtime::budget::{Share, Unit, Weights};
@@ -19,7 +18,7 @@ use quorate_runtime::catalog::{
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::{Bell, GroupQueue};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
@@ -27,22 +26,22 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
-use quorate_runtime::tasks::spawn_local;
-use quorate_runtime::threads::{ConnectionThread, Remote, ask_all};
+use quorate_runtime::threads::{Remote, ask_all, connection_threads};
 use quorate_runtime::tls::ClientTls;
 use quorate_runtime::users::{GrantKind, Lobby, Scope, User};
 use quorate_zk::server::{ClientRequest, Server};
 use quorate_zk::tree::Tree;
 use serde_json::Value;
-use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-use super::adapter::{ZooKeeperAdapter, election_port};
+use super::adapter::{NodeMessage, Parts, ZooKeeperAdapter, election_port};
 use super::budget::{Budget, Meters};
-use super::clients::{ClientLimits, Dispatcher, GroupMessage};
+use super::clients::ClientLimits;
 use super::dashboard::{self, DashboardClient};
-use super::relay::{Relay, Replies};
+use super::listening::{Listening, Waiting};
+use super::relay::Relay;
 use super::users::GRANT;
 use super::{admin, config, metrics};
 use crate::{Config, Status};
@@ -114,6 +113,8 @@ const GROUPS: [ServiceGroup; 1] =
 
 /// How long to wait for the remaining replies to be sent during shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// A stalled group must not keep the node's other metrics from their scraper.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
@@ -180,84 +181,71 @@ fn start(
     budget: &Budget,
     ports: Vec<(Port, bool)>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let (queue, serving) = (node.inbox.requests(GroupId::COORDINATION), Rc::new(Notify::new()));
+    let bell = node.groups.bell(GroupId::COORDINATION);
     let (last, term) = node.groups.end(GroupId::COORDINATION);
     tracing::info!(%last, %term, "opened the log");
-    let (relays, queues) = start_relays(node, &queue);
-    let adapter = ZooKeeperAdapter::new(
-        queue.clone(),
-        serving.clone(),
-        node.membership.clone(),
-        node.disk.clone(),
-        relays.iter().map(Replies::new).collect(),
-        Meters::new(node.budgets, &budget.limits),
-    );
-    let server = Server::new(config.server(node.config, node.catalog, budget)?);
-    let group = (GroupId::COORDINATION, Some("coordination"));
-    node.groups.host(group, (Tree::new(), server), adapter)?;
-
+    let (queue, (listening, jobs)) = (bell.queue(), Remote::channel());
     let limits = ClientLimits::new(config, budget, node.budgets);
     let packet_bytes_max = limits.packet_bytes_max.clone();
-    // Each anonymous connection holds a session.
-    let lobby = Lobby::new(budget.connections.min(budget.limits.sessions / 4));
-    let dispatcher = Dispatcher::new(limits, queues, &node.users, lobby);
-    if config.read_only_mode {
-        // Accept connections immediately, because read-only clients may connect before this node
-        // has caught up. The service decides which clients to admit.
-        serving.notify_one();
-    }
-    let acceptor = spawn_local(accept(dispatcher, serving, ports));
-    let dashboard_client = DashboardClient::new(queue.clone());
+    let watcher = bell.start_thread_for_client(ports.iter().map(|(port, _)| port));
+    let waiting = Waiting {
+        ports,
+        limits,
+        users: node.users.clone(),
+        // Each anonymous connection holds a session.
+        lobby: Lobby::new(budget.connections.min(budget.limits.sessions / 4)),
+        connection_threads: connection_threads(node.config.connection_threads),
+        watcher: watcher.clone(),
+        jobs,
+    };
+    let parts = Parts {
+        bell: bell.clone(),
+        from_node: queue.clone(),
+        membership: Remote::new(Rc::new(node.membership.clone())),
+        disk: node.disk.clone(),
+        meters: Meters::new(node.budgets, &budget.limits),
+        accepts_early: config.read_only_mode,
+    };
+    let server = Server::new(config.server(node.config, node.catalog, budget)?);
+    let group = (GroupId::COORDINATION, Some("coordination"));
+    let adapter = ZooKeeperAdapter::new(parts, Some(waiting));
+    node.groups.host_service(group, (Tree::new(), server), adapter, |_| {})?;
     Ok(Box::new(RunningZooKeeper {
+        dashboard_client: DashboardClient::new(queue.clone()),
+        bell,
         queue,
-        acceptor,
-        dashboard_client,
-        relays,
+        watcher,
+        listening,
         node: node.config.clone(),
         share: node.budgets.share(DESCRIPTOR.name),
         packet_bytes_max,
     }))
 }
 
-/// Starts a relay on each connection thread. Also returns the queues among which new connections
-/// are distributed.
-fn start_relays(
-    node: &StartContext<'_>,
-    adapter: &RequestQueue<GroupMessage>,
-) -> (Vec<Remote<Relay>>, Vec<Remote<RequestQueue<GroupMessage>>>) {
-    let adapter = Remote::new(Rc::new(adapter.clone()));
-    if node.threads.is_empty() {
-        return (Vec::new(), vec![adapter]);
-    }
-    let start = |thread: &ConnectionThread| {
-        let (adapter, (queue, jobs)) = (adapter.clone(), Remote::channel());
-        let relay = thread.create(|| Relay::new(adapter));
-        relay.run(|relay| drop(spawn_local(jobs.serve(Rc::new(relay.requests.clone())))));
-        (relay, queue)
-    };
-    node.threads.iter().map(start).unzip()
-}
-
-/// Accepts clients once the node has caught up. Each port comes with whether it has TLS.
-async fn accept(dispatcher: Dispatcher, serving: Rc<Notify>, ports: Vec<(Port, bool)>) {
-    serving.notified().await;
-    tracing::info!("serving clients");
-    let dispatcher = &dispatcher;
-    let accept =
-        |(port, has_tls): (Port, bool)| port.accept(move |new| dispatcher.dispatch(new, has_tls));
-    join_all(ports.into_iter().map(accept)).await;
-}
-
 /// The running service.
 struct RunningZooKeeper {
-    queue: RequestQueue<GroupMessage>,
-    acceptor: JoinHandle<()>,
+    bell: Bell,
+    queue: GroupQueue<NodeMessage>,
+    watcher: AbortHandle,
+    /// It answers only once the group has its thread.
+    listening: Remote<Listening>,
     /// Applies edits from the dashboard.
     dashboard_client: DashboardClient,
-    relays: Vec<Remote<Relay>>,
     node: NodeConfig,
     share: Share,
     packet_bytes_max: Arc<AtomicUsize>,
+}
+
+impl RunningZooKeeper {
+    /// Runs a task on each connection thread, after the group's thread has taken its earlier jobs.
+    async fn ask_relays<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<Relay>) -> F) {
+        if self.bell.has_thread() {
+            let asked = self
+                .listening
+                .ask(move |it| async move { ask_all::<_, _, ()>(&it.relays, task).await });
+            _ = timeout(FLUSH_TIMEOUT, asked).await;
+        }
+    }
 }
 
 impl Running for RunningZooKeeper {
@@ -265,31 +253,30 @@ impl Running for RunningZooKeeper {
         let Some(config) = table.downcast_ref::<Config>() else { return };
         self.packet_bytes_max.store(config.packet_bytes_max, Relaxed);
         let tuning = config.tuning(&self.node, &Budget::new(config, self.share));
-        self.queue.push(GroupMessage::Request(ClientRequest::Tune(Box::new(tuning))));
+        self.queue.push(NodeMessage::Request(ClientRequest::Tune(Box::new(tuning))));
     }
 
     fn close(&self) {
-        self.acceptor.abort();
+        self.watcher.abort();
+        self.listening.run(|it| it.acceptor.abort());
     }
 
     fn quiesce(&self) -> LocalFuture<'_, ()> {
-        Box::pin(ask_all(&self.relays, |relay| async move {
+        Box::pin(self.ask_relays(|relay| async move {
             relay.sockets.borrow_mut().drain();
             tokio::task::yield_now().await;
         }))
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(async {
-            _ = timeout(FLUSH_TIMEOUT, ask_all::<_, _, ()>(&self.relays, Relay::flush)).await
-        })
+        Box::pin(self.ask_relays(Relay::flush))
     }
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         Box::pin(async {
             let (answer, passed) = oneshot::channel();
             let answer = Box::new(|text| drop(answer.send(text)));
-            self.queue.push(GroupMessage::Barrier { answer });
+            self.queue.push(NodeMessage::Barrier { answer });
             passed.await.is_ok()
         })
     }
@@ -312,8 +299,9 @@ impl Running for RunningZooKeeper {
         Box::pin(async move {
             let (answer, mntr) = oneshot::channel();
             let answer = Box::new(|text| drop(answer.send(text)));
-            self.queue.push(GroupMessage::Word { word: *b"mntr", answer });
-            metrics::add(metrics, &mntr.await.unwrap_or_default());
+            self.queue.push(NodeMessage::Word { word: *b"mntr", answer });
+            let mntr = timeout(METRICS_TIMEOUT, mntr).await.ok().and_then(Result::ok);
+            metrics::add(metrics, &mntr.unwrap_or_default());
         })
     }
 

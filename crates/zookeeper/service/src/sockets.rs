@@ -1,4 +1,4 @@
-//! Delivers the service's replies to the client sockets. This code runs either on the control
+//! Delivers the service's replies to the client sockets. This code runs either on the group's
 //! thread or on a connection thread.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +33,11 @@ impl Sockets {
                 }
                 Some(request)
             }
-            _ => unreachable!("the adapter handles the messages of the admin port"),
         }
+    }
+
+    pub(super) fn close_all(&mut self) {
+        std::mem::take(&mut self.clients).into_values().for_each(Client::end);
     }
 
     fn close(&mut self, connection: ConnectionId) {

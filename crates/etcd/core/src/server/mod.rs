@@ -288,6 +288,14 @@ impl Service for Server {
     type Request = ClientRequest;
     type Reply = ClientReply;
 
+    /// The counts of memory stay, because replies that are on their way to clients hold a part.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        let config = ServerConfig { first_request: RequestId::first(seed), ..self.config.clone() };
+        let (replies, watch_registry) =
+            (self.replies.clone(), WatchRegistry::new(self.events().clone()));
+        Some(Self { replies, watch_registry, ..Self::new(config, seed) })
+    }
+
     /// Replaces the proposer's limits with the leader's.
     fn before_append(&self, _: Time, proposal: Proposal, _: Option<&[u8]>, _: &Store) -> Proposal {
         match Limits::split(proposal.command()) {
@@ -309,13 +317,11 @@ impl Service for Server {
         let watches = self.watch_registry.deadline().map(|at| (at, "watchers that lag"));
         let reads = self.reads.deadline().map(|at| (at, "reads that wait"));
         let tick = Some((self.tick_at, "what is overdue?"));
-        let rounds = self.rounds_deadline().map(|at| (at, "the end of a long round"));
-        [watches, reads, tick, rounds].into_iter().flatten().min_by_key(|(at, _)| *at)
+        [watches, reads, tick].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, store: &Store, out: &mut Outputs) {
         self.clock.advance(now);
-        self.advance_rounds(now);
         let replies = self.replies.clone();
         let step = &mut Step { now, store, out, replies: &replies };
         match input {

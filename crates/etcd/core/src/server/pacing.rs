@@ -59,19 +59,6 @@ impl Reads {
 }
 
 impl Server {
-    /// Ends long rounds. Costly entries get half of the time, because all writes wait behind them.
-    /// Costly reads and lagging watches get a third.
-    pub(super) fn advance_rounds(&mut self, now: Time) {
-        self.applying.advance(now, 1);
-        self.reads.round.advance(now, 2);
-        self.watch_registry.catching_up.advance(now, 2);
-    }
-
-    pub(super) fn rounds_deadline(&self) -> Option<Time> {
-        let rounds = [&self.applying, &self.reads.round, &self.watch_registry.catching_up];
-        rounds.into_iter().filter_map(Round::deadline).min()
-    }
-
     /// Answers a read, now or after it has waited.
     pub(super) fn schedule_read(&mut self, read: Read, step: &mut Step<'_>) {
         let Reads { round, for_time, for_memory, .. } = &self.reads;

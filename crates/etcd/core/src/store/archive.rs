@@ -135,7 +135,7 @@ impl Pages {
         &self.stored[&at.page].records[at.record as usize]
     }
 
-    /// Reads a version from the archive, and panics if the data on disk is lost. Returning an error
+    /// Reads a version from the archive, and fails the replica if that is not possible. An error
     /// is not an option, because transactions can read old versions and must produce the same
     /// result on every replica.
     pub(super) fn read(&self, at: Location) -> Vec<u8> {
@@ -146,10 +146,7 @@ impl Pages {
             Ok(_) => "wrong checksum".to_string(),
             Err(error) => error.to_string(),
         };
-        panic!(
-            "cannot read revision {} from its temporary file: {reason}. Check the disk and restart the node",
-            revision.0
-        )
+        panic!("cannot read revision {} from its temporary file: {reason}", revision.0)
     }
 
     pub(super) fn free(&mut self, at: Location) {

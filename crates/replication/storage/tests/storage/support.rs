@@ -129,7 +129,7 @@ impl Disk for TestDisk {
         self.execute(&read, usize::MAX).map(|bytes| bytes.to_vec())
     }
 
-    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
+    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
         if let Some(number) = self.open_error.take() {
             return Err(io::Error::from_raw_os_error(number));
         }

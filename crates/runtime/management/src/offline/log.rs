@@ -65,7 +65,7 @@ impl Disk for OfflineDisk {
         self.files.read_at(name, offset, length)
     }
 
-    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read>> {
+    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
         self.files.open_at(name, offset)
     }
 

@@ -591,6 +591,13 @@ impl Service for Server {
     type Request = ClientRequest;
     type Reply = ClientReply;
 
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        Some(Self::new(ServerConfig {
+            first_request: RequestId::first(seed),
+            ..self.config.clone()
+        }))
+    }
+
     fn is_vital(command: &[u8]) -> bool {
         disk_full::is_vital(command)
     }

@@ -3,7 +3,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::ConnectionId;
 use crate::path::{self, ByPath};
@@ -47,7 +47,7 @@ const OVERHEAD: usize = 320;
 /// All watches of a server.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    by_path: ByPath<Rc<str>, BTreeSet<(Table, ConnectionId)>>,
+    by_path: ByPath<Arc<str>, BTreeSet<(Table, ConnectionId)>>,
     by_connection: BTreeMap<ConnectionId, Own>,
     count: usize,
     recursive: usize,
@@ -57,7 +57,7 @@ pub(super) struct Watches {
 /// The watches of one connection and their memory usage.
 #[derive(Debug, Default)]
 struct Own {
-    watches: BTreeSet<(Table, Rc<str>)>,
+    watches: BTreeSet<(Table, Arc<str>)>,
     bytes: usize,
 }
 
@@ -100,17 +100,17 @@ impl Watches {
     /// The distinct paths that each connection watches.
     pub(super) fn by_connection(
         &self,
-    ) -> impl Iterator<Item = (ConnectionId, impl Iterator<Item = Rc<str>>)> {
+    ) -> impl Iterator<Item = (ConnectionId, impl Iterator<Item = Arc<str>>)> {
         self.by_connection.iter().map(|(connection, own)| {
-            let paths: BTreeSet<Rc<str>> =
+            let paths: BTreeSet<Arc<str>> =
                 own.watches.iter().map(|(_, path)| path.clone()).collect();
             (*connection, paths.into_iter())
         })
     }
 
     /// The distinct watchers of each path, ordered by path.
-    pub(super) fn by_path(&self) -> impl Iterator<Item = (Rc<str>, BTreeSet<ConnectionId>)> {
-        let paths: BTreeSet<Rc<str>> = self.by_path.keys().cloned().collect();
+    pub(super) fn by_path(&self) -> impl Iterator<Item = (Arc<str>, BTreeSet<ConnectionId>)> {
+        let paths: BTreeSet<Arc<str>> = self.by_path.keys().cloned().collect();
         paths.into_iter().map(|path| {
             let watchers = self.at(&path).map(|(_, connection)| connection).collect();
             (path, watchers)

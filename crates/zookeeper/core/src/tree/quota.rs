@@ -11,7 +11,7 @@
 //! missing or is -1, there is no limit. As in ZooKeeper, the nearest ancestor's quota applies.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use super::{Slot, Tree};
 use crate::path;
@@ -24,7 +24,7 @@ const STATS: &str = "zookeeper_stats";
 /// digest or in snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
-    limited: BTreeSet<Rc<str>>,
+    limited: BTreeSet<Arc<str>>,
 }
 
 /// The znode count and data size of a subtree, including its root.

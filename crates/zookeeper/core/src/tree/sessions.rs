@@ -1,7 +1,7 @@
 //! The replicated state of sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate_contracts::{NodeId, RequestId};
 
@@ -27,7 +27,7 @@ pub struct Session {
     /// duplicate even after the session has moved.
     pub(crate) nonces: BTreeMap<NodeId, RequestId>,
     /// The paths of the session's ephemeral znodes, in the order in which they will be deleted.
-    pub(crate) ephemerals: BTreeSet<Rc<str>>,
+    pub(crate) ephemerals: BTreeSet<Arc<str>>,
     /// The number of ephemeral znodes, in which a long or deep path counts as several.
     pub(crate) ephemeral_weight: u64,
 }

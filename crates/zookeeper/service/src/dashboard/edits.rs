@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_runtime::edits::{
     Author, EditError, EditResult, PendingEdit, base64, in_time, read_edit,
 };
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::groups::GroupQueue;
 use quorate_zk::command::{AclEntry, CreateMode, ErrorCode, Op};
 use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::tree::{anyone, perms};
@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::super::clients::GroupMessage;
+use super::super::adapter::NodeMessage;
 
 /// An edit to a znode. An edit to an existing znode specifies the version that the znode is
 /// expected to have.
@@ -53,12 +53,12 @@ const VISITS_FROM: u64 = 1 << 62;
 /// An in-process ZooKeeper client for the dashboard.
 #[derive(Clone)]
 pub(crate) struct DashboardClient {
-    queue: RequestQueue<GroupMessage>,
+    queue: GroupQueue<NodeMessage>,
     next_visit: Rc<Cell<u64>>,
 }
 
 impl DashboardClient {
-    pub(crate) fn new(queue: RequestQueue<GroupMessage>) -> Self {
+    pub(crate) fn new(queue: GroupQueue<NodeMessage>) -> Self {
         Self { queue, next_visit: Rc::new(Cell::new(VISITS_FROM)) }
     }
 
@@ -125,7 +125,7 @@ impl DashboardClient {
         let connection = ConnectionId(self.next_visit.get());
         self.next_visit.set(connection.0 + 1);
         let (sender, receiver) = mpsc::unbounded_channel();
-        self.queue.push(GroupMessage::LocalConnection { connection, output: sender });
+        self.queue.push(NodeMessage::LocalConnection { connection, output: sender });
         let mut local =
             LocalConnection { connection, queue: &self.queue, receiver, rest: Bytes::new() };
         let (peer, port) = (from.ip(), from.port());
@@ -157,7 +157,7 @@ impl DashboardClient {
 /// An in-process connection without a socket. The connection is closed on drop.
 struct LocalConnection<'a> {
     connection: ConnectionId,
-    queue: &'a RequestQueue<GroupMessage>,
+    queue: &'a GroupQueue<NodeMessage>,
     receiver: mpsc::UnboundedReceiver<Bytes>,
     /// Received bytes that are not parsed yet.
     rest: Bytes,
@@ -167,7 +167,7 @@ const LENGTH_BYTES: usize = 4;
 
 impl LocalConnection<'_> {
     fn ask(&self, request: ClientRequest) {
-        self.queue.push(GroupMessage::Request(request));
+        self.queue.push(NodeMessage::Request(request));
     }
 
     /// Sends a packet, which must include its length prefix.

@@ -434,36 +434,6 @@ fn expensive_reads_and_entries_are_spread_over_rounds() {
 }
 
 #[test]
-fn requests_that_take_longer_than_a_round_leave_time_for_other_groups() {
-    const TOOK: Duration = Duration::from_millis(100);
-    let end_round = |fixture: &mut Fixture| {
-        fixture.now += TOOK;
-        fixture.settle();
-    };
-    let mut fixture = Fixture::new();
-    fill(&mut fixture, 2_000, 1);
-    let compare = pb::Compare { key: "k".into(), range_end: "l".into(), ..Default::default() };
-    let comparing =
-        |op| Request::Txn(pb::TxnRequest { compare: vec![compare.clone(); 120], ..txn([op]) });
-
-    let read = comparing(Op::RequestRange(pb::RangeRequest { limit: 1, ..all() }));
-    let calls = [(); 3].map(|()| fixture.ask(Context::default(), read.clone()));
-    for answered in [1, 2, 2, 2, 3] {
-        assert_eq!(calls.iter().filter_map(|call| fixture.answer(*call)).count(), answered);
-        assert_eq!(fixture.get("k0001").as_deref(), Some("v"), "a small read does not wait");
-        assert_eq!(fixture.server.postpones_applying(fixture.now), None, "nor does a write");
-        end_round(&mut fixture);
-    }
-
-    for pause in [None, Some(TOOK)] {
-        fixture.call(comparing(Op::RequestPut(put("new", "v")))).expect("it is within the limit");
-        end_round(&mut fixture);
-        let until = fixture.server.postpones_applying(fixture.now);
-        assert_eq!(until.map(|until| until.since(fixture.now)), pause);
-    }
-}
-
-#[test]
 fn a_piece_ends_after_it_has_skipped_many_keys() {
     let mut fixture = Fixture::new();
     fixture.put("z", "old");

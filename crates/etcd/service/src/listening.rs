@@ -1,0 +1,65 @@
+//! Starts the request handlers and accepts clients, on the group's own thread.
+
+use std::rc::Rc;
+
+use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::net::Port;
+use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::{Jobs, Remote};
+use quorate_runtime::users::Lobby;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::AbortHandle;
+
+use super::api::{Api, NodeInfo, Shared};
+use super::group_handle::GroupHandle;
+use super::listen;
+use super::message::GroupMessage;
+use super::relay::Relay;
+
+/// The port of a group that has no thread yet.
+pub(super) struct Waiting {
+    /// A member without a port still replicates the data.
+    pub(super) port: Option<Port>,
+    pub(super) info: NodeInfo,
+    pub(super) shared: Shared,
+    /// One for each connection thread, or one for the group's thread if there are none.
+    pub(super) apis: Vec<(Remote<Api>, Jobs<Api>)>,
+    pub(super) has_connection_threads: bool,
+    pub(super) names_users: bool,
+    pub(super) lobby: Option<Lobby>,
+    /// The task that asks for a thread when the first client comes.
+    pub(super) watcher: AbortHandle,
+    /// Completes when the node stops accepting clients.
+    pub(super) closed: oneshot::Receiver<()>,
+}
+
+impl Waiting {
+    /// Starts the handlers, and accepts clients once `serving` is notified.
+    pub(super) fn listen(self, adapter: &RequestQueue<GroupMessage>, serving: Rc<Notify>) {
+        self.watcher.abort();
+        let mut apis = Vec::new();
+        for (api, jobs) in self.apis {
+            let (info, shared) = (self.info.clone(), self.shared.clone());
+            if self.has_connection_threads {
+                let relay = Relay::new(adapter.clone());
+                let create = || Api::new(GroupHandle::new(relay.attach()), info, shared);
+                jobs.serve_on_thread("etcd conns", create);
+            } else {
+                let api = Api::new(GroupHandle::new(adapter.clone()), info, shared);
+                spawn_essential("etcd's handlers", jobs.serve(api));
+            }
+            apis.push(api);
+        }
+        let Some(port) = self.port else { return };
+        spawn_essential("etcd's port", async move {
+            let accept = async {
+                serving.notified().await;
+                listen::accept(apis, port, self.names_users, self.lobby).await;
+            };
+            tokio::select! {
+                () = accept => {}
+                _ = self.closed => {}
+            }
+        });
+    }
+}

@@ -1,0 +1,36 @@
+//! Tells clients why the replica does not serve.
+//!
+//! Its calls are refused with one of etcd's own errors, because the errors are a closed set that
+//! clients match on. The explanation is added where an error is written. A process has one replica.
+
+use std::borrow::Cow;
+use std::sync::Mutex;
+
+use quorate_etcd::Refusal;
+use quorate_etcd::grpc::Status;
+use quorate_raft::Outage;
+use quorate_runtime::sync::lock;
+
+static OUTAGE: Mutex<Option<Outage>> = Mutex::new(None);
+
+/// Records the replica's outage.
+pub(super) fn set(outage: Option<Outage>) {
+    *lock(&OUTAGE) = outage;
+}
+
+/// The error for a call that meets an outage. Stock clients try another member after `Stopped`.
+pub(super) fn refusal(outage: Outage) -> Refusal {
+    match outage {
+        Outage::Parked(_) => Refusal::Unhealthy,
+        Outage::Rebuilding | Outage::Stuck(_) => Refusal::Stopped,
+    }
+}
+
+/// The text of an error for the client.
+pub(super) fn explain(status: &Status) -> Cow<'_, str> {
+    let is_unhealthy = status.message == Refusal::Unhealthy.text();
+    match is_unhealthy.then(|| *lock(&OUTAGE)) {
+        Some(Some(outage @ Outage::Parked(_))) => format!("{}: {outage}", status.message).into(),
+        _ => Cow::Borrowed(&status.message),
+    }
+}

@@ -1,0 +1,224 @@
+//! Stands for a group that runs on another thread. The node never waits for that thread: it posts
+//! the group's inputs, and answers questions about the group from its last [`Summary`].
+//!
+//! The members' connections stay alive while one group is stuck, so their failure detection says
+//! nothing about it. The proxy notices that its posts are not handled, and tells the followers of a
+//! stalled leader to elect another.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{GroupId, Malformed, NodeId, Term, Time, When};
+use quorate_raft::{Condition, ReplicaMessage};
+use quorate_roster::{Convergence, GroupMembers, Roster, convergence};
+
+use crate::{Environment, Event, Hosted};
+
+/// How often the proxy checks that its posts have been handled.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// A group is stalled after this many checks without progress. A pause of the whole process counts only once.
+const CHECKS_MAX: u32 = 2;
+/// Members' messages for a stalled group are dropped beyond this size. Raft tolerates their loss.
+const BACKLOG_BYTES_MAX: usize = 16 << 20;
+/// The memory of a posted message, apart from its body.
+const POST_BYTES: usize = 128;
+
+/// An input on its way to a group.
+pub enum Delivery {
+    /// See [`Hosted::step`].
+    Event(Event),
+    /// See [`Hosted::received`].
+    Message(NodeId, Bytes),
+    /// See [`Hosted::follow`].
+    Follow(Box<Follow>),
+}
+
+/// A step towards a roster.
+pub struct Follow {
+    pub(crate) wanted: Roster,
+    pub(crate) may_part: bool,
+    /// The step is dropped if the group has changed since, because the roster may have too.
+    pub(crate) seen: Summary,
+}
+
+/// The queue to a group's thread.
+pub trait Post {
+    /// Adds a delivery. This must not block.
+    fn post(&mut self, delivery: Delivery);
+
+    /// The number of deliveries that the group has handled.
+    fn handled(&self) -> u64;
+}
+
+/// What the node must know of a group.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Summary {
+    pub(crate) members: GroupMembers,
+    pub(crate) term: Term,
+    pub(crate) is_settled: bool,
+    pub(crate) is_caught_up: bool,
+    pub(crate) is_led: bool,
+    pub(crate) leads: bool,
+    pub(crate) is_busy: bool,
+    /// The number of `HandOver` and `Drain` events that it has handled.
+    pub(crate) shutdown_steps: u32,
+}
+
+/// The group's progress while posts are unhandled.
+struct Watch {
+    handled: u64,
+    since: Time,
+    checks: u32,
+    check_at: Time,
+}
+
+/// A group on another thread, as its node sees it.
+pub struct Proxy<P> {
+    id: GroupId,
+    node: NodeId,
+    post: P,
+    posted: u64,
+    summary: Summary,
+    watch: Option<Watch>,
+    /// The size of the messages that were posted during the stall.
+    backlog_bytes: usize,
+    /// Whether every member understands a [`Condition`].
+    may_report: bool,
+    shutdown_steps: u32,
+}
+
+impl<P: Post> Proxy<P> {
+    /// Takes the place of a group on `node`. `may_report` says whether the group has been given
+    /// [`Event::ReportFailures`].
+    pub fn new((id, node): (GroupId, NodeId), summary: Summary, may_report: bool, post: P) -> Self {
+        let (shutdown_steps, watch) = (summary.shutdown_steps, None);
+        Self {
+            id,
+            node,
+            post,
+            posted: 0,
+            summary,
+            watch,
+            backlog_bytes: 0,
+            may_report,
+            shutdown_steps,
+        }
+    }
+
+    /// The queue to the group.
+    pub fn queue(&mut self) -> &mut P {
+        &mut self.post
+    }
+
+    /// Takes the group's newest summary.
+    pub fn update(&mut self, summary: Summary) {
+        self.summary = summary;
+    }
+
+    /// Since when the group has not handled its inputs, if that is long ago.
+    pub fn stalled_since(&self) -> Option<Time> {
+        let watch = self.watch.as_ref().filter(|it| it.checks >= CHECKS_MAX)?;
+        (self.post.handled() == watch.handled).then_some(watch.since)
+    }
+
+    fn post(&mut self, now: Time, delivery: Delivery) {
+        if self.watch.is_none() {
+            self.watch_from(now);
+        }
+        self.post.post(delivery);
+        self.posted += 1;
+    }
+
+    fn watch_from(&mut self, now: Time) {
+        let watch = Watch {
+            handled: self.post.handled(),
+            since: now,
+            checks: 0,
+            check_at: now + CHECK_EVERY,
+        };
+        (self.watch, self.backlog_bytes) = (Some(watch), 0);
+    }
+
+    fn check(&mut self, now: Time, environment: &mut impl Environment) {
+        let Some(watch) = self.watch.as_mut().filter(|it| it.check_at <= now) else { return };
+        match self.post.handled() {
+            handled if handled == self.posted => return self.watch = None,
+            handled if handled > watch.handled => return self.watch_from(now),
+            _ => (watch.checks, watch.check_at) = (watch.checks + 1, now + CHECK_EVERY),
+        }
+        // A follower that has another leader by now ignores this.
+        if watch.checks >= CHECKS_MAX && self.summary.leads && self.may_report {
+            let GroupMembers { voters, learners } = &self.summary.members;
+            for to in voters.union(learners).filter(|it| **it != self.node) {
+                let message = ReplicaMessage::<Infallible>::Condition(Condition::Stalled);
+                environment.send(self.id, When::Now, *to, message);
+            }
+        }
+    }
+}
+
+impl<P: Post, E: Environment> Hosted<E> for Proxy<P> {
+    fn id(&self) -> GroupId {
+        self.id
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        self.watch.as_ref().map(|watch| watch.check_at)
+    }
+
+    fn step(&mut self, now: Time, event: Event, environment: &mut E) {
+        match event {
+            Event::Wake => return self.check(now, environment),
+            Event::Second { .. } if self.stalled_since().is_some() => return,
+            Event::HandOver | Event::Drain => self.shutdown_steps += 1,
+            Event::ReportFailures => self.may_report = true,
+            _ => {}
+        }
+        self.post(now, Delivery::Event(event));
+    }
+
+    fn received(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        body: &Bytes,
+        _: &mut E,
+    ) -> Result<(), Malformed> {
+        if self.stalled_since().is_none() {
+            self.post(now, Delivery::Message(from, body.clone()));
+        } else if self.backlog_bytes < BACKLOG_BYTES_MAX {
+            self.backlog_bytes += POST_BYTES + body.len();
+            // The copy does not keep a connection's whole buffer alive.
+            self.post(now, Delivery::Message(from, Bytes::copy_from_slice(body)));
+        }
+        Ok(())
+    }
+
+    fn convergence(&self, wanted: &Roster) -> Convergence {
+        let Summary { members, is_settled, .. } = &self.summary;
+        if *is_settled { convergence(members, wanted) } else { Convergence::Unsettled }
+    }
+
+    fn is_through(&self, wanted: &Roster) -> bool {
+        self.summary.is_caught_up
+            && self.stalled_since().is_none()
+            && Hosted::<E>::convergence(self, wanted) > Convergence::Unsettled
+    }
+
+    fn is_led(&self) -> bool {
+        self.summary.is_led
+    }
+
+    fn follow(&mut self, now: Time, wanted: &Roster, may_part: bool, _: &mut E) {
+        if self.summary.leads && self.stalled_since().is_none() {
+            let follow = Follow { wanted: wanted.clone(), may_part, seen: self.summary.clone() };
+            self.post(now, Delivery::Follow(Box::new(follow)));
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        let is_pending = self.summary.shutdown_steps < self.shutdown_steps;
+        (is_pending || self.summary.is_busy) && self.stalled_since().is_none()
+    }
+}

@@ -1,0 +1,245 @@
+//! Contains a panic of the state machine or of the service. Both are discarded and rebuilt, while
+//! Raft keeps its log and continues to vote.
+//!
+//! ```text
+//!   serving ──panic──▶ discarded ──▶ replaying: own snapshot, then the log ──▶ serving
+//!                          ▲                   │ the same entry fails again
+//!                          └───────────────────┘ stuck: replays only up to that entry (`parking`)
+//! ```
+//!
+//! Invariants: a state that has panicked is never read, digested or saved. The new service gets no
+//! input before the state has reached the last entry that the old one saw, so no client sees time
+//! go back.
+
+use std::any::Any;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::time::Duration;
+
+use quorate_contracts::{EntryId, LogIndex, Service, ServiceInput, StateMachine, Term, Time};
+
+use crate::Replica;
+use crate::loading::Loading;
+
+/// The pause before the second rebuild in a row. It doubles up to [`PAUSE_MAX`].
+const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Failures count as a row until a replica has served for this long.
+const ROW_ENDS_AFTER: Duration = Duration::from_secs(60);
+/// After this many failed rebuilds, the replica's own files are in doubt.
+const ATTEMPTS_ALONE: u32 = 3;
+
+/// Why a replica serves no clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outage {
+    /// Its state is being replaced. Other replicas may serve.
+    Rebuilding,
+    /// It cannot apply this entry. A replica that can will send its state.
+    Stuck(EntryId),
+    /// A majority cannot apply this entry, and no replica serves.
+    Parked(EntryId),
+}
+
+impl Outage {
+    /// The entry that the replica cannot apply.
+    pub fn entry(self) -> Option<EntryId> {
+        match self {
+            Self::Rebuilding => None,
+            Self::Stuck(entry) | Self::Parked(entry) => Some(entry),
+        }
+    }
+}
+
+/// The explanation for clients.
+impl fmt::Display for Outage {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Rebuilding => write!(out, "the service is being rebuilt on this node"),
+            Self::Stuck(entry) => write!(out, "this node cannot apply the service's entry {entry}"),
+            Self::Parked(entry) => write!(
+                out,
+                "the service is parked, because its replicas cannot apply the entry {entry}; see \
+                 `quorate status`"
+            ),
+        }
+    }
+}
+
+/// The panics that a replica has contained since it started.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Failures {
+    /// How many there were.
+    pub count: u64,
+    /// The message of the last one.
+    pub cause: String,
+    in_a_row: u32,
+    resumed_at: Time,
+}
+
+/// The progress from a failure back to service.
+#[derive(Debug)]
+pub(crate) struct Recovery {
+    /// When the replay begins, if it has not begun yet.
+    begins_at: Option<Time>,
+    /// The service resumes once the state includes this entry.
+    pub(crate) resumes_after: LogIndex,
+    /// The entry at which the last attempt failed, if it failed at one.
+    failed_at: Option<EntryId>,
+    /// Whether that entry is not tried again.
+    pub(crate) is_stuck: bool,
+    attempts: u32,
+}
+
+impl Recovery {
+    /// The entry that the replica has given up on.
+    pub(crate) fn stuck_at(&self) -> Option<EntryId> {
+        self.failed_at.filter(|_| self.is_stuck)
+    }
+
+    /// Whether only another replica's state can end the outage.
+    pub(crate) fn needs_help(&self) -> bool {
+        self.is_stuck || self.attempts > ATTEMPTS_ALONE
+    }
+
+    /// Whether the replay may apply the entry at `index`.
+    pub(crate) fn may_apply(&self, index: LogIndex) -> bool {
+        self.begins_at.is_none() && self.stuck_at().is_none_or(|entry| entry.index != index)
+    }
+}
+
+/// The message of a panic.
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message")
+}
+
+impl<S: Service> Replica<S> {
+    /// Why this replica serves no clients, if it has failed or was contradicted.
+    #[inline]
+    pub fn outage(&self) -> Option<Outage> {
+        let Some(recovery) = &self.recovery else {
+            return self.raft.is_quarantined().then_some(Outage::Rebuilding);
+        };
+        Some(match recovery.stuck_at() {
+            None => Outage::Rebuilding,
+            Some(entry) if self.is_parked_at(entry) => Outage::Parked(entry),
+            Some(entry) => Outage::Stuck(entry),
+        })
+    }
+
+    /// The panics that this replica has contained.
+    pub fn failures(&self) -> &Failures {
+        &self.failures
+    }
+
+    /// Runs code of the state machine or the service. Returns `None` if it has panicked, and the
+    /// replica has failed. `entry` is the entry that it applies.
+    #[inline]
+    pub(crate) fn contain<T>(
+        &mut self,
+        now: Time,
+        entry: Option<EntryId>,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> Option<T> {
+        let result = catch_unwind(AssertUnwindSafe(|| work(self)));
+        result.map_err(|panic| self.fail(now, entry, panic)).ok()
+    }
+
+    /// Discards the state and the service, and schedules the rebuild.
+    #[cold]
+    pub(crate) fn fail(&mut self, now: Time, entry: Option<EntryId>, panic: Box<dyn Any + Send>) {
+        let is_contained = self.raft.config.contains_panics;
+        let service = is_contained.then(|| self.service.restarted(self.raft.random.next_u64()));
+        let Some(service) = service.flatten() else { resume_unwind(panic) };
+        let before = self.recovery.take();
+        let pause = self.count_failure(now, before.is_some(), panic_message(&*panic));
+        let reached = entry.map_or(self.applied.index, |entry| entry.index);
+        let stuck_at = before.as_ref().and_then(Recovery::stuck_at);
+        let is_repeated =
+            entry.is_some() && before.as_ref().is_some_and(|it| it.failed_at == entry);
+        self.recovery = Some(Recovery {
+            begins_at: Some(now.next() + pause),
+            resumes_after: before.as_ref().map_or(reached, |it| it.resumes_after.max(reached)),
+            failed_at: entry.or(stuck_at),
+            is_stuck: is_repeated || entry.is_none() && stuck_at.is_some(),
+            attempts: before.map_or(1, |it| it.attempts + 1),
+        });
+        self.discard(now, service);
+    }
+
+    /// Returns the pause before the rebuild.
+    fn count_failure(&mut self, now: Time, is_recovering: bool, cause: &str) -> Duration {
+        let failures = &mut self.failures;
+        if !is_recovering && now >= failures.resumed_at + ROW_ENDS_AFTER {
+            failures.in_a_row = 0;
+        }
+        let doublings = failures.in_a_row.checked_sub(1);
+        (failures.count, failures.in_a_row) = (failures.count + 1, failures.in_a_row + 1);
+        cause.clone_into(&mut failures.cause);
+        doublings.map_or(Duration::ZERO, |count| PAUSE_MAX.min(PAUSE * (1 << count.min(16))))
+    }
+
+    fn discard(&mut self, now: Time, service: S) {
+        let machine = self.machine.blank();
+        let service = std::mem::replace(&mut self.service, service);
+        let machine = std::mem::replace(&mut self.machine, machine);
+        // Their destructors may meet the same broken invariant.
+        _ = catch_unwind(AssertUnwindSafe(|| drop(service)));
+        _ = catch_unwind(AssertUnwindSafe(|| drop(machine)));
+        self.withheld.extend(self.long_entry.take().into_iter().flat_map(|it| it.into_requests()));
+        self.forget_service();
+        (self.applied, self.reading) = (EntryId::ZERO, false);
+        self.digests.restored(now, EntryId::ZERO);
+        // If it is the snapshot that panics, the replica should serve until the next one is due.
+        self.snapshot_progress.postpone();
+        (self.raft.compaction_requested, self.raft.compaction_urgent) = Default::default();
+        self.raft.lacks_state = true;
+        self.parking.note_change(now);
+    }
+
+    /// When the replay can begin, unless it waits for something else than time.
+    pub(crate) fn replay_deadline(&self) -> Option<Time> {
+        let begins_at = self.recovery.as_ref()?.begins_at?;
+        // A quarantine has set the snapshot aside, and a lost one must come from the leader too.
+        let has_start = self.raft.snapshot.is_some() || self.raft.base() == EntryId::ZERO;
+        let is_free = self.snapshot_progress.is_idle() && !self.raft.is_quarantined();
+        (has_start && is_free).then_some(begins_at)
+    }
+
+    /// Begins the replay when it is due, and resumes the service once the state is back.
+    pub(crate) fn recover(&mut self, now: Time) {
+        let is_due = self.replay_deadline().is_some_and(|at| at <= now);
+        let Some(recovery) = &mut self.recovery else { return };
+        if is_due {
+            recovery.begins_at = None;
+            if self.raft.snapshot.is_some() && !self.loading.is_on() {
+                self.loading = Loading::Wanted;
+            }
+        }
+        let is_back = recovery.begins_at.is_none() && self.applied.index >= recovery.resumes_after;
+        if is_back && self.is_between_entries() {
+            self.resume(now);
+        }
+    }
+
+    /// Notes that a snapshot has been loaded, which may have come from the leader.
+    pub(crate) fn continue_from_snapshot(&mut self) {
+        if let Some(recovery) = &mut self.recovery {
+            recovery.begins_at = None;
+            recovery.is_stuck &= recovery.failed_at.is_some_and(|it| it.index > self.applied.index);
+        }
+    }
+
+    fn resume(&mut self, now: Time) {
+        (self.recovery, self.failures.resumed_at) = (None, now);
+        (self.raft.lacks_state, self.raft.wanted_snapshot) = (false, None);
+        self.snapshot_progress.postpone();
+        self.parking.note_change(now);
+        (self.told, self.announced_members) = ((None, Term(0)), None);
+        if let Some((unix_ms, at)) = self.wall_clock {
+            let unix_ms = unix_ms + now.since(at).as_millis() as i64;
+            self.serve(now, ServiceInput::WallClock { unix_ms });
+        }
+        self.resume_after_loading(now);
+    }
+}

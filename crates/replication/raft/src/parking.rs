@@ -1,0 +1,203 @@
+//! What a failed replica and its group do for each other.
+//!
+//! - Failed replicas tell the others their [`Condition`].
+//! - A failed leader hands over to a follower that is well. If there is none, it continues to lead,
+//!   so that every replica receives the entry, and members can still be replaced. It takes no proposals.
+//! - A replica that cannot rebuild itself asks a leader that is well for its state.
+//! - If a majority is stuck at one entry, the group is *parked* until a build can apply that entry or
+//!   an operator skips it (`skips`). It must not pin the shared log meanwhile. When storage asks, it
+//!   saves the state before the entry, and writes the later entries again at the end of the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_contracts::{
+    Entry, EntryId, Input, LogIndex, NodeId, Output, Record, Service, Time, When, wire_format,
+};
+
+use crate::containment::Recovery;
+use crate::{Outage, Replica, ReplicaMessage, Request};
+
+/// How often a failed replica reports its condition, and a failed leader tries to hand over.
+const REPEAT_EVERY: Duration = Duration::from_secs(1);
+/// A report that is not repeated is forgotten after this long.
+const VALID_FOR: Duration = Duration::from_millis(3_500);
+
+/// What a replica tells the others about itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Condition {
+    /// It has recovered.
+    Well,
+    /// It is rebuilding its state.
+    Rebuilding,
+    /// It cannot apply this entry.
+    Stuck(EntryId),
+    /// Its thread does not run. The node sends this in the replica's name.
+    Stalled,
+}
+
+wire_format!(enum Condition { 1 => Well, 2 => Rebuilding, 3 => Stuck(entry), 4 => Stalled });
+
+/// One replica's knowledge of the failures in its group.
+#[derive(Debug, Default)]
+pub(crate) struct Parking {
+    /// Whether every member understands a [`Condition`].
+    pub(crate) may_report: bool,
+    /// The failed replicas, and until when their reports count.
+    failed: BTreeMap<NodeId, (Condition, Time)>,
+    report_at: Option<Time>,
+    hand_over_at: Time,
+    /// The entries that have been read so far in order to write them again.
+    gathered: Option<Vec<Entry>>,
+}
+
+impl Parking {
+    /// Notes that this replica has failed or recovered.
+    pub(crate) fn note_change(&mut self, now: Time) {
+        (self.report_at, self.gathered) = (Some(now), None);
+    }
+
+    pub(crate) fn has_failed(&self, node: NodeId) -> bool {
+        self.failed.contains_key(&node)
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.failed.values().map(|(_, until)| *until).chain(self.report_at).min()
+    }
+
+    #[inline]
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.report_at.is_none() && self.failed.is_empty()
+    }
+}
+
+impl<S: Service> Replica<S> {
+    pub(crate) fn hear_condition(&mut self, now: Time, from: NodeId, condition: Condition) {
+        match condition {
+            Condition::Stalled => self.raft_step(now, Input::MemberLost { member: from }),
+            Condition::Well => _ = self.parking.failed.remove(&from),
+            _ => _ = self.parking.failed.insert(from, (condition, now + VALID_FOR)),
+        }
+    }
+
+    /// Whether a majority is stuck at `entry`, and no replica that is well leads.
+    pub(crate) fn is_parked_at(&self, entry: EntryId) -> bool {
+        let failed = &self.parking.failed;
+        let is_stuck = |node| {
+            node == self.raft.node()
+                || failed.get(&node).is_some_and(|(it, _)| *it == Condition::Stuck(entry))
+        };
+        self.raft.membership().is_quorum(is_stuck) && self.well_leader().is_none()
+    }
+
+    fn well_leader(&self) -> Option<NodeId> {
+        self.raft.leader().filter(|it| *it != self.raft.node() && !self.parking.has_failed(*it))
+    }
+
+    /// Does what is due while this replica or another has failed.
+    pub(crate) fn tend_failures(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        self.parking.failed.retain(|_, (_, until)| now < *until);
+        if self.parking.report_at.is_some_and(|at| at <= now) {
+            self.parking.report_at = self.recovery.as_ref().map(|_| now + REPEAT_EVERY);
+            self.report_condition(out);
+            self.ask_for_state(now, out);
+        }
+        if self.recovery.is_some() && self.raft.is_leader() && self.parking.hand_over_at <= now {
+            self.hand_over(now);
+        }
+        self.release_log(out);
+    }
+
+    fn report_condition(&self, out: &mut Vec<Output<Self>>) {
+        let condition = match &self.recovery {
+            None => Condition::Well,
+            Some(recovery) => recovery.stuck_at().map_or(Condition::Rebuilding, Condition::Stuck),
+        };
+        let members: BTreeSet<NodeId> = self.raft.membership().everyone().into_iter().collect();
+        for to in
+            members.into_iter().filter(|it| *it != self.raft.node() && self.parking.may_report)
+        {
+            out.push(Output::Send {
+                when: When::Now,
+                to,
+                message: ReplicaMessage::Condition(condition),
+            });
+        }
+    }
+
+    fn hand_over(&mut self, now: Time) {
+        let (voters, timing) = (&self.raft.membership().voters, self.raft.config.timing);
+        let followers = self.raft.followers().into_iter().filter(|it| {
+            let is_up = it.feed == "asleep" || now < it.heard + timing.election_min;
+            is_up && voters.contains(&it.node) && !self.parking.has_failed(it.node)
+        });
+        if let Some(best) = followers.max_by_key(|it| it.matched) {
+            self.parking.hand_over_at = now + timing.election_max + REPEAT_EVERY;
+            self.raft_step(now, Input::Requested(Request::Transfer(Some(best.node))));
+        }
+    }
+
+    fn ask_for_state(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        // The leader's state may include the entry that this replica has promised to do without.
+        let is_promised =
+            |it: &Recovery| it.stuck_at().is_some_and(|it| self.skips.contains_key(&it));
+        let recovery = self.recovery.as_ref().filter(|it| it.needs_help() && !is_promised(it));
+        let (Some(recovery), Some(to)) = (recovery, self.well_leader()) else { return };
+        let at_least = recovery.resumes_after;
+        let is_arriving = self.raft.wanted_snapshot.is_some_and(|(_, ask_at)| now < ask_at);
+        if !is_arriving && !self.loading.is_on() && self.parking.may_report {
+            self.raft.wanted_snapshot = Some((at_least, now));
+            let message = ReplicaMessage::Rebuild { since: at_least, at_least };
+            out.push(Output::Send { when: When::Now, to, message });
+        }
+    }
+
+    /// Whether the machine holds exactly the entries before the one that it is stuck at.
+    pub(crate) fn has_last_good_state(&self) -> bool {
+        let stuck_at = self.recovery.as_ref().and_then(Recovery::stuck_at);
+        stuck_at.is_some_and(|it| it.index == self.applied.index.next())
+            && self.is_between_entries()
+    }
+
+    /// Writes the entries after the snapshot again, if storage wants their segments back.
+    fn release_log(&mut self, out: &mut Vec<Output<Self>>) {
+        let Some(Outage::Parked(entry)) = self.outage() else { return self.stop_gathering() };
+        let (base, written) = (self.raft.base(), self.raft.durability.written());
+        let is_due = self.raft.compaction_requested >= entry.index
+            && base.index.next() == entry.index
+            && self.raft.is_whole()
+            && self.raft.durable_index() == self.raft.last().index;
+        if !is_due {
+            return self.stop_gathering();
+        }
+        let gathered = self.parking.gathered.as_ref().map_or(0, Vec::len);
+        let from = LogIndex(entry.index.0 + gathered as u64);
+        if from < self.raft.log.first_in_memory() {
+            self.parking.gathered.get_or_insert_default();
+            return self.read_committed(from, written, out);
+        }
+        // A read must not be served from the new place before it is written.
+        self.raft.log.restore_front(self.parking.gathered.take().unwrap_or_default());
+        let indexes = (entry.index.0..=written.0).map(LogIndex);
+        let entries = indexes.map_while(|index| self.raft.entry(index).cloned()).collect();
+        let (base, truncate_from) = (Some(base), Some(entry.index));
+        let record = Record { base, truncate_from, entries, ..Record::default() };
+        (self.raft.compaction_requested, self.raft.compaction_urgent) = Default::default();
+        self.raft.persist(record, &mut self.raft_out);
+        self.raft.rewritten = self.raft.durability.mark();
+    }
+
+    fn stop_gathering(&mut self) {
+        self.reading &= self.parking.gathered.take().is_none();
+    }
+
+    /// Takes the entries that [`Self::release_log`] has asked for. Returns false if they are others.
+    pub(crate) fn gather(&mut self, from: LogIndex, entries: &[Entry]) -> bool {
+        let Some(gathered) = &mut self.parking.gathered else { return false };
+        if from.0 != self.raft.base().index.0 + 1 + gathered.len() as u64 {
+            return false;
+        }
+        gathered.extend(entries.iter().take_while(|it| self.raft.log.holds(it.id)).cloned());
+        true
+    }
+}

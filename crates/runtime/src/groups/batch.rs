@@ -1,0 +1,114 @@
+//! What a group's thread sends to the control thread: one batch for each round.
+//!
+//! The control thread never waits, so it takes batches as fast as they come. Raft bounds what is in
+//! them: uncommitted entries, the windows of followers, and one piece of a snapshot.
+
+use std::ops::Range;
+
+use quorate_contracts::{
+    GroupId, LogIndex, Malformed, NodeId, Record, SnapshotOutput, When, WireFormat, WireWriter,
+    WriteMark,
+};
+use quorate_node::{Environment, Summary};
+use quorate_raft::ReplicaMessage;
+
+use super::Shared;
+use crate::status::NodeStatus;
+
+/// An input of the control thread from another thread.
+pub enum GroupNews {
+    /// Requests wait for a group that had no thread when they came.
+    Rung(GroupId),
+    /// A group's thread has finished a round.
+    Round(Box<Batch>),
+}
+
+enum Action {
+    Persist(WriteMark, Record),
+    ReadLog { from: LogIndex, to: LogIndex, bytes_max: usize },
+    Snapshot(SnapshotOutput),
+    Send(NodeId, Range<usize>),
+}
+
+/// What a group's thread says about the group.
+#[derive(Default)]
+pub struct Feedback {
+    /// It is left out while it is unchanged.
+    pub(super) summary: Option<Summary>,
+    /// The group's part of the node's status, if that was asked for.
+    pub(super) report: Option<Box<NodeStatus>>,
+    pub(super) malformed: Option<(NodeId, Malformed)>,
+}
+
+/// The outputs of one round of a group.
+#[derive(Default)]
+pub struct Batch {
+    pub(super) group: GroupId,
+    actions: Vec<Action>,
+    /// The encoded messages, one after the other.
+    messages: Vec<u8>,
+    pub(super) feedback: Feedback,
+    pub(super) replies: usize,
+    /// Whether there is more for the members than the commit index.
+    has_work: bool,
+}
+
+impl Batch {
+    pub(super) fn new(group: GroupId) -> Self {
+        Self { group, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        let Feedback { summary, report, malformed } = &self.feedback;
+        self.actions.is_empty() && summary.is_none() && report.is_none() && malformed.is_none()
+    }
+
+    /// Whether the batch should leave before the round's replies, so that the disks work meanwhile.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.has_work || self.replies > 1
+    }
+
+    /// Passes the outputs to the log and the members' connections.
+    pub(super) fn execute(self, shared: &mut Shared) -> Feedback {
+        let group = self.group;
+        for action in self.actions {
+            match action {
+                Action::Persist(mark, record) => shared.persist(group, mark, record),
+                Action::ReadLog { from, to, bytes_max } => {
+                    shared.read_log(group, from, to, bytes_max)
+                }
+                Action::Snapshot(work) => shared.snapshot(group, work),
+                Action::Send(to, at) => {
+                    _ = shared.members.push_encoded(to, group, &self.messages[at])
+                }
+            }
+        }
+        self.feedback
+    }
+}
+
+impl Environment for Batch {
+    fn persist(&mut self, _: GroupId, mark: WriteMark, record: Record) {
+        self.has_work = true;
+        self.actions.push(Action::Persist(mark, record));
+    }
+
+    fn read_log(&mut self, _: GroupId, from: LogIndex, to: LogIndex, bytes_max: usize) {
+        self.actions.push(Action::ReadLog { from, to, bytes_max });
+    }
+
+    fn snapshot(&mut self, _: GroupId, work: SnapshotOutput) {
+        self.actions.push(Action::Snapshot(work));
+    }
+
+    fn send<M: WireFormat>(&mut self, _: GroupId, _: When, to: NodeId, message: ReplicaMessage<M>) {
+        let start = self.messages.len();
+        WireWriter::append(&mut self.messages, |out| out.put(&message));
+        self.has_work |= !message.is_heartbeat();
+        self.actions.push(Action::Send(to, start..self.messages.len()));
+    }
+
+    fn replied(&mut self, _: GroupId, _: When) {
+        self.replies += 1;
+    }
+}

@@ -1,0 +1,168 @@
+//! The control thread's handle to a group that has its own thread. It adds what operators need to
+//! `quorate_node::Proxy`: queries, the status, and the report of a stall.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{GroupId, Malformed, NodeId, Time};
+use quorate_node::{Event, Hosted, Proxy, Summary};
+use quorate_roster::{Convergence, Roster};
+
+use super::batch::Feedback;
+use super::group::Order;
+use super::thread::{Letter, Sender};
+use super::{Administered, Shared};
+use crate::status::NodeStatus;
+use crate::supervision::restart_node;
+
+/// A stalled group is given this many orders. Further ones are dropped, and so fail.
+const ORDERS_MAX: usize = 256;
+/// A stalled group pins the shared log, and only a restart can end its thread.
+const STALL_MAX: Duration = Duration::from_secs(600);
+/// Nodes that stall at the same entry restart at different times.
+const STALL_STAGGER: Duration = Duration::from_secs(30);
+
+pub(super) struct Distant {
+    proxy: Proxy<Sender>,
+    node: NodeId,
+    /// The group's part of the status, as of its last report.
+    report: NodeStatus,
+    is_reporting: bool,
+    /// The length of the current stall, as of the last check.
+    stall: Option<Duration>,
+    orders_in_stall: usize,
+    /// The member whose next message ends its connection, because an earlier one was malformed.
+    malformed: Option<(NodeId, Malformed)>,
+}
+
+impl Distant {
+    pub(super) fn new(
+        (id, node): (GroupId, NodeId),
+        summary: Summary,
+        may_report: bool,
+        sender: Sender,
+        report: NodeStatus,
+    ) -> Self {
+        let proxy = Proxy::new((id, node), summary, may_report, sender);
+        Self {
+            proxy,
+            node,
+            report,
+            is_reporting: false,
+            stall: None,
+            orders_in_stall: 0,
+            malformed: None,
+        }
+    }
+
+    fn hosted(&self) -> &impl Hosted<Shared> {
+        &self.proxy
+    }
+
+    fn watch_stall(&mut self, now: Time) {
+        let (group, stall) = (self.id(), self.proxy.stalled_since().map(|since| now.since(since)));
+        let limit = STALL_MAX + STALL_STAGGER * (self.node.0 % 16) as u32;
+        match (std::mem::replace(&mut self.stall, stall), stall) {
+            (None, Some(_)) => tracing::warn!(%group, "the group's thread has stalled"),
+            (Some(after), None) => {
+                self.orders_in_stall = 0;
+                tracing::info!(%group, ?after, "the group's thread runs again");
+            }
+            (Some(before), Some(stall)) if before < limit && limit <= stall => {
+                restart_node(
+                    "a group's thread",
+                    format!("group {group} has stalled for {stall:.0?}"),
+                );
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Hosted<Shared> for Distant {
+    fn id(&self) -> GroupId {
+        self.hosted().id()
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        self.hosted().deadline()
+    }
+
+    fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
+        self.proxy.step(now, event, shared);
+        self.watch_stall(now);
+    }
+
+    fn received(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        body: &Bytes,
+        shared: &mut Shared,
+    ) -> Result<(), Malformed> {
+        match self.malformed.take_if(|(member, _)| *member == from) {
+            Some((_, reason)) => Err(reason),
+            None => self.proxy.received(now, from, body, shared),
+        }
+    }
+
+    fn flush(&mut self) {
+        self.proxy.queue().flush();
+    }
+
+    fn convergence(&self, wanted: &Roster) -> Convergence {
+        self.hosted().convergence(wanted)
+    }
+
+    fn is_through(&self, wanted: &Roster) -> bool {
+        self.hosted().is_through(wanted)
+    }
+
+    fn is_led(&self) -> bool {
+        self.hosted().is_led()
+    }
+
+    fn follow(&mut self, now: Time, wanted: &Roster, may_part: bool, shared: &mut Shared) {
+        self.proxy.follow(now, wanted, may_part, shared);
+    }
+
+    fn is_busy(&self) -> bool {
+        self.hosted().is_busy()
+    }
+}
+
+impl Administered for Distant {
+    fn report(&self, status: &mut NodeStatus) {
+        status.services.include(&self.report.services);
+        status.spans = self.report.spans.or(status.spans);
+        status.groups.extend(self.report.groups.iter().cloned().map(|mut group| {
+            group.stalled_ms = self.stall.map(|it| it.as_millis() as u64);
+            group
+        }));
+    }
+
+    fn order(&mut self, _: Time, order: Order, _: &mut Shared) {
+        self.orders_in_stall += usize::from(self.stall.is_some());
+        if self.orders_in_stall <= ORDERS_MAX {
+            self.proxy.queue().send(Letter::Order(order));
+        }
+    }
+
+    fn begin_report(&mut self) {
+        if !std::mem::replace(&mut self.is_reporting, true) {
+            self.proxy.queue().send(Letter::Report(self.node.0));
+        }
+    }
+
+    fn is_reporting(&self) -> bool {
+        self.is_reporting && self.stall.is_none()
+    }
+
+    fn hear(&mut self, Feedback { summary, report, malformed }: Feedback) {
+        summary.into_iter().for_each(|summary| self.proxy.update(summary));
+        if let Some(report) = report {
+            (self.report, self.is_reporting) = (*report, false);
+        }
+        self.malformed = malformed.or(self.malformed);
+    }
+}

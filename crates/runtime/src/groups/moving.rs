@@ -1,0 +1,244 @@
+//! Moves a service's group to a thread of its own when the service is first used. Until then it only
+//! votes, which the control thread does at almost no cost.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::{GroupId, Malformed, NodeId, Service, StateMachine, Time};
+use quorate_node::{Event, Group, Hosted, Summary};
+use quorate_raft::Replica;
+use quorate_roster::{Convergence, Roster};
+use tokio::sync::oneshot;
+
+use super::batch::Feedback;
+use super::distant::Distant;
+use super::group::{GroupMonitor, Order};
+use super::{Administered, Bell, Inspect, Shared, thread};
+use crate::event_loop::spawn_thread;
+use crate::status::NodeStatus;
+
+/// The pause after a thread could not be started.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// Makes an adapter again, on the group's own thread.
+pub type Arrival<F> = Box<dyn FnOnce() -> F + Send>;
+
+/// The client adapter of a group that gets its own thread.
+pub trait Movable<S: Service>: Inspect<S> + Sized + 'static {
+    /// Whether clients have stored anything. This is asked often, until it is true.
+    fn is_used(&self, replica: &Replica<S>) -> bool;
+
+    /// Leaves the control thread. The service continues with its requests in progress.
+    fn depart(self) -> Arrival<Self>;
+}
+
+/// A service whose replica can change threads.
+pub trait SendService:
+    Service<Machine: Send + StateMachine<Event: Send>, Message: Send, Request: Send, Reply: Send>
+    + Send
+    + 'static
+{
+}
+
+impl<S> SendService for S where
+    S: Service<
+            Machine: Send + StateMachine<Event: Send>,
+            Message: Send,
+            Request: Send,
+            Reply: Send,
+        > + Send
+        + 'static
+{
+}
+
+/// A group that is still on the control thread, with the type of its service erased.
+pub(super) trait Unmoved: Administered {
+    fn wants_thread(&self, bell: &Bell) -> bool;
+
+    /// Starts the thread. Gives the group back if that fails.
+    fn depart(
+        self: Box<Self>,
+        moving: &Moving,
+        shared: &Shared,
+    ) -> Result<Distant, Box<dyn Unmoved>>;
+}
+
+impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
+    fn wants_thread(&self, bell: &Bell) -> bool {
+        let replica = self.replica();
+        (bell.needs_thread() || replica.outage().is_some() || self.front().is_used(replica))
+            && replica.can_move()
+            && !Hosted::<Shared>::is_waiting(self)
+    }
+
+    fn depart(
+        mut self: Box<Self>,
+        moving: &Moving,
+        shared: &Shared,
+    ) -> Result<Distant, Box<dyn Unmoved>> {
+        let (sender, receiver) = thread::channel(&moving.bell);
+        let (hand_over, arriving) = oneshot::channel::<Group<S, Arrival<F>, GroupMonitor>>();
+        let uptime = shared.uptime;
+        let started = spawn_thread(moving.thread_name, async move || {
+            let Ok(group) = arriving.await else { return };
+            thread::run(group.map_front(|arrive| arrive()), receiver, uptime).await;
+        });
+        if let Err(error) = started {
+            tracing::error!(%error, "cannot start the thread of the {}", moving.thread_name);
+            return Err(self);
+        }
+        Hosted::<Shared>::flush(&mut *self);
+        let node = self.replica().raft().node();
+        let (mut summary, mut report) =
+            (Summary::default(), NodeStatus { id: node.0, ..NodeStatus::default() });
+        self.summarize(&mut summary);
+        self.report(&mut report);
+        let distant = Distant::new((moving.id, node), summary, moving.may_report, sender, report);
+        _ = hand_over.send(self.map_front(F::depart));
+        moving.bell.follow_group();
+        Ok(distant)
+    }
+}
+
+enum Place {
+    Here(Box<dyn Unmoved>),
+    Leaving,
+    Away(Box<Distant>),
+}
+
+/// A service's group, wherever it runs.
+pub(super) struct Moving {
+    id: GroupId,
+    thread_name: &'static str,
+    bell: Bell,
+    place: Place,
+    may_report: bool,
+    retry_at: Time,
+}
+
+impl Moving {
+    pub(super) fn new(service: &str, bell: Bell, group: Box<dyn Unmoved>) -> Self {
+        let (id, thread_name) = (group.id(), format!("{service} group").leak());
+        Self {
+            id,
+            thread_name,
+            bell,
+            place: Place::Here(group),
+            may_report: false,
+            retry_at: Time::ZERO,
+        }
+    }
+
+    fn get(&self) -> &dyn Administered {
+        match &self.place {
+            Place::Here(group) => &**group,
+            Place::Away(distant) => &**distant,
+            Place::Leaving => unreachable!("the move is one step"),
+        }
+    }
+
+    fn get_mut(&mut self) -> &mut dyn Administered {
+        match &mut self.place {
+            Place::Here(group) => &mut **group,
+            Place::Away(distant) => &mut **distant,
+            Place::Leaving => unreachable!("the move is one step"),
+        }
+    }
+
+    fn move_if_used(&mut self, now: Time, shared: &Shared) {
+        let is_due = |group: &dyn Unmoved| self.retry_at <= now && group.wants_thread(&self.bell);
+        if matches!(&self.place, Place::Here(group) if is_due(&**group))
+            && let Place::Here(group) = std::mem::replace(&mut self.place, Place::Leaving)
+        {
+            self.retry_at = now + RETRY_AFTER;
+            self.place =
+                group.depart(self, shared).map_or_else(Place::Here, |it| Place::Away(it.into()));
+        }
+    }
+}
+
+impl Hosted<Shared> for Moving {
+    fn id(&self) -> GroupId {
+        self.id
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        self.get().deadline()
+    }
+
+    fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
+        self.move_if_used(now, shared);
+        match event {
+            Event::ReportFailures => self.may_report = true,
+            Event::Requests if !self.bell.has_thread() => _ = self.bell.take(),
+            _ => {}
+        }
+        self.get_mut().step(now, event, shared);
+        self.move_if_used(now, shared);
+    }
+
+    fn received(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        body: &Bytes,
+        shared: &mut Shared,
+    ) -> Result<(), Malformed> {
+        self.move_if_used(now, shared);
+        self.get_mut().received(now, from, body, shared)
+    }
+
+    fn flush(&mut self) {
+        self.get_mut().flush();
+    }
+
+    fn convergence(&self, wanted: &Roster) -> Convergence {
+        self.get().convergence(wanted)
+    }
+
+    fn is_through(&self, wanted: &Roster) -> bool {
+        self.get().is_through(wanted)
+    }
+
+    fn is_led(&self) -> bool {
+        self.get().is_led()
+    }
+
+    fn follow(&mut self, now: Time, wanted: &Roster, may_part: bool, shared: &mut Shared) {
+        self.get_mut().follow(now, wanted, may_part, shared);
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.get().is_waiting()
+    }
+
+    fn is_known_by(&self, now: Time, others: &[NodeId]) -> bool {
+        self.get().is_known_by(now, others)
+    }
+
+    fn is_busy(&self) -> bool {
+        self.get().is_busy()
+    }
+}
+
+impl Administered for Moving {
+    fn report(&self, status: &mut NodeStatus) {
+        self.get().report(status);
+    }
+
+    fn order(&mut self, now: Time, order: Order, shared: &mut Shared) {
+        self.get_mut().order(now, order, shared);
+    }
+
+    fn begin_report(&mut self) {
+        self.get_mut().begin_report();
+    }
+
+    fn is_reporting(&self) -> bool {
+        self.get().is_reporting()
+    }
+
+    fn hear(&mut self, feedback: Feedback) {
+        self.get_mut().hear(feedback);
+    }
+}

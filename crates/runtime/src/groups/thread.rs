@@ -1,0 +1,190 @@
+//! The thread of one group: its Raft, its state machine, its service and its clients' connections.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use quorate_contracts::{Service, Time};
+use quorate_node::{Delivery, Event, Group, Hosted, Post, Summary};
+
+use super::batch::{Batch, GroupNews};
+use super::group::{GroupMonitor, Order, add_details, carry_out};
+use super::{Bell, Inspect};
+use crate::event_loop::{Crowd, Driver, EventLoop, Mailbox, Next, WAKES_MAX};
+use crate::os::{Uptime, unix_ms};
+use crate::status::NodeStatus;
+
+/// The control thread wakes a group every second, so its own timer needs to reach no further.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
+/// How often a shutdown looks whether the clients have their answers.
+const SHUTDOWN_STEP: Duration = Duration::from_millis(5);
+
+pub(super) enum Letter {
+    Delivery(Delivery),
+    Order(Order),
+    /// Asks for the group's part of the status of the node with this id.
+    Report(u64),
+    End,
+}
+
+/// The control thread's end of a group's queue. Dropping it ends the thread.
+pub(super) struct Sender {
+    letters: Mailbox<Letter>,
+    /// The control thread's letters of this round. They wake the group once.
+    pending: Vec<Letter>,
+    handled: Arc<AtomicU64>,
+}
+
+impl Sender {
+    pub(super) fn send(&mut self, letter: Letter) {
+        self.pending.push(letter);
+    }
+
+    pub(super) fn flush(&mut self) {
+        if !self.pending.is_empty() {
+            self.letters.append(&mut self.pending);
+        }
+    }
+}
+
+impl Post for Sender {
+    fn post(&mut self, delivery: Delivery) {
+        self.send(Letter::Delivery(delivery));
+    }
+
+    fn handled(&self) -> u64 {
+        self.handled.load(Relaxed)
+    }
+}
+
+impl Drop for Sender {
+    fn drop(&mut self) {
+        self.letters.push(Letter::End);
+    }
+}
+
+/// The thread's end of the queue.
+pub(super) struct Receiver {
+    letters: Mailbox<Letter>,
+    handled: Arc<AtomicU64>,
+    bell: Bell,
+}
+
+pub(super) fn channel(bell: &Bell) -> (Sender, Receiver) {
+    let (letters, handled) = (Mailbox::new(bell.waker()), Arc::<AtomicU64>::default());
+    let sender = Sender { letters: letters.clone(), pending: Vec::new(), handled: handled.clone() };
+    (sender, Receiver { letters, handled, bell: bell.clone() })
+}
+
+struct GroupDriver<S: Service, F> {
+    group: Group<S, F, GroupMonitor>,
+    receiver: Receiver,
+    control: Mailbox<GroupNews>,
+    summary: Summary,
+    uptime: Uptime,
+    now: Time,
+    crowd: Crowd,
+    is_stopping: bool,
+}
+
+/// Runs a group until the control thread drops its [`Sender`].
+pub(super) async fn run<S: Service, F: Inspect<S>>(
+    group: Group<S, F, GroupMonitor>,
+    receiver: Receiver,
+    mut uptime: Uptime,
+) {
+    let (mut event_loop, control) =
+        (EventLoop::new(receiver.bell.waker()), receiver.bell.control());
+    let (summary, crowd, now) = (Summary::default(), Crowd::default(), uptime.read());
+    let mut driver =
+        GroupDriver { group, receiver, control, summary, uptime, now, crowd, is_stopping: false };
+    event_loop.run(&mut driver).await;
+}
+
+impl<S: Service, F: Inspect<S>> Driver for GroupDriver<S, F> {
+    type End = ();
+
+    fn deadline(&mut self) -> Instant {
+        let latest = self.now + if self.is_stopping { SHUTDOWN_STEP } else { SLEEP_MAX };
+        self.uptime.instant(self.due_at().map_or(latest, |at| at.min(latest)))
+    }
+
+    fn is_busy(&mut self) -> bool {
+        self.crowd.is_large()
+    }
+
+    fn has_background_work(&mut self) -> bool {
+        self.group.replica().is_catching_up()
+    }
+
+    fn round(&mut self) -> Next<()> {
+        let (letters, is_rung) = (self.receiver.letters.take(), self.receiver.bell.take());
+        let mut batch = Batch::new(Hosted::<Batch>::id(&self.group));
+        self.now = self.uptime.read();
+        for letter in letters {
+            match letter {
+                Letter::Delivery(delivery) => self.deliver(delivery, &mut batch),
+                Letter::Order(order) => carry_out(&mut self.group, self.now, order, &mut batch),
+                Letter::Report(node) => batch.feedback.report = Some(self.report(node, &mut batch)),
+                Letter::End => return Next::End(()),
+            }
+        }
+        if is_rung {
+            self.group.step(self.now, Event::Requests, &mut batch);
+        }
+        for _ in 0..WAKES_MAX {
+            if self.due_at().is_none_or(|at| self.now < at) {
+                break;
+            }
+            self.group.step(self.now, Event::Wake, &mut batch);
+        }
+        self.finish(batch);
+        Next::Wait
+    }
+}
+
+impl<S: Service, F: Inspect<S>> GroupDriver<S, F> {
+    fn due_at(&self) -> Option<Time> {
+        Hosted::<Batch>::deadline(&self.group)
+    }
+
+    fn deliver(&mut self, mut delivery: Delivery, batch: &mut Batch) {
+        match &mut delivery {
+            // The group advances the time from `now`, so both must be read at the same moment.
+            Delivery::Event(Event::Second { unix_ms: told, .. }) => {
+                (self.now, *told) = (self.uptime.read(), unix_ms().cast_signed());
+            }
+            Delivery::Event(Event::Drain) => self.is_stopping = true,
+            _ => {}
+        }
+        if let Err(malformed) = self.group.deliver(self.now, delivery, batch) {
+            batch.feedback.malformed = Some(malformed);
+        }
+        self.receiver.handled.fetch_add(1, Relaxed);
+    }
+
+    fn report(&mut self, node: u64, batch: &mut Batch) -> Box<NodeStatus> {
+        let mut status = Box::new(NodeStatus { id: node, ..NodeStatus::default() });
+        self.group.inspect(self.now, batch, |front, replica| front.report(replica, &mut status));
+        add_details(&self.group, 0, &mut status);
+        status
+    }
+
+    fn finish(&mut self, mut batch: Batch) {
+        self.crowd.count(batch.replies);
+        if !batch.is_urgent() {
+            Hosted::<Batch>::flush(&mut self.group);
+        }
+        if self.group.summarize(&mut self.summary) {
+            batch.feedback.summary = Some(self.summary.clone());
+        }
+        let is_urgent = batch.is_urgent();
+        if !batch.is_empty() {
+            self.control.push(GroupNews::Round(Box::new(batch)));
+        }
+        if is_urgent {
+            Hosted::<Batch>::flush(&mut self.group);
+        }
+    }
+}
