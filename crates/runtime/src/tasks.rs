@@ -17,9 +17,7 @@ use std::time::Instant;
 
 use tokio::task::JoinHandle;
 
-use crate::supervision::{
-    Backoff, Restarts, catch_panic, record_failure, record_recovery, restart_owner,
-};
+use crate::supervision::{Backoff, Downtime, Restarts, catch_panic, restart_owner};
 
 /// A future that stays on its thread.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -56,21 +54,12 @@ async fn restart_after_panics(
     name: &'static str,
     mut start: Box<dyn FnMut() -> LocalFuture<'static, ()>>,
 ) {
-    /// Marks the task as up when its delay ends, or when it is aborted during the delay.
-    struct Down(&'static str);
-    impl Drop for Down {
-        fn drop(&mut self) {
-            record_recovery(self.0);
-        }
-    }
     let mut backoff = Backoff::default();
     loop {
         let began = Instant::now();
         let Err(cause) = catch_panic(async { start().await }).await else { return };
         let delay = backoff.after(began.elapsed());
-        tracing::error!(task = name, %cause, ?delay, "a task has failed, and will restart");
-        record_failure(name, &cause, Restarts::Task);
-        let _down = Down(name);
+        let _down = Downtime::begin(name, &cause, Restarts::Task, delay);
         tokio::time::sleep(delay).await;
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_etcd::store::{Archive, Page};
 use quorate_runtime::disk::create_unlinked;
+use quorate_runtime::supervision::keep_thread_running;
 use rustix::fs::statvfs;
 
 use super::archive_page::{FilePage, Place, Segment};
@@ -35,8 +36,8 @@ pub(super) struct FileArchive(Sender<Weak<Place>>);
 impl FileArchive {
     pub(super) fn start(directory: PathBuf) -> io::Result<Self> {
         let (sender, pages) = channel();
-        let writer = Writer::new(directory, FREE_BYTES_MIN);
-        std::thread::Builder::new().name("key history".into()).spawn(move || writer.run(&pages))?;
+        let mut writer = Writer::new(directory, FREE_BYTES_MIN);
+        keep_thread_running("key history", move || writer.run(&pages))?;
         Ok(Self(sender))
     }
 }
@@ -70,7 +71,7 @@ impl Writer {
         Self { directory, free_bytes_min, segments: Vec::new(), open: None }
     }
 
-    fn run(mut self, pages: &Receiver<Weak<Place>>) {
+    fn run(&mut self, pages: &Receiver<Weak<Place>>) {
         let mut is_failing = false;
         loop {
             match pages.recv_timeout(SWEEP_EVERY).map(|page| page.upgrade()) {

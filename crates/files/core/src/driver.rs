@@ -99,11 +99,20 @@ impl<I: DataIo> DataDriver<I> {
             requests,
             callers,
             transfers,
-            last_id: 0,
+            // The master may still answer the requests of an earlier driver on this node.
+            last_id: seed >> 2,
             is_worker,
             masters,
             ungreeted,
             from_voters,
+        }
+    }
+
+    /// Tells this node's master that an earlier driver has failed, so that the master does not wait
+    /// for the end of that driver's compaction step.
+    pub fn report_restart(&mut self) {
+        if !self.is_worker {
+            self.requests.push(Request::Data(ToMaster(Call::Compacted { moved: false })));
         }
     }
 

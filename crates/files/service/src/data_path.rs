@@ -38,7 +38,7 @@ pub(super) type FromDataThread = mpsc::UnboundedReceiver<ToControl>;
 
 /// A message from the data thread to the control thread.
 pub(super) enum ToControl {
-    /// The file system has been used for the first time.
+    /// The data thread starts, on first use or after a failure.
     Started,
     /// Requests for this node's master. An empty list only wakes the event loop.
     Master(Vec<Request>),
@@ -49,9 +49,11 @@ pub(super) enum ToControl {
 pub(super) struct Shared {
     commands: mpsc::UnboundedSender<Command>,
     activity: Mutex<Activity>,
-    /// The topology, if the data thread has not taken it yet.
-    topology: Mutex<Option<Arc<Topology>>>,
+    /// The newest topology.
+    pub(super) topology: watch::Sender<Option<Arc<Topology>>>,
     is_started: AtomicBool,
+    /// Whether the data thread has failed, and is waiting for its restart.
+    is_down: AtomicBool,
     redirects: Mutex<Redirects>,
     /// Wakes the data thread's event loop.
     pub(super) waker: Arc<Notify>,
@@ -74,6 +76,7 @@ impl Shared {
                 activity,
                 topology,
                 is_started,
+                is_down: AtomicBool::new(false),
                 redirects,
                 waker,
                 needed,
@@ -90,12 +93,12 @@ impl Shared {
     }
 
     pub(super) fn set_topology(&self, topology: Arc<Topology>) {
-        *lock(&self.topology) = Some(topology);
+        self.topology.send_replace(Some(topology));
         self.waker.notify_one();
     }
 
-    pub(super) fn take_topology(&self) -> Option<Arc<Topology>> {
-        lock(&self.topology).take()
+    pub(super) fn set_down(&self, is_down: bool) {
+        self.is_down.store(is_down, Ordering::Relaxed);
     }
 
     pub(super) fn set_started(&self) {
@@ -108,7 +111,7 @@ impl Shared {
 
     pub(super) fn state(&self, is_on: bool, is_used: bool) -> State {
         match () {
-            () if self.commands.is_closed() => State::Failed,
+            () if self.is_down.load(Ordering::Relaxed) => State::Failed,
             () if !is_on => State::Off,
             () if is_used => State::Serving,
             () => State::Unused,

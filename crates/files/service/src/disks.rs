@@ -7,7 +7,7 @@ use quorate_files::{DiskDone, DiskJob, Input};
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
-use quorate_runtime::tasks::{spawn_blocking, spawn_local};
+use quorate_runtime::tasks::{spawn_blocking, spawn_essential};
 
 use super::buffers::Buffers;
 use super::chunk_directory::ChunkDirectory;
@@ -15,6 +15,7 @@ use super::config::Config;
 use super::data_path::DataPath;
 use super::volume::{ChunkFiles, classified};
 
+#[derive(Clone)]
 pub(super) struct Disks {
     directories: Vec<Arc<ChunkDirectory>>,
     level: ClusterLevel,
@@ -50,7 +51,7 @@ impl Disks {
         let (directory, buffers) =
             (self.directories[job.disk()].clone(), data_path.buffers.clone());
         let may_record = self.level.get() >= SAFEGUARDS;
-        spawn_local(async move {
+        spawn_essential("disk job", async move {
             let done = match read_from_cache(&directory, job, &buffers) {
                 Ok(done) => done,
                 Err(job) => {

@@ -3,14 +3,15 @@
 
 use std::convert::Infallible;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{NodeId, Time};
-use quorate_files::{DataIo, DiskJob, Message, Output, Reply, Request, ToVoter};
+use quorate_files::{DataIo, DiskJob, Message, Output, Reply, Request, ToVoter, Topology};
 use quorate_runtime::event_loop::{Driver, Next};
 use quorate_runtime::members::Connector;
 use quorate_runtime::os::Uptime;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
 
 use super::data_path::{Command, Commands, DataPath, ToControl};
 use super::disks::Disks;
@@ -23,7 +24,8 @@ pub(super) struct Io {
     pub(super) data_path: Rc<DataPath>,
     pub(super) connector: Connector,
     pub(super) disks: Disks,
-    pub(super) commands: Commands,
+    pub(super) commands: OwnedMutexGuard<Commands>,
+    pub(super) topology: watch::Receiver<Option<Arc<Topology>>>,
     pub(super) uptime: Uptime,
     /// When the buffer pool shrinks next, and the status is updated.
     pub(super) shrink_at: Time,
@@ -44,7 +46,10 @@ impl Driver for Io {
     fn round(&mut self) -> Next<Infallible> {
         let (data_path, now) = (self.data_path.clone(), self.uptime.read());
         let mut driver = data_path.driver.borrow_mut();
-        data_path.shared.take_topology().into_iter().for_each(|it| driver.set_topology(it));
+        if self.topology.has_changed().unwrap_or(false) {
+            let topology = self.topology.borrow_and_update().clone();
+            topology.into_iter().for_each(|it| driver.set_topology(it));
+        }
         while let Ok(command) = self.commands.try_recv() {
             match command {
                 Command::Replies(all) => {

@@ -9,7 +9,7 @@
 //! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
 //! | `worker` | connects the data thread to the voters, on a node without a master |
 //! | `topology` | the nodes, from the placement table |
-//! | `thread` | starts the data thread |
+//! | `thread` | starts the data thread, and restarts it after a failure |
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other nodes |
 //! | `chunk_directory`, `known_disks` | whether a directory is on its disk, and may be used |

@@ -19,7 +19,7 @@ pub enum State {
     Unused,
     /// The service is running normally.
     Serving,
-    /// The data thread has exited. The reason is in the node's log.
+    /// The data thread has failed, and is waiting for its restart. The node's status has the cause.
     Failed,
 }
 

@@ -1,20 +1,23 @@
 //! Starts the data thread when the file system is first used. The thread's heartbeats then cause
 //! the voters to start their data threads, and the voters tell the other nodes.
+//!
+//! A thread that fails starts again, as it would after a crash of the node. Meanwhile its ports stay
+//! bound and close each new connection, and the calls of other services wait.
 
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::Time;
+use quorate_contracts::{Random, Time};
 use quorate_files::{DataDriver, DataNode, Input};
-use quorate_runtime::event_loop::{EventLoop, spawn_thread};
+use quorate_runtime::event_loop::{EventLoop, FailedRun, RestartableThread};
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::Uptime;
-use quorate_runtime::tasks::spawn_local;
-use tokio::sync::mpsc;
+use quorate_runtime::tasks::{keep_running, spawn_essential};
+use tokio::sync::{Mutex, mpsc};
 
 use super::budget::Budget;
 use super::config::Config;
@@ -55,41 +58,124 @@ pub(super) async fn start_on_first_use(mut setup: Setup) {
         Some(call) = setup.calls.recv() => Some(call),
     };
     setup.shared.set_started();
-    _ = setup.to_control.send(ToControl::Started);
-    let thread =
-        spawn_thread("files", async move || run(setup, first_call).await.unwrap_or_else(report));
-    thread.map(drop).unwrap_or_else(report);
+    let Setup { config, access, disks, scrub_file, budget, connector, level, shared, .. } = setup;
+    let Setup { seed, port, s3_port, keys, commands, calls, to_control, is_worker, .. } = setup;
+    let (commands, calls) = (Arc::new(Mutex::new(commands)), Arc::new(Mutex::new(calls)));
+    let mut closing = shared.closing.subscribe();
+    let parts = Parts {
+        config,
+        access,
+        disks,
+        scrub_file,
+        budget,
+        connector,
+        level,
+        shared,
+        keys,
+        commands,
+        calls,
+        to_control,
+        is_worker,
+    };
+    // A node that stops must close its ports.
+    tokio::select! {
+        () = supervise(parts, [port, s3_port], seed, first_call) => {}
+        _ = closing.wait_for(|is_closing| *is_closing) => {}
+    }
 }
 
-fn report(error: io::Error) {
-    tracing::error!(%error, "the file service has stopped on this node; fix the cause and restart the node");
+/// What each run of the thread starts with. A run locks the two queues until it ends.
+#[derive(Clone)]
+struct Parts {
+    config: Config,
+    access: Access,
+    disks: Disks,
+    scrub_file: Arc<ScrubFile>,
+    budget: Budget,
+    connector: Connector,
+    level: ClusterLevel,
+    shared: Arc<Shared>,
+    keys: Keyring,
+    commands: Arc<Mutex<Commands>>,
+    calls: Arc<Mutex<mpsc::Receiver<FileCommand>>>,
+    to_control: mpsc::UnboundedSender<ToControl>,
+    is_worker: bool,
 }
 
-async fn run(setup: Setup, first_call: Option<FileCommand>) -> io::Result<()> {
-    let Setup { config, disks, connector, .. } = setup;
+/// The ports of WebHDFS and of S3.
+type Ports = [Option<Port>; 2];
+
+async fn supervise(parts: Parts, ports: Ports, seed: u64, mut first_call: Option<FileCommand>) {
+    let mut thread = RestartableThread::new("files");
+    for restarts in 0.. {
+        _ = parts.to_control.send(ToControl::Started);
+        let [port, s3_port] =
+            ports.each_ref().map(|it| it.as_ref().map(Port::try_clone).transpose());
+        let (own, first_call) = (parts.clone(), first_call.take());
+        let main = async move || run(own, [port?, s3_port?], (seed, restarts), first_call).await;
+        let Err(failure) = thread.run(main).await else { return };
+        parts.shared.set_down(true);
+        wait_for_restart(failure, &parts, &ports).await;
+        parts.shared.set_down(false);
+    }
+}
+
+/// Closes new connections, and drops the messages that were meant for the failed run.
+async fn wait_for_restart(failure: FailedRun, parts: &Parts, ports: &Ports) {
+    let [refuse_webhdfs, refuse_s3] = ports.each_ref().map(async |port| {
+        if let Some(port) = port {
+            port.refuse_all().await;
+        }
+    });
+    let drop_commands = async {
+        let mut commands = parts.commands.lock().await;
+        while commands.recv().await.is_some() {}
+    };
+    tokio::select! {
+        () = failure.wait() => {}
+        _ = async { tokio::join!(refuse_webhdfs, refuse_s3, drop_commands) } => {}
+    }
+}
+
+async fn run(
+    parts: Parts,
+    [port, s3_port]: Ports,
+    (seed, restarts): (u64, u64),
+    first_call: Option<FileCommand>,
+) -> io::Result<()> {
+    let Parts { config, disks, connector, level, scrub_file, .. } = parts;
     let core =
-        quorate_files::Config { disk_names: disks.names(), ..config.core(&setup.budget.limits) };
-    let mut node = DataNode::new(connector.identity().node, core, disks.count(), setup.seed);
-    node.resume_scrub(setup.shared.activity().scrub);
-    let driver = if setup.is_worker { DataDriver::on_worker(node) } else { DataDriver::new(node) };
-    let data_path = DataPath::new(driver, setup.shared, setup.to_control);
-    spawn_local(setup.scrub_file.save_regularly());
-    spawn_local(report_hangs(data_path.clone(), setup.level.clone()));
-    spawn_local(follow_settings(data_path.clone()));
-    let api = Api::new(data_path.clone(), setup.access, setup.budget, setup.level.clone());
-    if let Some(port) = setup.port {
-        spawn_local(accept(api.clone(), port, Protocol::WebHdfs));
+        quorate_files::Config { disk_names: disks.names(), ..config.core(&parts.budget.limits) };
+    let (id, seed) = (connector.identity().node, Random::new(seed ^ restarts).next_u64());
+    let mut node = DataNode::new(id, core, disks.count(), seed);
+    node.resume_scrub(parts.shared.activity().scrub);
+    let mut driver =
+        if parts.is_worker { DataDriver::on_worker(node) } else { DataDriver::new(node) };
+    if restarts > 0 {
+        driver.report_restart();
     }
-    if let Some(port) = setup.s3_port {
-        let gateway = Gateway::new(&config, setup.keys, setup.level);
-        spawn_local(accept(api.clone(), port, Protocol::S3(gateway)));
+    let data_path = DataPath::new(driver, parts.shared, parts.to_control);
+    keep_running("scrub position", move || scrub_file.clone().save_regularly());
+    spawn_essential("disk hang reports", report_hangs(data_path.clone(), level.clone()));
+    spawn_essential("settings", follow_settings(data_path.clone()));
+    let api = Api::new(data_path.clone(), parts.access, parts.budget, level.clone());
+    if let Some(port) = port {
+        spawn_essential("WebHDFS port", accept(api.clone(), port, Protocol::WebHdfs));
     }
-    let pause = Duration::from_millis(config.s3.expiry_pause_ms);
-    spawn_local(expire_regularly(api.clone(), connector.identity().node, pause));
-    spawn_local(serve_services(api, first_call, setup.calls));
+    if let Some(port) = s3_port {
+        let gateway = Gateway::new(&config, parts.keys, level);
+        spawn_essential("S3 port", accept(api.clone(), port, Protocol::S3(gateway)));
+    }
+    let (expiring, pause) = (api.clone(), Duration::from_millis(config.s3.expiry_pause_ms));
+    keep_running("S3 expiry", move || expire_regularly(expiring.clone(), id, pause));
+    let calls = parts.calls.lock_owned().await;
+    spawn_essential("calls of other services", serve_services(api, first_call, calls));
     let mut event_loop = EventLoop::new(data_path.shared.waker.clone());
-    let (commands, uptime) = (setup.commands, Uptime::start());
-    let mut io = Io { data_path, connector, disks, commands, uptime, shrink_at: Time::ZERO };
+    let (commands, uptime) = (parts.commands.lock_owned().await, Uptime::start());
+    let mut topology = data_path.shared.topology.subscribe();
+    topology.mark_changed();
+    let shrink_at = Time::ZERO;
+    let mut io = Io { data_path, connector, disks, commands, topology, uptime, shrink_at };
     match event_loop.run(&mut io).await {}
 }
 

@@ -14,7 +14,7 @@ use super::sockets::{Socket, Sockets};
 pub(super) struct Connections {
     pub(super) sockets: Rc<Sockets>,
     pub(super) output: Rc<OutputBudget>,
-    ports: Vec<(PortKind, Port)>,
+    ports: Vec<(PortKind, Rc<Port>)>,
     acceptors: Vec<JoinHandle<()>>,
     /// Sockets that have had replies queued during this event loop iteration.
     unflushed: Vec<Rc<Socket>>,
@@ -27,6 +27,7 @@ impl Connections {
         waker: Arc<Notify>,
     ) -> Self {
         let (sockets, output) = (Sockets::new(waker), Rc::new(OutputBudget::new(output_bytes)));
+        let ports = ports.into_iter().map(|(kind, port)| (kind, Rc::new(port))).collect();
         Self { sockets, output, ports, acceptors: Vec::new(), unflushed: Vec::new() }
     }
 
@@ -36,10 +37,7 @@ impl Connections {
             self.acceptors.drain(..).for_each(|acceptor| acceptor.abort());
         } else if self.acceptors.is_empty() {
             for (kind, port) in &self.ports {
-                match port.try_clone() {
-                    Ok(port) => self.acceptors.push(self.sockets.clone().accept((*kind, port))),
-                    Err(error) => tracing::error!(%error, "cannot accept Redis clients"),
-                }
+                self.acceptors.push(self.sockets.clone().accept(*kind, port.clone()));
             }
         }
     }

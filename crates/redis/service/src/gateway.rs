@@ -1,7 +1,8 @@
 //! Runs `quorate_redis::Gateway` while this node has no replica for its clients. It has a thread of
-//! its own, which starts with the first such client.
+//! its own, which starts with the first such client, and restarts after a failure.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,12 +13,12 @@ use quorate_redis::{
 };
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::chains::{Chain, ChainRoute};
-use quorate_runtime::event_loop::spawn_thread;
+use quorate_runtime::event_loop::RestartableThread;
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::StartContext;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{spawn_essential, spawn_local};
 use quorate_runtime::tls::Reloadable;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -72,7 +73,7 @@ impl GatewayHandle {
             level: node.level.clone(),
             is_stopping: is_stopping.subscribe(),
         };
-        spawn_local(parts.start_on_demand(chain.clone()));
+        spawn_essential("redis gateway supervisor", parts.start_on_demand(chain.clone()));
         Self { is_stopping }
     }
 
@@ -102,11 +103,45 @@ impl Parts {
             }
         }
         chain.mark_used();
-        if let Err(error) =
-            spawn_thread("redis gateway", || async { Driver::new(self).run().await })
-        {
-            tracing::error!(%error, "cannot start the thread that relays Redis clients");
+        let mut is_stopping = self.is_stopping.clone();
+        tokio::select! {
+            () = self.supervise() => {}
+            _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
         }
+    }
+
+    /// While the thread is down, new clients wait in the ports' backlog. The node's own replica may
+    /// begin to accept them at any time.
+    async fn supervise(self) {
+        let mut thread = RestartableThread::new("redis gateway");
+        loop {
+            let parts = self.try_clone();
+            let main = async || {
+                Driver::new(parts?).run().await;
+                Ok(())
+            };
+            let Err(failure) = thread.run(main).await else { return };
+            failure.wait().await;
+        }
+    }
+
+    fn try_clone(&self) -> io::Result<Self> {
+        let GatewaySetup { ports, tls, guards, limits } = &self.setup;
+        let ports = ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?;
+        Ok(Self {
+            setup: GatewaySetup {
+                ports,
+                tls: tls.clone(),
+                guards: *guards,
+                limits: limits.clone(),
+            },
+            connector: self.connector.clone(),
+            route: self.route.clone(),
+            placement: self.placement.clone(),
+            budgets: self.budgets.clone(),
+            level: self.level.clone(),
+            is_stopping: self.is_stopping.clone(),
+        })
     }
 }
 

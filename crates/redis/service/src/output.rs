@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use quorate_redis::{ConnectionId, Request};
 use quorate_runtime::net::{STALL_MAX, StallDetector};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use rustc_hash::FxHashMap;
 
 use super::sockets::{Socket, Sockets};
@@ -123,7 +123,7 @@ impl OutputBudget {
             return;
         }
         let (budget, sockets) = (self.clone(), sockets.clone());
-        spawn_local(async move {
+        spawn_essential("output reports", async move {
             tokio::time::sleep(REPORT_EVERY).await;
             budget.is_report_due.set(false);
             budget.disconnect_stalled(&sockets);

@@ -11,6 +11,7 @@ use quorate_redis::{
 };
 use quorate_runtime::chains::{self, Marker, Operation, ReplicaContext};
 use quorate_runtime::net::{Limit, Port, PortOptions};
+use quorate_runtime::supervision::install_panic_hook;
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;
@@ -52,6 +53,8 @@ impl Settings {
 
 /// Runs the Redis replica of the node that has started this process.
 pub fn run_replica() -> io::Result<()> {
+    // mlua panics when a script exhausts its memory, and the keyspace turns that into an error.
+    install_panic_hook(|file| file.contains("/mlua"));
     chains::run_replica(CHAIN, start)
 }
 

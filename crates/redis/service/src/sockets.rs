@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_redis::{ConnectionId, Peer, Port as PortKind, Request};
 use quorate_runtime::net::{Accepted, Channel, Outbox, Port, Slot};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{spawn_essential, spawn_local};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -72,10 +72,11 @@ impl Sockets {
         requests.push(request);
     }
 
-    pub(super) fn accept(self: Rc<Self>, (kind, port): (PortKind, Port)) -> JoinHandle<()> {
-        spawn_local(
-            port.accept(move |accepted| drop(spawn_local(self.clone().serve(accepted, kind)))),
-        )
+    pub(super) fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>) -> JoinHandle<()> {
+        spawn_essential("Redis port", async move {
+            let serve = |accepted| drop(spawn_local(self.clone().serve(accepted, kind)));
+            port.clone_when_possible().await.accept(serve).await;
+        })
     }
 
     async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) {
@@ -106,7 +107,7 @@ impl Sockets {
         });
         self.open.borrow_mut().insert(id, socket.clone());
         let sockets = self.clone();
-        let reader = spawn_local(async move {
+        let mut reader = spawn_local(async move {
             match sockets.read(id, &channel, &socket).await {
                 Ok(()) => sockets.push(Request::Ended(id)),
                 Err(_) => socket.outbox.abort(),
@@ -115,6 +116,7 @@ impl Sockets {
         tokio::select! {
             () = outbox.write_late() => {}
             () = outbox.ended() => {}
+            Err(_panic) = &mut reader => outbox.abort(),
         }
         reader.abort();
         self.open.borrow_mut().remove(&id);

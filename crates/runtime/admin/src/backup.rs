@@ -30,6 +30,7 @@ use quorate_runtime::disk::open_pinned;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::records::{Records, Section};
 use quorate_runtime::status::Metrics;
+use quorate_runtime::supervision::spawn_temporary_thread;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
@@ -193,7 +194,7 @@ impl FileStream {
         }
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
         let read = move || files.into_iter().all(|file| read(file, &sender));
-        std::thread::Builder::new().name("backup".to_owned()).spawn(read)?;
+        spawn_temporary_thread("backup", read)?;
         Ok(Self { pieces, left })
     }
 }

@@ -60,7 +60,7 @@ use quorate_runtime::query::Query;
 use quorate_runtime::records::ClusterRecords;
 use quorate_runtime::service::OpenContext;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::ClientTls;
 
@@ -149,10 +149,14 @@ pub fn open(
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router =
                 Router::new().route("/metrics", get(give_metrics)).with_state(admin.clone());
-            spawn_local(serve_router(port.with(options(OwnPort::Metrics, metrics_tls)), router));
+            let port = port.with(options(OwnPort::Metrics, metrics_tls));
+            spawn_essential("metrics port", serve_router(port, router));
         }
         let router = router(admin, &config, web, access, may_back_up);
-        spawn_local(serve_router(port.with(options(OwnPort::Admin, tls)), router));
+        spawn_essential(
+            "admin port",
+            serve_router(port.with(options(OwnPort::Admin, tls)), router),
+        );
     }))
 }
 
@@ -281,6 +285,13 @@ async fn give_lead(
 }
 
 async fn give_health(State(admin): State<AdminHandle>) -> Response {
+    let down = quorate_runtime::supervision::failures().into_iter().filter(|it| it.is_down);
+    let down = Vec::from_iter(down.map(|it| it.name));
+    if !down.is_empty() {
+        // The route needs no credentials, so it leaves out the causes.
+        let health = serde_json::json!({ "healthy": false, "down": down });
+        return json_response(StatusCode::SERVICE_UNAVAILABLE, health);
+    }
     match admin.status().await {
         Ok(status) if status.serves_all() && !TRANSFERS.is_stopping() => {
             json_response(StatusCode::OK, "{\"healthy\":true}")

@@ -20,7 +20,7 @@ use quorate_runtime::address::{check_address, host_of};
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::members::{Move, Moves, PlacementWatch};
-use quorate_runtime::tasks::{spawn_blocking, spawn_local};
+use quorate_runtime::tasks::{spawn_blocking, spawn_essential};
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 
@@ -178,7 +178,7 @@ pub(crate) fn follow_moves(
     let mut stored = read_moves(data_dir)?;
     shared.update(|moves| moves.clone_from(&stored));
     let data_dir = data_dir.to_owned();
-    spawn_local(async move {
+    spawn_essential("address moves", async move {
         while placement.changed().await.is_ok() {
             let members = placement.borrow_and_update().roster.members.clone();
             let is_pending = |id: &u64, moved: &mut Move| {

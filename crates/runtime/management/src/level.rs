@@ -12,7 +12,7 @@ use quorate_runtime::disk::{DataDir, write_atomically};
 use quorate_runtime::groups::{Inbox, Incoming};
 use quorate_runtime::level::{ClusterLevel, FIRST, SAFEGUARDS, USERS_AND_OBJECTS};
 use quorate_runtime::status::BUILD_LEVEL;
-use quorate_runtime::tasks::{spawn_blocking, spawn_local};
+use quorate_runtime::tasks::{keep_running, spawn_blocking};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -41,7 +41,7 @@ pub(crate) fn start(data_dir: &DataDir, client: MemberClient) -> io::Result<Clus
         )));
     }
     let (sender, receiver) = watch::channel(stored);
-    spawn_local(raise(sender, client, file));
+    keep_running("cluster level", move || raise(sender.clone(), client.clone(), file.clone()));
     Ok(ClusterLevel::new(receiver))
 }
 

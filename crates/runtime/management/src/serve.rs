@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ use quorate_runtime::os::{fit_allocator_to_limits, notify_service_manager, rando
 use quorate_runtime::records::{ClusterRecords, Requests};
 use quorate_runtime::service::{NodeService, OpenContext, Services, Start, StartContext};
 use quorate_runtime::status::ClientPort;
-use quorate_runtime::tasks::{LocalFuture, spawn_local};
+use quorate_runtime::supervision::{panic_message, restart_node, restart_requested};
+use quorate_runtime::tasks::{LocalFuture, keep_running, spawn_essential, spawn_local};
 use quorate_runtime::tls::{CertificateLoader, Certificates};
 use quorate_runtime::users::UserWatch;
 use quorate_runtime::views::ViewService;
@@ -113,12 +115,14 @@ pub enum Ended {
     InOtherRole,
     /// An operator has asked it to start again, with the program that is installed.
     ToRestart,
+    /// An essential thread or task has failed, and the same program must be started again.
+    Failed,
 }
 
 /// The time limit for a graceful shutdown, after the transfers have finished.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// Runs a node until `stop` completes or its role changes.
+/// Runs a node until `stop` completes, its role changes, or an essential thread or task fails.
 pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, ServeError> {
     fit_allocator_to_limits();
     let mut data_dir = DataDir::open(&setup.config.data_dir, NodeId(setup.config.node))?;
@@ -130,7 +134,11 @@ pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, Se
     // The directory stays locked until the runtime and its tasks are gone.
     let data_dir = Rc::new(data_dir);
     let runtime = local_runtime("control")?;
-    runtime.block_on(run(setup, &data_dir, stop))
+    let run = AssertUnwindSafe(|| runtime.block_on(run(setup, &data_dir, stop)));
+    catch_unwind(run).unwrap_or_else(|payload| {
+        restart_node("control thread", panic_message(&*payload));
+        Ok(Ended::Failed)
+    })
 }
 
 async fn run(
@@ -140,14 +148,17 @@ async fn run(
 ) -> Result<Ended, ServeError> {
     let opened = open_ports(setup, data_dir)?;
     let waker = Arc::new(Notify::new());
-    let (restart, mut restarts) = (opened.restarter.notify.clone(), false);
+    let (restart, mut restarts) = (opened.restarter.notify.clone(), None);
     if setup.config.managed && opened.records.0.current().version() == 0 {
-        spawn_local(settings::adopt_first(
-            setup.cluster_settings.need_restart,
-            opened.records.0.clone(),
-            data_dir.records(),
-            restart.clone(),
-        ));
+        spawn_essential(
+            "first settings",
+            settings::adopt_first(
+                setup.cluster_settings.need_restart,
+                opened.records.0.clone(),
+                data_dir.records(),
+                restart.clone(),
+            ),
+        );
     }
     let (records, placement) = (opened.records.0.clone(), opened.known.watch());
     let (mut host, services, switch) = start(setup, data_dir, opened, &waker)?;
@@ -159,8 +170,13 @@ async fn run(
         let stop = tokio::select! {
             stop = stop => stop,
             () = restart.notified() => {
-                restarts = true;
+                restarts = Some(Ended::ToRestart);
                 Stop::InOrder
+            }
+            // The node may be unable to finish its transfers.
+            _ = restart_requested() => {
+                restarts = Some(Ended::Failed);
+                return Stop::InOrder;
             }
             // The cluster waits for the new role, so transfers do not delay it.
             roster = switch.wait() => {
@@ -176,7 +192,7 @@ async fn run(
         }
     };
     let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), Box::pin(stop)).await?;
-    notify_service_manager(if restarts || new_roster.is_some() {
+    notify_service_manager(if restarts.is_some() || new_roster.is_some() {
         "RELOADING=1"
     } else {
         "STOPPING=1"
@@ -184,8 +200,8 @@ async fn run(
     if stop == Stop::InOrder {
         shut_down(&services, &mut host, EventLoop::new(waker)).await;
     }
-    if restarts {
-        return Ok(Ended::ToRestart);
+    if let Some(ended) = restarts {
+        return Ok(ended);
     }
     // A crash before this point leaves the old role, in which the node finds out again.
     let Some(roster) = new_roster else { return Ok(Ended::Stopped) };
@@ -231,11 +247,13 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     let mut member_port = Port::bind_families(listen, config.is_dual_stack, "members")?;
     setup.plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let budgets = Budgets::new(setup.plan.clone());
-    spawn_local(budgets.clone().watch());
+    let watched = budgets.clone();
+    keep_running("budget sampling", move || watched.clone().watch());
     member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
     let known = KnownMembers::default();
     known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
-    spawn_local(records::keep_stored(data_dir.records(), known.watch_records()));
+    let (file, changes) = (data_dir.records(), known.watch_records());
+    keep_running("stored records", move || records::keep_stored(file.clone(), changes.clone()));
     let records = ClusterRecords::new(known.watch_records());
     let users = UserWatch::new(config, records.0.clone());
     let mut node = OpenContext {
@@ -258,7 +276,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
         }
     }
     let certificates = loader.certificates();
-    spawn_local(loader.watch());
+    spawn_essential("certificate reload", loader.watch());
     Ok(Opened {
         own,
         member_port,
@@ -305,8 +323,9 @@ fn start(
     let reporter = Reporter::start(client.clone(), incarnation);
     let level = crate::level::start(data_dir, client.clone())?;
     compare_digests(config, level.clone(), inbox.clone());
+    let recording = parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone());
+    spawn_essential("data directory record", recording);
     report_failures(level.clone(), inbox.clone());
-    spawn_local(parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone()));
     let membership = MembershipHandle::new(inbox.clone(), catalog)
         .with_own_address(opened.own, client.clone().into_ask_address());
     let connector = Connector::new(data_dir, opened.auth.clone());
@@ -388,7 +407,8 @@ fn start(
         views.connect(&mut groups, &links);
         let (connector, known, data_dir) =
             (connector.on_lane(Lane::LINK), known.clone(), data_dir.clone());
-        spawn_local(Uplinks { registration, connector, known, links, data_dir, refusals }.run());
+        let uplinks = Uplinks { registration, connector, known, links, data_dir, refusals };
+        spawn_essential("links to voters", uplinks.run());
     } else {
         groups.service = "system";
         host_own_groups(config, catalog, Registry::new(&membership, known.clone()), &mut groups)?;
@@ -400,13 +420,16 @@ fn start(
             }
         });
         let (rows, placement) = (groups.rows.clone(), known.watch());
-        spawn_local(keep_registered(
-            (own, registration),
-            rows,
-            placement,
-            (level, data_dir.has_joined()),
-            membership.clone(),
-        ));
+        spawn_essential(
+            "registration",
+            keep_registered(
+                (own, registration),
+                rows,
+                placement,
+                (level, data_dir.has_joined()),
+                membership.clone(),
+            ),
+        );
     }
 
     let (silence, traffic) = (silence(config), Traffic::default());
@@ -454,7 +477,7 @@ fn start(
 /// Makes the groups compare their digests, once every member understands the messages.
 fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
     let Some(interval) = config.digest_interval() else { return };
-    spawn_local(async move {
+    spawn_essential("start of digests", async move {
         level.reached(BOUNDED_WORK).await;
         inbox.push(Incoming::CompareDigests(interval));
     });
@@ -462,7 +485,7 @@ fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
 
 /// Lets failed and stalled replicas tell the others, once every member understands that.
 fn report_failures(level: ClusterLevel, inbox: Inbox) {
-    spawn_local(async move {
+    spawn_essential("reports of failed replicas", async move {
         level.reached(CONTAINMENT).await;
         inbox.push(Incoming::ReportFailures);
     });

@@ -20,7 +20,7 @@ use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::records::{ClusterRecords, RecordError, Records, Section};
 use quorate_runtime::service::Services;
 use quorate_runtime::status::SettingsStatus;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
@@ -131,7 +131,7 @@ impl Settings {
             status.send_replace(update.status);
         };
         take_up(&records.borrow().clone(), &placement.borrow().clone());
-        spawn_local(async move {
+        spawn_essential("cluster settings", async move {
             loop {
                 tokio::select! {
                     Ok(()) = records.changed() => {}

@@ -34,7 +34,8 @@ use crate::net::Channel;
 use crate::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
 };
-use crate::tasks::spawn_local;
+use crate::supervision::restart_requested;
+use crate::tasks::{spawn_essential, spawn_local};
 use crate::tls::Reloadable;
 
 /// A round is considered busy if it sends at least this many replies.
@@ -72,8 +73,12 @@ pub fn run_replica<F: ChainAdapter>(
     fit_allocator_to_limits();
     local_runtime(name.name)?.block_on(async {
         let node = Rc::new(Link::new(standard_input()?)?);
-        let result = spawn_local(run(name, node.clone(), adapter)).await;
-        let result = result.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())));
+        let result = tokio::select! {
+            result = spawn_local(run(name, node.clone(), adapter)) => {
+                result.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())))
+            }
+            cause = restart_requested() => Err(io::Error::other(cause)),
+        };
         result.inspect_err(|error| node.send(&Report::Failed(error.to_string()), Vec::new()))
     })
 }
@@ -114,7 +119,10 @@ async fn run<F: ChainAdapter>(
         waker: waker.clone(),
         marker: Marker::map(marker)?,
     };
-    spawn_local(commands.clone().receive_node_messages(node.clone(), tls));
+    spawn_essential(
+        "messages from the node",
+        commands.clone().receive_node_messages(node.clone(), tls),
+    );
     let config = driver_config(name, &start);
     let env = Environment {
         name,
@@ -233,7 +241,7 @@ impl Commands {
     fn heed_signals(&self) -> io::Result<()> {
         drop((signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?));
         let (mut terminate, commands) = (signal(SignalKind::terminate())?, self.clone());
-        spawn_local(async move {
+        spawn_essential("signals", async move {
             terminate.recv().await;
             commands.send(Command::NodeMessage(NodeMessage::Stop, None));
         });
@@ -385,7 +393,10 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         let channel = into_channel(socket)?;
         let inbound = Rc::new(Inbound::new(member));
         self.inbounds.insert(member, inbound.clone());
-        spawn_local(listen_on_lane(channel, inbound, self.inbox.clone(), SILENCE));
+        spawn_essential(
+            "connection from a replica",
+            listen_on_lane(channel, inbound, self.inbox.clone(), SILENCE),
+        );
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use super::protocol::NodeMessage;
 use crate::child::descriptor;
 use crate::members::{Connector, Lane};
 use crate::service::StartContext;
-use crate::tasks::spawn_local;
+use crate::tasks::spawn_essential;
 
 impl Chain {
     /// Passes the connections that gateways open on `lane` to [`ChainAdapter::serve_gateway`]. They
@@ -32,7 +32,7 @@ impl Chain {
     /// Tells the process when it must begin or cease to accept clients.
     pub(super) fn follow_route(&self) {
         let (supervisor, mut route) = (self.supervisor.clone(), self.route());
-        spawn_local(async move {
+        spawn_essential("chain route", async move {
             while route.changed().await.is_ok() {
                 supervisor.send(&NodeMessage::Accept(route.borrow().is_local));
             }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::Chain;
 use super::protocol::NodeMessage;
 use crate::service::StartContext;
-use crate::tasks::spawn_local;
+use crate::tasks::spawn_essential;
 
 /// The settings of a chain that can change while it runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,7 +75,7 @@ impl Chain {
         };
         let mut own = BTreeMap::new();
         publish(&published, &mut own, row(&limits.borrow()));
-        spawn_local(async move {
+        spawn_essential("chain limits", async move {
             let mut growth = Growth::default();
             loop {
                 let (new, cluster) = (limits.borrow().clone(), placement.borrow().clone());

@@ -59,7 +59,7 @@ use crate::members::{Connector, Lane};
 use crate::net::{Channel, Port};
 use crate::service::StartContext;
 use crate::status::NodeStatus;
-use crate::tasks::spawn_local;
+use crate::tasks::{keep_running, spawn_essential};
 use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
 use protocol::Start;
@@ -287,7 +287,7 @@ impl Chain {
         chain.guard_removals(node);
         chain.connect(node);
         chain.follow_route();
-        spawn_local(chain.supervisor.clone().supervise());
+        spawn_essential("chain supervisor", chain.supervisor.clone().supervise());
         Ok(chain)
     }
 
@@ -311,11 +311,12 @@ impl Chain {
         let supervisor = self.supervisor.clone();
         node.views.listen(move |update| supervisor.pass_update(update));
         if node.users.is_enforced() {
-            spawn_local(users::share(node.users.clone(), self.supervisor.clone()));
+            let (watch, supervisor) = (node.users.clone(), self.supervisor.clone());
+            keep_running("chain users", move || users::share(watch.clone(), supervisor.clone()));
         }
         let (supervisor, level) = (self.supervisor.clone(), node.level.clone());
         supervisor.set_level(level.get());
-        spawn_local(async move {
+        spawn_essential("chain level", async move {
             loop {
                 let known = supervisor.state.borrow().level;
                 level.reached(known + 1).await;
@@ -329,7 +330,7 @@ impl Chain {
     fn add_proxy(&self, node: &mut StartContext<'_>) {
         let supervisor = self.supervisor.clone();
         let (tasks, mut placement) = (supervisor.tasks.clone(), node.placement.clone());
-        spawn_local(async move {
+        spawn_essential("chain placement", async move {
             while placement.changed().await.is_ok() {
                 tasks.push(Task::Refresh);
             }
@@ -350,7 +351,7 @@ impl Chain {
     ) -> io::Result<()> {
         let supervisor = self.supervisor.clone();
         supervisor.pass_certificates(peers, certificates::copy(peers, &tls)?);
-        spawn_local(async move {
+        spawn_essential("chain certificates", async move {
             loop {
                 loaded.reloaded().await;
                 match certificates::copy(peers, &tls) {

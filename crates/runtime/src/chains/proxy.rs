@@ -19,7 +19,7 @@ use crate::members::{Link, LinkEvent, PlacementWatch};
 use crate::membership::MembershipHandle;
 use crate::service::StartContext;
 use crate::status::NodeStatus;
-use crate::tasks::spawn_local;
+use crate::tasks::spawn_essential;
 
 pub(super) struct Proxy {
     supervisor: Rc<Supervisor>,
@@ -98,7 +98,7 @@ impl Proxy {
         let membership = self.membership.clone();
         let is_editing = self.is_editing.clone();
         is_editing.set(true);
-        spawn_local(async move {
+        spawn_essential("chain placement edit", async move {
             if membership.edit_table(edit.clone()).await.is_ok()
                 && let TableEdit::PlaceGroup { to, .. } = edit
                 && let Replicas::Chain { length, nodes } = to.replicas

@@ -14,6 +14,7 @@ use quorate_contracts::WireFormat;
 use super::protocol::Report;
 use crate::child::try_send;
 use crate::os::since_boot;
+use crate::supervision::spawn_small_essential_thread;
 
 /// The length of a long round, and the interval between reports about it.
 const TICK_MS: u64 = 100;
@@ -26,8 +27,7 @@ impl Watchdog {
     pub(super) fn start(node: OwnedFd) -> io::Result<Self> {
         let (round, stat) = (Arc::new(AtomicU64::new(0)), File::open("/proc/thread-self/stat")?);
         let watched = round.clone();
-        let thread = std::thread::Builder::new().name("watchdog".into()).stack_size(128 << 10);
-        thread.spawn(move || watch(&watched, &stat, &node))?;
+        spawn_small_essential_thread("watchdog", 128 << 10, move || watch(&watched, &stat, &node))?;
         Ok(Self(round))
     }
 

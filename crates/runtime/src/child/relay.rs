@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::net::Detached;
+use crate::supervision::spawn_temporary_thread;
 
 /// A relay closes its connection if the other member stops reading for this long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +24,7 @@ pub fn descriptor(channel: Detached) -> io::Result<OwnedFd> {
     }
     let (near, far) = UnixStream::pair()?;
     near.set_nonblocking(true)?;
-    std::thread::Builder::new().name("tls relay".into()).spawn(move || {
+    spawn_temporary_thread("tls relay", move || {
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?

@@ -25,6 +25,7 @@ use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
+use crate::supervision::spawn_essential_thread;
 use crate::sync::lock;
 use appending::Appender;
 
@@ -121,7 +122,7 @@ impl RealDisk {
         completed: impl Fn(Completion) + Clone + Send + 'static,
     ) -> io::Result<Self> {
         let gauge = DiskGauge { directory: directory.to_path_buf(), syncs: Arc::default() };
-        let spawn = |name: &str, aside: Option<Sender<Submitted>>| {
+        let spawn = |name: &'static str, aside: Option<Sender<Submitted>>| {
             let (submit, submitted) = channel();
             let mut worker = Worker {
                 directory: directory.to_path_buf(),
@@ -132,9 +133,7 @@ impl RealDisk {
                 appender: None,
             };
             let completed = completed.clone();
-            let thread = thread::Builder::new()
-                .name(name.to_string())
-                .spawn(move || worker.run(&submitted, &completed))?;
+            let thread = spawn_essential_thread(name, move || worker.run(&submitted, &completed))?;
             Ok::<_, io::Error>(Lane { submit: Some(submit), thread: Some(thread) })
         };
         let aside = spawn("beside the log", None)?;

@@ -6,6 +6,7 @@
 
 mod pace;
 mod queues;
+mod restartable;
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -19,9 +20,11 @@ use tokio::time::{Sleep, sleep_until};
 
 use pace::Pace;
 
+use crate::supervision::spawn_essential_thread;
 use crate::tasks::spawn_essential;
 
 pub use queues::{KEPT, Mailbox, Queue, RequestQueue};
+pub use restartable::{FailedRun, RestartableThread};
 
 /// How late the timer may fire. Tokio's timers have a resolution of one millisecond anyway.
 const TIMER_SLACK: Duration = Duration::from_micros(500);
@@ -181,7 +184,7 @@ pub fn spawn_thread<F: Future<Output = ()> + 'static>(
     main: impl FnOnce() -> F + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
     let (report, started) = std::sync::mpsc::sync_channel(1);
-    let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
+    let thread = spawn_essential_thread(name, move || {
         let runtime = match local_runtime(name) {
             Ok(runtime) => runtime,
             Err(error) => return drop(report.send(Err(error))),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 use crate::sync::lock;
-use crate::tasks::spawn_local;
+use crate::tasks::spawn_essential;
 
 /// The capacity that an empty queue keeps. Without this spare capacity, the queue would allocate
 /// and free large blocks in every round. That is slow, because it makes the allocator scan all its
@@ -114,7 +114,7 @@ impl<R> RequestQueue<R> {
         let for_queue = waker.clone();
         let queue = Self::new(move || for_queue.notify_one());
         let drained = queue.clone();
-        spawn_local(async move {
+        spawn_essential("request queue", async move {
             loop {
                 waker.notified().await;
                 let batch = drained.take();

@@ -14,7 +14,7 @@ use super::KnownMembers;
 use super::handshake::Refused;
 use super::revocation::issuer_of;
 use crate::net::Channel;
-use crate::tasks::spawn_local;
+use crate::tasks::spawn_essential;
 use crate::tls::common_name;
 
 /// A connection, and the keys that would revoke its certificate.
@@ -39,7 +39,7 @@ impl Certified {
     /// Starts watching for revocations.
     pub fn start(known: &KnownMembers) -> Rc<Self> {
         let certified = Rc::new(Self { known: known.clone(), open: RefCell::default() });
-        spawn_local(certified.clone().close_revoked());
+        spawn_essential("member revocation", certified.clone().close_revoked());
         certified
     }
 

@@ -22,7 +22,8 @@ use crate::disk::DataDir;
 use crate::event_loop::Queue;
 use crate::log_rate_limit::LogRateLimit;
 use crate::net::{Accepted, Channel, Port, Slot};
-use crate::tasks::spawn_local;
+use crate::supervision::{catch_panic, restart_owner};
+use crate::tasks::{spawn_essential, spawn_local};
 
 const FRAME_HEADER_BYTES: usize = 16;
 /// The maximum size of a frame. It is large enough for any append message, even one that contains
@@ -122,9 +123,12 @@ impl Acceptor {
     /// Serves the member port until the node stops.
     pub fn start(self, port: Port) {
         let (acceptor, refusals) = (Rc::new(self), Refusals::default());
-        spawn_local(port.accept(move |accepted| {
-            drop(spawn_local(acceptor.clone().serve(accepted, refusals.clone())))
-        }));
+        spawn_essential(
+            "member port",
+            port.accept(move |accepted| {
+                drop(spawn_local(acceptor.clone().serve(accepted, refusals.clone())))
+            }),
+        );
     }
 
     async fn serve(self: Rc<Self>, accepted: Accepted, refusals: Refusals) {
@@ -138,7 +142,13 @@ impl Acceptor {
             Ok((channel, (member, Lane::CONTROL))) => {
                 let inbound = Rc::new(Inbound::new(member));
                 let frames = listen(&channel, inbound, &self.events, &self.traffic, self.silence);
-                self.members.while_connected(member, frames).await
+                // After a panic, the groups would never learn that the connection has ended.
+                let ended = catch_panic(self.members.while_connected(member, frames)).await;
+                let Ok(ended) = ended.map_err(|it| restart_owner("connection from a member", it))
+                else {
+                    return;
+                };
+                ended
             }
             Ok((channel, (member, lane))) => return self.lanes.hand_over(lane, member, channel),
             Err(reason) => Err(reason),
@@ -192,7 +202,10 @@ pub(super) async fn listen(
     silence: Duration,
 ) -> Result<(), Refused> {
     // Run the detector in a separate task, so that its timer is not polled for every packet.
-    let detector = spawn_local(report_suspicions(inbound.clone(), events.clone(), silence));
+    let detector = spawn_essential(
+        "failure detector",
+        report_suspicions(inbound.clone(), events.clone(), silence),
+    );
     let result = tokio::select! {
         result = read_frames(channel, &inbound, events, traffic) => result,
         () = inbound.over.notified() => Ok(()),

@@ -56,7 +56,7 @@ use tokio::sync::Notify;
 use crate::budget::Buffers;
 use crate::disk::DataDir;
 use crate::net::{Channel, Outbox};
-use crate::tasks::spawn_local;
+use crate::tasks::spawn_essential;
 use crate::tls::Reloadable;
 use handshake::LocalMember;
 use keepalive::Keepalive;
@@ -165,7 +165,7 @@ impl Members {
         let has_dialled = Rc::new(Notify::new());
         let (dialled, keepalives) =
             (has_dialled.clone(), send_keepalives(connections.clone(), every, is_adaptive, counts));
-        spawn_local(async move {
+        spawn_essential("keepalives", async move {
             dialled.notified().await;
             keepalives.await;
         });
@@ -210,7 +210,7 @@ impl Members {
         });
         let dialler = Dialler { connector: self.connector.clone(), to, address };
         let (random, dialled) = (Random::new(self.seed ^ to.0), outbound.clone());
-        spawn_local(async move {
+        spawn_essential("connection to a member", async move {
             tokio::select! {
                 () = dialler.keep_dialling(&dialled, random) => {}
                 () = dialled.closed.notified() => {}

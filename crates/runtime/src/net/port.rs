@@ -18,6 +18,7 @@ use super::{Activity, Channel, Limit, Slot, Stream};
 use crate::budget::MeterStatus;
 use crate::error::ServeError;
 use crate::log_rate_limit::LogRateLimit;
+use crate::supervision::restart_owner;
 use crate::tls::{HandshakeFailures, Reloadable, handshakes};
 
 /// The listen backlog, capped by `net.core.somaxconn`. It is large because thousands of clients
@@ -156,13 +157,29 @@ impl Port {
         async { tokio::net::TcpStream::from_std(OwnedFd::from(listener?).into())?.readable().await }
     }
 
+    /// Like [`Self::try_clone`], but waits while the process has no free descriptor.
+    pub async fn clone_when_possible(&self) -> Self {
+        loop {
+            match self.try_clone() {
+                Ok(port) => return port,
+                Err(_) => sleep(RETRY_DELAY).await,
+            }
+        }
+    }
+
+    /// Closes each new connection, so that its client can try another node, until the future is
+    /// dropped.
+    pub async fn refuse_all(&self) {
+        self.clone_when_possible().await.with(PortOptions::default()).accept(drop).await;
+    }
+
     /// Passes each new connection to `serve`, until the future is dropped.
     pub async fn accept(self, mut serve: impl FnMut(Accepted)) {
         let Self { listener, who, options } = self;
         let shared = Arc::new((options, HandshakeFailures::new(who)));
         let listener = match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => listener,
-            Err(error) => return tracing::error!(%error, "cannot use the port for {who}"),
+            Err(error) => return restart_owner(&format!("port for {who}"), error),
         };
         let mut logged = LogRateLimit::default();
         loop {

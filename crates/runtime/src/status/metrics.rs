@@ -158,6 +158,7 @@ impl Metrics {
         certificates(self, &status.certificates);
         budgets(self, &status.budgets);
         writes(self, &status.writes);
+        super::failures::add_metrics(self, &status.failures, status.panics);
         groups(self, &status.groups);
         super::digests::add_metrics(self, status);
     }

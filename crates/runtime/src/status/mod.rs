@@ -3,6 +3,7 @@
 mod clock;
 mod digests;
 mod expiry;
+mod failures;
 mod metrics;
 mod outage;
 mod sections;
@@ -20,6 +21,7 @@ use crate::address::reachable;
 use crate::budget::MeterStatus;
 use crate::config::MemberAddress;
 use crate::members::MemberTraffic;
+use crate::supervision::FailureStatus;
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
 
@@ -134,6 +136,11 @@ pub struct NodeStatus<S = Sections> {
     /// The certificates that expire soon unless somebody acts, the earliest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<Expiry>,
+    /// The threads and permanent tasks that have failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailureStatus>,
+    /// The number of panics in the node's process since startup.
+    pub panics: u64,
     /// Counters of exported spans, if tracing is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spans: Option<SpanCounts>,

@@ -1,7 +1,7 @@
 //! The record of this process's failed threads and tasks.
 
 use std::sync::Mutex;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +48,7 @@ pub fn failures() -> Vec<FailureStatus> {
     lock(&FAILURES).clone()
 }
 
-pub(crate) fn record_failure(name: &str, cause: &str, restarts: Restarts) {
+pub(super) fn record_failure(name: &str, cause: &str, restarts: Restarts) {
     let cause = cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].replace(char::is_control, " ");
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
@@ -61,8 +61,33 @@ pub(crate) fn record_failure(name: &str, cause: &str, restarts: Restarts) {
     }
 }
 
-pub(crate) fn record_recovery(name: &str) {
-    lock(&FAILURES).iter_mut().filter(|it| it.name == name).for_each(|it| it.is_down = false);
+/// Marks a thread or task as down until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Downtime(&'static str);
+
+impl Downtime {
+    /// Logs and records a failure that a restart will follow after `delay`.
+    pub(crate) fn begin(
+        name: &'static str,
+        cause: &str,
+        restarts: Restarts,
+        delay: Duration,
+    ) -> Self {
+        tracing::error!(
+            component = name,
+            cause,
+            ?delay,
+            "a component has failed, and will restart"
+        );
+        record_failure(name, cause, restarts);
+        Self(name)
+    }
+}
+
+impl Drop for Downtime {
+    fn drop(&mut self) {
+        lock(&FAILURES).iter_mut().filter(|it| it.name == self.0).for_each(|it| it.is_down = false);
+    }
 }
 
 /// Adopts the failures of the previous run. The restart has brought all of them up again.

@@ -7,6 +7,7 @@
 //! | `failures` | the record of failures that status and metrics show |
 //! | `panics` | logs and counts every panic, and catches those of a future |
 //! | `restarts` | requests to restart a thread or the node |
+//! | `threads` | starts threads that run blocking code |
 //!
 //! `tasks` and `event_loop` start the tasks and threads that are supervised in this way.
 
@@ -14,13 +15,16 @@ mod backoff;
 mod failures;
 mod panics;
 mod restarts;
+mod threads;
 
 pub(crate) use backoff::Backoff;
+pub(crate) use failures::Downtime;
 pub use failures::{FailureStatus, Restarts, failures};
-pub(crate) use failures::{record_failure, record_recovery};
 pub use panics::{catch_panic, install_panic_hook, panic_count, panic_message};
 pub(crate) use restarts::ThreadScope;
 pub use restarts::{
-    NextRun, continue_after_restart, prepare_next_run, restart_node, restart_owner,
+    HISTORY_VARIABLE, continue_after_restart, history_for_next_run, restart_node, restart_owner,
     restart_requested,
 };
+pub(crate) use threads::spawn_small_essential_thread;
+pub use threads::{keep_thread_running, spawn_essential_thread, spawn_temporary_thread};

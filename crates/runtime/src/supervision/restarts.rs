@@ -12,33 +12,44 @@ use super::Backoff;
 use super::failures::{FailureStatus, Restarts, adopt, failures, record_failure};
 use crate::sync::lock;
 
-/// The environment variable that carries a [`History`] across `exec`. It needs no disk, which may
-/// be what has failed.
-const HISTORY: &str = "QUORATE_FAILURES";
+/// The environment variable that carries the failures and the backoff across `exec`. It needs no
+/// disk, which may be what has failed.
+pub const HISTORY_VARIABLE: &str = "QUORATE_FAILURES";
 
 /// The first failure that needs a restart of the node.
 static REQUEST: LazyLock<watch::Sender<Option<String>>> = LazyLock::new(watch::Sender::default);
 static BACKOFF: LazyLock<Mutex<Backoff>> = LazyLock::new(Mutex::default);
 
 thread_local! {
-    /// Set on a thread that can restart by itself. The first failure takes the sender.
-    static SCOPE: RefCell<Option<Option<oneshot::Sender<String>>>> = const { RefCell::new(None) };
+    /// Set on a thread that can restart by itself.
+    static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
 }
 
-/// Makes the node shut down gracefully and start again, because the part `name` has failed. Any
+struct Scope {
+    thread: &'static str,
+    /// The first failure takes it.
+    report: Option<oneshot::Sender<String>>,
+}
+
+/// Makes the node shut down gracefully and start again, because `name` has failed. Any
 /// thread may call it. In a chain's process, it restarts only that process.
 pub fn restart_node(name: &str, cause: impl Display) {
     let cause = cause.to_string();
-    tracing::error!(part = name, %cause, "a part has failed, and its process must restart");
+    tracing::error!(
+        component = name,
+        cause,
+        "a component has failed, and its process must restart"
+    );
     record_failure(name, &cause, Restarts::Node);
     REQUEST.send_modify(|first| _ = first.get_or_insert_with(|| format!("{name}: {cause}")));
 }
 
 /// Restarts the current thread if it can restart by itself, and otherwise the node.
 pub fn restart_owner(name: &str, cause: impl Display) {
-    match SCOPE.with_borrow_mut(|scope| scope.as_mut().map(Option::take)) {
-        Some(Some(thread)) => _ = thread.send(format!("{name}: {cause}")),
-        Some(None) => {}
+    match SCOPE.with_borrow_mut(|scope| scope.as_mut().map(|it| (it.thread, it.report.take()))) {
+        Some((thread, Some(report))) if thread == name => _ = report.send(cause.to_string()),
+        Some((_, Some(report))) => _ = report.send(format!("{name}: {cause}")),
+        Some((_, None)) => {}
         None => restart_node(name, cause),
     }
 }
@@ -54,9 +65,9 @@ pub async fn restart_requested() -> String {
 pub(crate) struct ThreadScope(());
 
 impl ThreadScope {
-    pub(crate) fn enter() -> (Self, oneshot::Receiver<String>) {
+    pub(crate) fn enter(thread: &'static str) -> (Self, oneshot::Receiver<String>) {
         let (sender, receiver) = oneshot::channel();
-        SCOPE.set(Some(Some(sender)));
+        SCOPE.set(Some(Scope { thread, report: Some(sender) }));
         (Self(()), receiver)
     }
 }
@@ -73,37 +84,33 @@ struct History {
     /// Children inherit the variable, and must ignore it.
     pid: u32,
     backoff: Backoff,
+    delay: Duration,
     failures: Vec<FailureStatus>,
 }
 
-/// How to start the node again after a failure.
-pub struct NextRun {
-    /// How long to wait first.
-    pub delay: Duration,
-    /// The value of [`Self::VARIABLE`] in the next run.
-    pub history: String,
-}
-
-impl NextRun {
-    /// The environment variable that [`continue_after_restart`] reads.
-    pub const VARIABLE: &str = HISTORY;
-}
-
-/// Prepares the restart of a node that has failed after a run of this length.
-pub fn prepare_next_run(run: Duration) -> NextRun {
+/// Returns the value of [`HISTORY_VARIABLE`] for the next run of a node that has failed after a run
+/// of this length.
+pub fn history_for_next_run(run: Duration) -> String {
     let mut backoff = *lock(&BACKOFF);
     let delay = backoff.after(run);
-    let history = History { pid: std::process::id(), backoff, failures: failures() };
-    NextRun { delay, history: serde_json::to_string(&history).unwrap_or_default() }
+    let history = History { pid: std::process::id(), backoff, delay, failures: failures() };
+    serde_json::to_string(&history).unwrap_or_default()
 }
 
-/// Takes over the failures and the backoff of the previous run, if a failure has ended it.
+/// If a failure has ended the previous run, takes over its failures and waits for the backoff. The
+/// new run waits rather than the old one, whose threads end only with the `exec`.
 pub fn continue_after_restart() {
-    let history = std::env::var(HISTORY).ok().and_then(|it| serde_json::from_str(&it).ok());
-    if let Some(History { pid, backoff, failures }) = history
+    let history = std::env::var(HISTORY_VARIABLE).ok();
+    if let Some(Ok(History { pid, backoff, delay, failures })) =
+        history.map(|it| serde_json::from_str(&it))
         && pid == std::process::id()
     {
         *lock(&BACKOFF) = backoff;
         adopt(failures);
+        tracing::warn!(
+            ?delay,
+            "the node has restarted after a failure, and waits before it starts"
+        );
+        std::thread::sleep(delay);
     }
 }

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::supervision::spawn_essential_thread;
 use crate::sync::{Mutex, lock};
 
 /// How long a client may take to start its handshake. A second timeout of the same length applies
@@ -74,7 +75,7 @@ fn next_worker() -> io::Result<Handle> {
 fn start_worker() -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_time().build()?;
     let handle = runtime.handle().clone();
-    std::thread::Builder::new().name("tls handshakes".into()).spawn(move || {
+    spawn_essential_thread("tls handshakes", move || {
         // On Linux this affects only the calling thread.
         _ = rustix::process::nice(NICENESS);
         runtime.block_on(std::future::pending::<()>());

@@ -22,6 +22,7 @@ use super::otlp::{
     self, ExportTraceServiceRequest, INTERNAL, KeyValue, Resource, ResourceSpans, SERVER,
     ScopeSpans, Value,
 };
+use crate::supervision::keep_thread_running;
 
 /// The maximum number of spans waiting to be sent.
 const QUEUE_MAX: usize = 32_768;
@@ -78,8 +79,7 @@ impl Exporter {
                 _ => format!("{collector}: {error}"),
             })
         };
-        let run = move || pass_on(&spans, &counted, send);
-        std::thread::Builder::new().name("traces".to_string()).spawn(run)?;
+        keep_thread_running("traces", move || pass_on(&spans, &counted, &send))?;
         Ok(Self { queue, counters })
     }
 

@@ -82,7 +82,7 @@ export function summarize(cluster) {
 
 /** @param {Cluster["nodes"][number]} node */
 function nodeTroubles({ id, files }) {
-  if (files?.state === "failed") return [{ text: `The chunkserver on n${id} has stopped.`, next: "Read the node's log, then restart it." }];
+  if (files?.state === "failed") return [{ text: `The chunkserver on n${id} has stopped.`, next: "It restarts by itself. `quorate status` shows the cause." }];
   if (files?.failed_disks) return [{ text: `A disk of n${id} has failed.`, next: "Mount or replace it. `quorate status` names the disk and the cause." }];
   if (files?.hanging_disks) return [{ text: `A disk of n${id} hangs.`, next: "`quorate status` names it. Check the host's kernel log." }];
   return files?.full_disks ? [{ text: `A disk of n${id} is full.`, next: "Empty the trash, or add a disk." }] : [];

@@ -20,8 +20,9 @@ use crate::config::Config;
 /// The owner of files that the node's own services create.
 const SYSTEM_USER: &str = "quorate";
 
+#[derive(Clone)]
 pub(crate) struct Access {
-    tokens: Option<Tokens>,
+    tokens: Option<Arc<Tokens>>,
     /// The cluster's users, if they are enforced.
     pub(super) users: Option<UserWatch>,
     authenticates: bool,
@@ -71,7 +72,7 @@ impl Access {
             config.tls.iter().any(|tls| tls.client_certificate != ClientCertificate::None);
         let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Ok(Self {
-            tokens: config.tokens.as_deref().map(Tokens::open).transpose()?,
+            tokens: config.tokens.as_deref().map(Tokens::open).transpose()?.map(Arc::new),
             users: None,
             authenticates: certifies || config.tokens.is_some(),
             allows_anonymous: config.allow_anonymous,

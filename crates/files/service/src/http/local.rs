@@ -10,9 +10,9 @@ use bytes::Bytes;
 use http_body::Body;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{spawn_essential, spawn_local};
 use quorate_webhdfs::{Context, Grant, Request};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 
 use super::api::Api;
 use super::connections::{Protocol, accept};
@@ -26,7 +26,7 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 pub(crate) async fn serve_services(
     api: Rc<Api>,
     mut first: Option<FileCommand>,
-    mut commands: mpsc::Receiver<FileCommand>,
+    mut commands: OwnedMutexGuard<mpsc::Receiver<FileCommand>>,
 ) {
     let mut private_port = None;
     while let Some(command) = if first.is_some() { first.take() } else { commands.recv().await } {
@@ -82,11 +82,10 @@ async fn grant(api: Rc<Api>, user: String, port: &mut Option<SocketAddr>) -> io:
         None => {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             let address = listener.local_addr()?;
-            spawn_local(accept(
-                api.clone(),
-                Port::new(listener, "the tasks of jobs")?,
-                Protocol::Granted,
-            ));
+            spawn_essential(
+                "port for tasks",
+                accept(api.clone(), Port::new(listener, "the tasks of jobs")?, Protocol::Granted),
+            );
             *port.insert(address)
         }
     };

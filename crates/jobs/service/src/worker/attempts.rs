@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Assignment, Segment, TaskOrder};
 use quorate_jobs::{Action, AttemptId, Ending, Event, Request};
+use quorate_runtime::supervision::catch_panic;
 use quorate_runtime::tasks::spawn_local;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
@@ -75,7 +76,8 @@ impl Attempts {
 
     async fn fetch(self: Rc<Self>, reduce: AttemptId, node: u64, maps: Vec<AttemptId>) {
         let mut segments = Vec::new();
-        match fetch_segments(&self.setup, reduce, (node, maps), &mut segments).await {
+        let fetched = catch_panic(fetch_segments(&self.setup, reduce, (node, maps), &mut segments));
+        match fetched.await.unwrap_or_else(|cause| Err(FetchError::Here(cause))) {
             Err(FetchError::Here(cause)) => return self.report(reduce, failed(cause)),
             Err(FetchError::Busy) => return self.report(reduce, Event::Deferred { node }),
             Err(FetchError::Source(error)) => {
@@ -90,7 +92,8 @@ impl Attempts {
 
     async fn run(self: Rc<Self>, assignment: Assignment, segments: Vec<Segment>, stop: Rc<Notify>) {
         let id = assignment.id;
-        let event = match self.execute(assignment, segments, &stop).await {
+        let executed = catch_panic(self.execute(assignment, segments, &stop)).await;
+        let event = match executed.unwrap_or_else(|cause| Err(io::Error::other(cause))) {
             Ok(ending) => Event::Ended(ending),
             Err(error) => failed(format!("node {} cannot run the task: {error}", self.setup.node)),
         };

@@ -20,6 +20,7 @@ use quorate_jobs::task::Segment;
 use quorate_jobs::{AttemptId, JobId};
 use quorate_runtime::budget::Meter;
 use quorate_runtime::disk::absolute;
+use quorate_runtime::supervision::spawn_temporary_thread;
 use quorate_runtime::sync::{Mutex, lock};
 use quorate_runtime::tasks::spawn_blocking;
 use rustix::fs::{Mode, OFlags};
@@ -51,8 +52,9 @@ impl Folders {
         let earlier: Vec<_> = entries(&root.join("work")).map(|entry| entry.path()).collect();
         if !earlier.is_empty() {
             let files = meters.open_files.clone();
-            std::thread::Builder::new()
-                .spawn(move || earlier.iter().for_each(|it| remove(it, &files)))?;
+            spawn_temporary_thread("jobs cleanup", move || {
+                earlier.iter().for_each(|it| remove(it, &files))
+            })?;
         }
         Ok(Self {
             work: root.join(format!("work/{session:x}")),

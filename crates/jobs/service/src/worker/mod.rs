@@ -4,6 +4,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `setup` | the node settings that the thread needs |
+//! | `restarts` | restarts the thread after a failure |
 //! | `attempts` | carries out the service's actions |
 //! | `process` | runs one task process |
 //! | `usage` | measures memory and disk space |
@@ -14,6 +15,7 @@ mod attempts;
 mod definition;
 mod folders;
 mod process;
+mod restarts;
 mod setup;
 mod transfer;
 mod usage;
@@ -25,9 +27,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_jobs::{Action, AttemptId, Request};
-use quorate_runtime::event_loop::{RequestQueue, spawn_thread};
+use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::Detached;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{spawn_essential, spawn_local};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::budget::Limits;
@@ -69,36 +71,16 @@ impl WorkerThread {
         self.queue.push(Request::WorkerTimeout(worker_timeout));
     }
 
-    /// Sends a work item to the thread. If the thread could not be started, task attempts fail on
-    /// this node and are retried on other nodes.
+    /// Sends a work item to the thread. While the thread is down, task attempts fail on this node
+    /// and are retried on other nodes.
     pub(super) fn send(&self, command: Command) {
-        let Err(unsent) = self.commands.get_or_init(|| self.start()).send(command) else { return };
-        let id = match unsent.0 {
-            Command::Act(Action::Run(assignment)) => assignment.id,
-            Command::Act(Action::Fetch { reduce: id, .. } | Action::Stop(id)) => id,
-            _ => return,
-        };
-        self.queue.push(Request::Event(
-            id,
-            attempts::failed("the node's worker has stopped; see its log"),
-        ));
+        _ = self.commands.get_or_init(|| self.start()).send(command);
     }
 
     fn start(&self) -> mpsc::UnboundedSender<Command> {
         let (sender, commands) = mpsc::unbounded_channel();
-        let (events, mut reported) = mpsc::unbounded_channel();
-        let (setup, queue) = (self.setup.clone(), self.queue.clone());
-        spawn_local(async move {
-            while let Some(event) = reported.recv().await {
-                queue.push(event);
-            }
-        });
-        if let Err(error) = spawn_thread("jobs", || work(setup, commands, events)) {
-            tracing::error!(
-                ?error,
-                "cannot start the worker for jobs; fix the cause and restart the node"
-            );
-        }
+        let supervisor = restarts::supervise(self.setup.clone(), commands, self.queue.clone());
+        spawn_essential("jobs supervisor", supervisor);
         sender
     }
 }
@@ -107,7 +89,7 @@ async fn work(
     setup: Arc<Setup>,
     mut commands: mpsc::UnboundedReceiver<Command>,
     events: mpsc::UnboundedSender<Request>,
-) {
+) -> io::Result<()> {
     // On Linux, this lowers the priority of the calling thread only. The call fails if the node
     // already runs at an even lower priority.
     _ = rustix::process::setpriority_process(None, setup.config.task_nice.into());
@@ -135,4 +117,5 @@ async fn work(
             }
         }
     }
+    Ok(())
 }

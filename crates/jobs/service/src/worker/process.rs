@@ -55,6 +55,18 @@ pub(super) struct Process<'a> {
     is_log_saved: bool,
 }
 
+/// Removes a process from the tasks' total memory when dropped, also after a panic.
+struct RecordedMemory<'a> {
+    setup: &'a Setup,
+    pid: u32,
+}
+
+impl Drop for RecordedMemory<'_> {
+    fn drop(&mut self) {
+        self.setup.memory.forget(self.pid);
+    }
+}
+
 impl<'a> Process<'a> {
     pub(super) async fn run(
         setup: &'a Setup,
@@ -103,11 +115,12 @@ impl<'a> Process<'a> {
             log: VecDeque::new(),
             is_log_saved: true,
         };
+        let recorded = RecordedMemory { setup, pid };
         let ending = tokio::select! {
             ending = process.watch(stdout, &mut stderr, progress) => ending,
             () = stop.notified() => Some(Ending::Stopped),
         };
-        setup.memory.forget(pid);
+        drop(recorded);
         let status = end(&mut child).await?;
         _ = timeout(TICK, async { while process.read_log(&mut stderr).await {} }).await;
         let is_call_forbidden =

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use quorate_cli::process::kernel_pid;
 use quorate_management::roles::RestartCheck;
 use quorate_runtime::level::{CONTROLLER, USERS_AND_OBJECTS};
+use quorate_runtime::supervision::{HISTORY_VARIABLE, history_for_next_run};
+use quorate_server::Ended;
 use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
 
 use crate::serve::Source;
@@ -44,9 +46,10 @@ impl Restart {
         })
     }
 
-    /// Replaces this process with a new run of the same command. With `upgrades`, it runs the
-    /// program that is installed, and otherwise the one that is running. It returns only on failure.
-    pub(crate) fn execute(self, upgrades: bool) -> io::Error {
+    /// Replaces this process with a new run of the same command. At an operator's request, it runs
+    /// the program that is installed, and otherwise the one that is running. It returns only on
+    /// failure.
+    pub(crate) fn execute(self, ended: Ended, run: Duration) -> io::Error {
         // The new program would neither supervise nor reap the old one's children.
         let own = children();
         let mut own =
@@ -61,12 +64,15 @@ impl Restart {
             _ = waitpid(Some(child), WaitOptions::empty());
         }
         // The path keeps the process's name. The link works after an upgrade has replaced the file.
+        let upgrades = ended == Ended::ToRestart;
         let path = if upgrades { self.installed } else { std::env::current_exe().ok() };
         let path = path.filter(|path| path.exists());
         let mut arguments = std::env::args_os();
         Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()))
             .arg0(arguments.next().unwrap_or_default())
             .args(arguments)
+            .env_remove(HISTORY_VARIABLE)
+            .envs((ended == Ended::Failed).then(|| (HISTORY_VARIABLE, history_for_next_run(run))))
             .exec()
     }
 }

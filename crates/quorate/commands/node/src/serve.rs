@@ -3,11 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_contracts::{ClusterId, NodeId};
+use quorate_runtime::supervision::{continue_after_restart, install_panic_hook};
 use quorate_server::{
     ConfigError, DataDir, Ended, ServeConfig, ServeError, Stop, ZooCfg, absolute, raise_open_files,
 };
@@ -110,13 +112,16 @@ impl Serve {
         }
         let span = tracing::info_span!("node", n = config.node);
         let _entered = span.enter();
+        install_panic_hook(|_| false);
+        continue_after_restart();
+        let began = Instant::now();
         let (restart, is_signalled) = (Restart::prepare(), Arc::new(AtomicBool::new(false)));
         let ended =
             quorate_server::serve(&config, restart.check(source), stop(parent, &is_signalled));
         let ended = ended.map_err(|error| explain(&config, error))?;
         if ended != Ended::Stopped && !is_signalled.load(Ordering::Relaxed) {
             let what = format!("restart node {}", config.node);
-            let error = restart.execute(ended == Ended::ToRestart);
+            let error = restart.execute(ended, began.elapsed());
             return Err(Failure::new(Kind::Data, what, error, "start it again"));
         }
         Ok(Done::Yes)

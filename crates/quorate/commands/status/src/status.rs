@@ -4,6 +4,7 @@ mod budgets;
 mod chain;
 mod digests;
 mod expiries;
+mod failures;
 mod files;
 pub(crate) mod guests;
 pub(crate) mod tables;

@@ -17,6 +17,7 @@ use http_body::Frame;
 use quorate_management::calls::ClusterQuery;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
+use quorate_runtime::tasks::keep_running;
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -51,7 +52,8 @@ impl Broadcaster {
         let (latest, opened) = (watch::Sender::default(), Notify::new());
         let broadcaster =
             Arc::new(Self { latest, cluster: Mutex::new(ClusterState::new(by)), opened });
-        tokio::spawn(broadcaster.clone().run(admin));
+        let own = broadcaster.clone();
+        keep_running("dashboard updates", move || own.clone().run(admin.clone()));
         broadcaster
     }
 

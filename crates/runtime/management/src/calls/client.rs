@@ -17,6 +17,7 @@ use quorate_runtime::groups::Inbox;
 use quorate_runtime::members::KnownMembers;
 use quorate_runtime::membership::AskAddress;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
+use quorate_runtime::supervision;
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::Certificates;
 use quorate_runtime::users::UserWatch;
@@ -100,7 +101,8 @@ impl MemberClient {
         let expiries = self.announced_expiries();
         let is_level_held = Level::stored(&self.members.records()).is_held;
         let certificates = self.certificates.status();
-        Some(NodeStatus { certificates, expiries, is_level_held, ..status })
+        let (failures, panics) = (supervision::failures(), supervision::panic_count());
+        Some(NodeStatus { certificates, expiries, is_level_held, failures, panics, ..status })
     }
 
     /// Fetches every member's status in parallel. It leaves out the workers.

@@ -15,7 +15,7 @@ use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::query::{Query, Watched, is_of_one_node, merge};
 use quorate_runtime::status::{NodeStatus, Stats};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{keep_running, spawn_local};
 use serde_json::{Value, json};
 
 use super::client::STATUS_TIMEOUT;
@@ -135,7 +135,8 @@ impl Reporter {
             measured: Cell::default(),
             workers: RefCell::default(),
         }));
-        spawn_local(reporter.clone().sample());
+        let sampling = reporter.clone();
+        keep_running("dashboard sampling", move || sampling.clone().sample());
         reporter
     }
 

@@ -44,7 +44,7 @@ use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::ADMIN;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::records::{ClusterRecords, RecordError, Records};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::keep_running;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -181,8 +181,10 @@ impl Enrolment {
             folder: TlsFolder(folder.to_owned()),
             files: AddressFiles::of(config)?,
         });
-        spawn_local(enrolment.clone().keep_renewed());
-        spawn_local(enrolment.clone().keep_host_folder());
+        let own = enrolment.clone();
+        keep_running("certificate renewal", move || own.clone().keep_renewed());
+        let own = enrolment.clone();
+        keep_running("host folder", move || own.clone().keep_host_folder());
         Some(enrolment)
     }
 

@@ -11,7 +11,7 @@ use quorate_runtime::members::Links;
 use quorate_runtime::membership::MembershipHandle;
 use quorate_runtime::records::RecordError::{Refused, Unknown};
 use quorate_runtime::records::{QUEUE_MAX, Reply, Request, Requests};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{spawn_essential, spawn_local};
 use tokio::sync::Semaphore;
 
 use crate::authority::Authority;
@@ -37,7 +37,7 @@ impl Keeper {
     pub(crate) fn start(self, mut requests: Requests) -> Handler {
         let keeper = Rc::new(self);
         let (own, slots) = (keeper.clone(), std::sync::Arc::new(Semaphore::new(QUEUE_MAX)));
-        spawn_local(async move {
+        spawn_essential("record edits", async move {
             while let (Ok(slot), Some((request, answer))) =
                 (slots.clone().acquire_owned().await, requests.recv().await)
             {

@@ -32,7 +32,7 @@ use quorate_runtime::level::ClusterLevel;
 use quorate_runtime::members::{Links, Moves};
 use quorate_runtime::membership::{Goal, MembershipHandle};
 use quorate_runtime::service::Services;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::keep_running;
 use serde::Serialize;
 
 use crate::calls::{CallResult, Handler, MemberClient, MemberRequest};
@@ -111,7 +111,8 @@ impl Roles {
             holds_level: Cell::new(config.data_dir.join(HOLD_FILE).exists()),
         });
         if !roles.is_worker {
-            spawn_local(roles.clone().run());
+            let leading = roles.clone();
+            keep_running("controller", move || leading.clone().run());
         }
         roles
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_controller::{RunId, restarts};
 use quorate_runtime::net::TRANSFERS;
-use quorate_runtime::tasks::{spawn_blocking, spawn_local};
+use quorate_runtime::tasks::{spawn_blocking, spawn_essential};
 use tokio::sync::Notify;
 
 use super::Roles;
@@ -49,7 +49,7 @@ impl Restarter {
         }
         tracing::info!("restarting at an operator's request");
         let notify = self.notify.clone();
-        spawn_local(async move {
+        spawn_essential("restart timer", async move {
             tokio::time::sleep(DELAY).await;
             notify.notify_one();
         });

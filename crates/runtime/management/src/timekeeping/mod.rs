@@ -20,7 +20,7 @@ use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::{KnownMembers, Link, LinkEvent, Links};
 use quorate_runtime::os::{boot_clock, cluster_time, random_u64, read_clocks, set_cluster_time};
 use quorate_runtime::status::{ClockStatus, NodeStatus};
-use quorate_runtime::tasks::{spawn_blocking, spawn_local};
+use quorate_runtime::tasks::{spawn_blocking, spawn_essential, spawn_local};
 use thiserror::Error;
 use tokio::sync::Mutex;
 
@@ -149,7 +149,7 @@ impl Timekeeping {
             }
         });
         let (level, inbox) = (clock.level.clone(), inbox.clone());
-        spawn_local(async move {
+        spawn_essential("start of cluster time", async move {
             level.reached(SAFEGUARDS).await;
             inbox.push(Incoming::Requests(CLOCK));
         });

@@ -13,7 +13,7 @@ use quorate_runtime::level::{ClusterLevel, USERS_AND_OBJECTS, WORKERS};
 use quorate_runtime::members::{Connection, KnownMembers, Links};
 use quorate_runtime::membership::MembershipHandle;
 use quorate_runtime::net::Channel;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{keep_running, spawn_essential, spawn_local};
 use tokio::sync::Notify;
 
 use super::Control;
@@ -60,9 +60,11 @@ impl Admission {
         let (waiting, admitted, has_waiting) = Default::default();
         let admission =
             Rc::new(Self { known, links, level, membership, waiting, admitted, has_waiting });
-        spawn_local(admission.clone().register_waiting());
-        spawn_local(admission.clone().follow_table());
-        spawn_local(admission.clone().follow_records());
+        let own = admission.clone();
+        keep_running("worker registration", move || own.clone().register_waiting());
+        spawn_essential("worker admission", admission.clone().follow_table());
+        let own = admission.clone();
+        keep_running("workers' records", move || own.clone().follow_records());
         admission
     }
 

@@ -9,7 +9,7 @@ use quorate_roster::{GroupRow, Placement, Registration, RosterVersion, TableEdit
 use quorate_runtime::level::{ClusterLevel, WORKERS};
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::membership::MembershipHandle;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use tokio::sync::watch;
 
 const RETRY: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ pub(crate) fn with_published(
         registration
     };
     let (sender, receiver) = watch::channel(complete(&published.borrow_and_update()));
-    spawn_local(async move {
+    spawn_essential("published addresses", async move {
         while published.changed().await.is_ok() {
             sender.send_replace(complete(&published.borrow_and_update()));
         }

@@ -12,7 +12,7 @@ use quorate_contracts::{NodeId, Random, WireFormat};
 use quorate_roster::{Placement, Registration, Roster, RosterVersion};
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::members::{Connection, Connector, KnownMembers, Links, Rejection};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -51,7 +51,7 @@ impl Uplinks {
             }
             for voter in voters {
                 let dial = uplinks.clone().keep_dialling(voter.clone());
-                dialled.entry(voter).or_insert_with(|| spawn_local(dial));
+                dialled.entry(voter).or_insert_with(|| spawn_essential("link to a voter", dial));
             }
             if changes.changed().await.is_err() {
                 return;

@@ -1,6 +1,7 @@
 //! Looks up access keys, among the cluster's users and in a file.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::config::ConfigError;
@@ -16,14 +17,15 @@ fn check_bucket(name: &str) -> Result<(), String> {
     if is_bucket_name(name) { Ok(()) } else { Err("the scope must be a bucket's name".into()) }
 }
 
+#[derive(Clone)]
 pub(crate) struct Keyring {
     users: UserWatch,
-    file: Option<CredentialFile>,
+    file: Option<Arc<CredentialFile>>,
 }
 
 impl Keyring {
     pub(crate) fn open(file: Option<PathBuf>, users: UserWatch) -> Result<Self, ConfigError> {
-        Ok(Self { users, file: file.as_deref().map(read_keys).transpose()? })
+        Ok(Self { users, file: file.as_deref().map(read_keys).transpose()?.map(Arc::new) })
     }
 
     pub(super) fn get(&self, id: &str) -> Option<AccessKey> {

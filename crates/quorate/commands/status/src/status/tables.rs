@@ -46,6 +46,7 @@ pub(super) fn in_detail(rows: &[Row], all: All, colours: bool) -> String {
         let more = remarks.split_off(REMARKS_MAX - 1).len();
         remarks.push(format!("and {more} more warnings; --workers shows them all"));
     }
+    remarks.extend(super::failures::advice(rows));
     remarks.extend(super::expiries::advice(rows));
     remarks.extend(held_level(rows));
     if !failing.is_empty() || !remarks.is_empty() {
@@ -203,6 +204,7 @@ pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     }
     let members = rows.iter().filter(|row| !row.removed).filter_map(|row| row.status.as_ref());
     remarks.extend(members.filter(|status| status.serves_all()).filter_map(leaderless));
+    remarks.extend(super::failures::remarks(rows));
     remarks.extend(alarms(answers));
     remarks.extend(chain::remarks(rows));
     remarks.extend(files::remarks(rows));
