@@ -11,7 +11,7 @@ use crate::joining::settling;
 use crate::operation::{self, Operation};
 use crate::replacer::{Replacer, has_vacancy};
 use crate::restarts::Pacer;
-use crate::{Policy, RunId, Survey, View, hosts, levels};
+use crate::{Policy, RunId, Survey, View, hosts, levels, skips};
 
 /// A change to propose.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,6 +82,7 @@ impl Controller {
             || levels::may_rise(view, self.build_level)
             || Operation::current(view).is_some()
             || settling::has_work(view)
+            || skips::has_work(view)
             || hosts::remove_former(view).is_some()
     }
 
@@ -101,6 +102,7 @@ impl Controller {
         decisions.extend(levels::raised(survey).map(|new| {
             decision(new.store(view), &format!("raised the cluster's level to {}", new.level))
         }));
+        decisions.extend(skips::next(survey));
         let operation = Operation::current(view);
         let role_change = self.change_roles(now, policy, survey, operation.is_some());
         decisions

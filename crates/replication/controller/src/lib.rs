@@ -26,6 +26,7 @@
 //! | `addresses` | a node's change of address or names |
 //! | `rotation` | when the former certificate authority can be retired |
 //! | `levels` | when the cluster takes up a new build's formats |
+//! | `skips` | whether a Raft group may skip an entry that no replica can apply |
 //! | `hosts` | the administrator that each voter keeps for its host |
 //! | `stored` | nothing: it reads and writes records |
 
@@ -41,10 +42,11 @@ mod replacer;
 pub mod restarts;
 pub mod rotation;
 mod silence;
+pub mod skips;
 pub mod stored;
 mod survey;
 
 pub use controller::{Controller, Decision, Step};
 pub use replacer::Policy;
 pub use silence::Silences;
-pub use survey::{Refusal, Report, RosterReport, RunId, Sickness, Survey, View};
+pub use survey::{Refusal, ReplicaReport, Report, RosterReport, RunId, Sickness, Survey, View};

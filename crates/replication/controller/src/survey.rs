@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{ClusterId, NodeId, wire_format};
+use bytes::Bytes;
+use quorate_contracts::{
+    ClusterId, EntryId, GroupId, LogIndex, Malformed, NodeId, WireFormat, wire_format,
+};
 use quorate_roster::{Change, Edit, Placement, RecordEdit, Records, RosterVersion};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -65,6 +68,25 @@ pub enum Sickness {
     Damaged,
     #[error("does not serve yet")]
     NotServing,
+    #[error("has a replica that has failed or stalled")]
+    ReplicaFailed,
+}
+
+/// What a member says about its replica of a Raft group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReplicaReport {
+    /// The last entry that its state includes.
+    pub applied: LogIndex,
+    /// The entry that it cannot apply, if it is stuck or parked.
+    pub stuck_at: Option<EntryId>,
+    /// Whether it has stored a skip of that entry, as of the report's version of the records.
+    pub has_promised: bool,
+}
+
+impl ReplicaReport {
+    pub(crate) fn has_applied(&self, entry: EntryId) -> bool {
+        self.applied >= entry.index
+    }
 }
 
 /// What a node says about itself.
@@ -90,6 +112,29 @@ pub struct Report {
     pub sickness: Option<Sickness>,
     /// Data that lacks replicas, as far as the node knows, in words for an operator.
     pub shortfall: Option<String>,
+    /// Its replicas. Only [`Self::to_full_bytes`] encodes them, because builds of level 6 refuse
+    /// trailing bytes.
+    pub replicas: BTreeMap<GroupId, ReplicaReport>,
+}
+
+impl Report {
+    /// The report with only what a build of level 6 can decode.
+    #[must_use]
+    pub fn for_level_6(self) -> Self {
+        let known = |it| if it == Sickness::ReplicaFailed { Sickness::NotServing } else { it };
+        Self { sickness: self.sickness.map(known), replicas: BTreeMap::new(), ..self }
+    }
+
+    /// Encodes the report with its replicas.
+    pub fn to_full_bytes(&self) -> Bytes {
+        (self.clone(), self.replicas.clone()).to_bytes()
+    }
+
+    /// Decodes what [`Self::to_full_bytes`] has encoded.
+    pub fn from_full_bytes(bytes: &Bytes) -> Result<Self, Malformed> {
+        let (report, replicas) = <(Self, _)>::from_bytes(bytes)?;
+        Ok(Self { replicas, ..report })
+    }
 }
 
 /// A view, and the reports that its node has just gathered.
@@ -146,7 +191,10 @@ wire_format!(enum Sickness {
     3 => DiskFull,
     4 => Damaged,
     5 => NotServing,
+    6 => ReplicaFailed,
 });
+wire_format!(struct ReplicaReport { applied, stuck_at, has_promised });
 wire_format!(struct Report {
-    run, build_level, holds_level, roster, records, hears, leaderships, issuer, sickness, shortfall,
+    run, build_level, holds_level, roster, records, hears, leaderships, issuer, sickness, shortfall;
+    replicas
 });

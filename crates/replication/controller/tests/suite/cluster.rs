@@ -13,7 +13,7 @@ use quorate_roster::{
     RegistrarRequest, Registration, Registry, Roster, TableEdit, Ticket,
 };
 
-pub(crate) const LEVEL: u32 = 6;
+pub(crate) const LEVEL: u32 = 7;
 pub(crate) const DELAY_MS: u64 = 60_000;
 
 pub(crate) type Setup = fn(&mut Cluster);

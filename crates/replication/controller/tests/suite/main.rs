@@ -5,3 +5,4 @@ mod joining;
 mod operations;
 mod records;
 mod replacing;
+mod skips;

@@ -255,6 +255,7 @@ impl Site {
             issuer: host.certificate.trust.issuer(),
             sickness,
             shortfall: (self.now() < host.repairs_until).then(|| "chunks lack replicas".into()),
+            ..Report::default()
         })
     }
 
