@@ -75,6 +75,20 @@ impl Deadlines {
                 later => self.set(slot, later),
             }
         }
+        debug_assert!(self.has_timely_alarms(now), "Timely alarms: at {now:?}, {self:?}");
+    }
+
+    /// Whether each deadline has an alarm in the queue that fires after `now`, and not too late.
+    fn has_timely_alarms(&self, now: Time) -> bool {
+        let mut is_covered = vec![false; self.groups.len()];
+        for Reverse((at, slot)) in &self.queue {
+            let Deadline { wanted, alarm } = self.groups[*slot];
+            is_covered[*slot] |= alarm == Some(*at) && now < *at && alarm <= wanted;
+        }
+        self.groups
+            .iter()
+            .zip(is_covered)
+            .all(|(group, is_covered)| is_covered || group.wanted.is_none())
     }
 }
 

@@ -79,6 +79,12 @@ impl Detector {
         self.record_delay(now.since(due));
         let step = self.timeout().saturating_sub(silence).min(self.interval / 2);
         self.check = (!step.is_zero()).then_some((now + step, silence + step));
+        let silent_for = now.since(self.heard_at);
+        assert!(
+            self.check.is_some() || silent_for >= self.timeout(),
+            "No early suspicion: a silence of {silent_for:?} must reach the timeout of {:?}",
+            self.timeout()
+        );
         self.check.is_none()
     }
 }

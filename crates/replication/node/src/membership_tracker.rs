@@ -134,7 +134,20 @@ impl MembershipTracker {
             self.announced = self.roster.version;
             due.tell = true;
         }
+        self.check();
         due
+    }
+
+    fn check(&self) {
+        let (announced, version) = (self.announced, self.roster.version);
+        assert!(
+            announced <= version,
+            "Newest roster: {version:?} must not be older than the announced {announced:?}"
+        );
+        assert!(
+            self.convergence == Convergence::Complete || self.look_at.is_some(),
+            "Resumed changes: the change to {version:?} must have a next check"
+        );
     }
 }
 

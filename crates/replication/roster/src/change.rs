@@ -285,6 +285,33 @@ impl Registry {
         (self.roster, self.last) = (Some(roster.clone()), Some((command.by, command.nonce)));
         Ok(roster)
     }
+
+    /// Asserts the invariants of the state and of one step. The cost grows with the cluster.
+    fn check_change(&self, before: &Self, is_accepted: bool) {
+        let is_same = (&self.roster, &self.table, &self.records, &self.initial_members)
+            == (&before.roster, &before.table, &before.records, &before.initial_members);
+        assert!(is_accepted || is_same, "Atomic changes: a refused change must have no effect");
+        self.table.check_change(&before.table);
+        let Some(new @ Roster { version, members }) = &self.roster else { return };
+        assert!(
+            is_valid(members),
+            "Valid roster: {members:?} must have a voter and distinct addresses"
+        );
+        if let Some(old) = &before.roster {
+            let has_same_roles = (old.voters(), old.observers()) == (new.voters(), new.observers());
+            assert!(
+                *version > old.version || (*version == old.version && has_same_roles),
+                "Versioned roster: {members:?} must have a version above {:?}",
+                old.version
+            );
+        }
+        if let Some(promotion) = self.table.promotion {
+            assert!(
+                members.get(&promotion.candidate).is_some_and(|it| !it.votes),
+                "Learners first: the candidate of {promotion:?} must be a learner in {members:?}"
+            );
+        }
+    }
 }
 
 /// Applies an edit, or returns `None` if the result is invalid.
@@ -318,7 +345,11 @@ impl StateMachine for Registry {
     fn apply(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Roster>) -> Self::Outcome {
         let command = Command::decode(&mut WireReader::from_slice(command))
             .unwrap_or_else(|error| panic!("entry {at} is no change of members: {error}"));
+        let before = cfg!(debug_assertions).then(|| self.clone());
         let outcome = self.change(at, command);
+        if let Some(before) = before {
+            self.check_change(&before, outcome.is_ok());
+        }
         events.extend(outcome.as_ref().ok().cloned());
         outcome
     }

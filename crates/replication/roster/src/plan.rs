@@ -90,12 +90,40 @@ pub struct View<'a> {
 pub fn next_act(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
     let View { now, wanted, .. } = view;
     let act = step_towards(view, has_caught_up);
+    if let Some(act) = &act {
+        check_step(view, act);
+    }
     // If the group is hibernating, wake it by requesting the final membership ahead of time.
     let wake = view.asleep && view.may_part && convergence(now, wanted) != Convergence::Complete;
     let all = || {
         LeaderAction::Change(GroupMembers { voters: wanted.voters(), learners: wanted.observers() })
     };
     act.or_else(|| wake.then(all))
+}
+
+/// Asserts the order of the steps that the module describes.
+fn check_step(View { leader, now, wanted, may_part, .. }: View<'_>, act: &LeaderAction) {
+    match act {
+        LeaderAction::HandOver(to) => assert!(
+            now.voters.contains(to) && wanted.voters().contains(to),
+            "Staying leader: {to} must be a voter that stays"
+        ),
+        LeaderAction::Change(next) => {
+            let (before, after) = (&now.voters | &now.learners, &next.voters | &next.learners);
+            assert!(
+                next.voters.is_subset(&before),
+                "Learners first: {now:?} must not become {next:?}"
+            );
+            assert!(
+                may_part || before.is_subset(&after),
+                "System group last: {next:?} must keep {now:?}"
+            );
+            assert!(
+                next.voters.contains(&leader) || !now.voters.contains(&leader),
+                "Staying leader: {leader} must hand over before {next:?}"
+            );
+        }
+    }
 }
 
 fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {

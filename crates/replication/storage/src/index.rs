@@ -111,6 +111,31 @@ impl GroupIndex {
         }
     }
 
+    /// Asserts the invariants that hold outside of recovery.
+    pub(crate) fn check(&self, group: GroupId) {
+        let Self { base, anchor, last, .. } = self;
+        assert!(
+            base.index == anchor.index && anchor.index <= last.index,
+            "Whole index: {group} must be indexed from {base} to {last}, and is from {anchor}"
+        );
+        let first = (anchor.index < last.index).then(|| anchor.index.next());
+        assert!(
+            self.term_starts.first().map(|start| start.index) == first,
+            "Whole index: the terms {:?} of {group} must cover {anchor}..{last}",
+            self.term_starts
+        );
+        debug_assert!(self.is_sorted(), "Sorted index: {group} has {self:?}");
+    }
+
+    /// Whether the terms and the runs ascend without overlap, and end within the log.
+    fn is_sorted(&self) -> bool {
+        let starts = self.term_starts.iter().map(|start| (start.index, start.index));
+        let runs = self.runs.iter().map(|(first, (last, _))| (*first, *last));
+        let end = (self.last.index.next(), self.last.index.next());
+        starts.chain([end]).is_sorted_by(|a, b| a.1 < b.0)
+            && runs.chain([end]).is_sorted_by(|a, b| a.0 <= a.1 && a.1 < b.0)
+    }
+
     /// Applies a record's mark, hard state and loss marker, but not its entries.
     pub(crate) fn take_state(&mut self, record: &GroupRecord) {
         self.mark = self.mark.max(record.mark);

@@ -238,6 +238,7 @@ impl<D: Disk> Storage<D> {
         snapshots: Snapshots,
         damage: Vec<Damage>,
     ) -> Self {
+        groups.iter().for_each(|(group, index)| index.check(*group));
         let mut storage = Self {
             disk,
             identity,
@@ -456,6 +457,12 @@ impl<D: Disk> Storage<D> {
     /// are written first.
     fn write_batch(&mut self, header: Option<Bytes>, states: Vec<GroupRecord>) {
         let begins_segment = header.is_some();
+        assert!(
+            !begins_segment || states.len() == self.groups.len(),
+            "Self-contained segments: segment {} must start with the states of all {} groups",
+            self.segment,
+            self.groups.len()
+        );
         let head = header.unwrap_or_default();
         // More records may have been queued since this segment was chosen. Write only as many as
         // fit in the segment, because the disk may be full.
@@ -482,6 +489,7 @@ impl<D: Disk> Storage<D> {
             let index = self.groups.entry(group).or_default();
             let record = index.describe(group, mark, record);
             index.take(&record, location);
+            index.check(group);
             marks.insert(group, mark);
             self.counters.records += 1;
             self.counters.entries += record.entries.len() as u64;
@@ -508,14 +516,36 @@ impl<D: Disk> Storage<D> {
 
     /// Writes and syncs data in the current segment.
     pub(crate) fn write_at(&mut self, offset: u64, data: Bytes) -> Ticket {
+        let end = offset + data.len() as u64;
+        self.check_writable();
+        assert!(
+            end <= self.segment_bytes,
+            "Preallocated space: a write up to byte {end} must fit in a segment of {} bytes",
+            self.segment_bytes
+        );
+        assert!(
+            offset >= self.offset && offset.is_multiple_of(BLOCK),
+            "Append-only log: a write at byte {offset} must be aligned, and not before byte {}",
+            self.offset
+        );
         self.counters.syncs += 1;
-        self.written = self.written.max(offset + data.len() as u64);
+        self.written = self.written.max(end);
         self.submit(Operation::Write {
             name: segment::name(self.segment),
             offset,
             data,
             sync: true,
         })
+    }
+
+    /// Asserts that the previous batch is durable, which the next header or mark will claim.
+    fn check_writable(&self) {
+        assert!(!self.failed, "No retries: the log must not be written after a disk failure");
+        assert!(
+            matches!(self.writing, Writing::Nothing),
+            "One batch at a time: the next write must wait for {:?}",
+            self.writing
+        );
     }
 
     /// Rotates to the next segment if it is ready.
@@ -543,6 +573,7 @@ impl<D: Disk> Storage<D> {
 
     /// Renames a file so that it becomes the next segment.
     fn name_segment(&mut self, from: String, bytes: u64) {
+        self.check_writable();
         let to = segment::name(self.segment + 1);
         let ticket = self.submit(Operation::Rename { from, to });
         self.next_segment = NextSegment::Missing;
@@ -606,7 +637,12 @@ impl<D: Disk> Storage<D> {
     /// durable by now. If a crash leaves their files behind, the header tells recovery to ignore
     /// them.
     fn let_old_segments_go(&mut self) {
-        let unneeded = self.held.remove_before(self.oldest_segment_needed);
+        let oldest = self.oldest_segment_needed;
+        debug_assert!(
+            self.groups.values().filter_map(GroupIndex::oldest_segment).all(|it| it >= oldest),
+            "Needed segments: no group may have entries before segment {oldest}"
+        );
+        let unneeded = self.held.remove_before(oldest);
         if !unneeded.is_empty() {
             unneeded.into_iter().for_each(|spare| self.put_away(spare));
             self.space.try_again_soon(self.now);

@@ -29,6 +29,17 @@ impl Table {
         TableUpdate { since, changes }
     }
 
+    /// Asserts that a worker's copy of `before` becomes this table through an update.
+    pub(crate) fn check_change(&self, before: &Self) {
+        let copy = before.updated(self.since(before.version));
+        assert!(
+            copy.as_ref().unwrap_or(before) == self,
+            "Versioned table: the update to {} must hold every change since {}",
+            self.version,
+            before.version
+        );
+    }
+
     /// Returns the table after an update, or `None` if the update is old or leaves a gap.
     pub fn updated(&self, TableUpdate { since, mut changes }: TableUpdate) -> Option<Self> {
         if since > self.version || changes.version <= self.version {

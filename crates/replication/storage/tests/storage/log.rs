@@ -45,6 +45,22 @@ fn entries_and_votes_survive_a_restart() {
     assert_eq!((groups[&G2].hard_state.term, groups[&G2].last), (Term(7), id(0, 0)));
 }
 
+/// RAFT-15: one record can truncate a group's log to its base and append the same entries again.
+#[test]
+fn a_log_can_be_rewritten_from_its_base() {
+    let mut bench = Bench::new(SMALL);
+    bench.write(G1, 1, append(1..=4, 1));
+    bench.write(G1, 2, append(5..=6, 2));
+    snapshot(&mut bench, G1, id(2, 1), &["state"]);
+    bench.write(G1, 3, Record { base: Some(id(2, 1)), ..Record::default() });
+    let mut rewrite = replace(3..=4, 1);
+    rewrite.entries.extend(append(5..=6, 2).entries);
+    bench.write(G1, 4, rewrite);
+    let (_, groups) = bench.reopen(SMALL).expect("it opens");
+    assert_eq!(shape(&groups[&G1]), "3@1 4@1 5@2 6@2");
+    assert_eq!(groups[&G1].term_starts, [id(3, 1), id(5, 2)]);
+}
+
 /// RAFT-16: wherever the last write is torn, recovery finds all earlier records and either all or none of the last one.
 /// The log remains writable.
 #[test]
