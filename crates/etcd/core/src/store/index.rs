@@ -15,12 +15,9 @@ use super::separator::{self, Separator};
 use super::versions::{VersionId, Versions};
 use crate::{KeyRange, RangeEnd};
 
-const LEAF_MAX: usize = 128;
-const CHILDREN_MAX: usize = 64;
-
-/// The newest version of every key.
+/// The newest version of every key. Only tests choose other sizes for the nodes.
 #[derive(Debug)]
-pub(crate) struct Index {
+pub(crate) struct Index<const LEAF_MAX: usize = 128, const CHILDREN_MAX: usize = 64> {
     root: Node,
 }
 
@@ -53,13 +50,13 @@ pub(crate) struct Walk<'a> {
     pub(crate) live_only: bool,
 }
 
-impl Default for Index {
+impl<const LEAF_MAX: usize, const CHILDREN_MAX: usize> Default for Index<LEAF_MAX, CHILDREN_MAX> {
     fn default() -> Self {
         Self { root: Node::Leaf(Leaf::default()) }
     }
 }
 
-impl Index {
+impl<const LEAF_MAX: usize, const CHILDREN_MAX: usize> Index<LEAF_MAX, CHILDREN_MAX> {
     /// Bulk-loads an index on restart. `newest` must contain the latest version of each key, in key
     /// order.
     pub(crate) fn build(versions: &Versions, newest: &[VersionId]) -> Self {
@@ -70,7 +67,7 @@ impl Index {
         };
         let mut level: Vec<Child> = newest.chunks(LEAF_MAX * 3 / 4).map(leaf).collect();
         while level.len() > 1 {
-            level = parents(level);
+            level = parents::<CHILDREN_MAX>(level);
         }
         Self { root: level.pop().map_or(Node::Leaf(Leaf::default()), |root| root.node) }
     }
@@ -102,7 +99,8 @@ impl Index {
 
     /// Makes `id` the latest version of its key and returns the previous one.
     pub(crate) fn set(&mut self, versions: &Versions, id: VersionId) -> Option<VersionId> {
-        let (replaced, split) = self.root.set(versions, versions.key(id), id);
+        let (replaced, split) =
+            self.root.set::<LEAF_MAX, CHILDREN_MAX>(versions, versions.key(id), id);
         if let Some(right) = split {
             let left = std::mem::replace(&mut self.root, Node::Inner(Vec::with_capacity(2)));
             let left = Child { from: Separator::default(), live: left.live(), node: left };
@@ -113,7 +111,7 @@ impl Index {
 
     /// Removes a key.
     pub(crate) fn remove(&mut self, versions: &Versions, key: &[u8]) -> Option<VersionId> {
-        let removed = self.root.remove(versions, key);
+        let removed = self.root.remove::<LEAF_MAX, CHILDREN_MAX>(versions, key);
         while let Node::Inner(children) = &mut self.root {
             match children.len() {
                 0 => self.root = Node::Leaf(Leaf::default()),
@@ -179,7 +177,7 @@ impl Node {
 
     /// Inserts a version. Returns the version that it replaced, if any. If the node had to be
     /// split, also returns the new right node.
-    fn set(
+    fn set<const LEAF_MAX: usize, const CHILDREN_MAX: usize>(
         &mut self,
         versions: &Versions,
         key: &[u8],
@@ -188,27 +186,34 @@ impl Node {
         match self {
             Self::Leaf(leaf) => match leaf.get_mut(versions, key) {
                 Some(newest) => (Some(std::mem::replace(newest, id)), None),
-                None => (None, insert_in_leaf(leaf, key, id, versions)),
+                None => (None, insert_in_leaf::<LEAF_MAX>(leaf, key, id, versions)),
             },
             Self::Inner(children) => {
                 let at = child_of(children, key);
                 let child = &mut children[at];
-                let (replaced, split) = child.node.set(versions, key, id);
+                let (replaced, split) = child.node.set::<LEAF_MAX, CHILDREN_MAX>(versions, key, id);
                 child.live += u64::from(id.is_live());
                 child.live -= u64::from(replaced.is_some_and(VersionId::is_live));
-                (replaced, split.and_then(|right| insert_child(children, at, right)))
+                (
+                    replaced,
+                    split.and_then(|right| insert_child::<CHILDREN_MAX>(children, at, right)),
+                )
             }
         }
     }
 
-    fn remove(&mut self, versions: &Versions, key: &[u8]) -> Option<VersionId> {
+    fn remove<const LEAF_MAX: usize, const CHILDREN_MAX: usize>(
+        &mut self,
+        versions: &Versions,
+        key: &[u8],
+    ) -> Option<VersionId> {
         match self {
             Self::Leaf(leaf) => leaf.find(versions, key).map(|at| leaf.remove(at)),
             Self::Inner(children) => {
                 let at = child_of(children, key);
-                let removed = children[at].node.remove(versions, key)?;
+                let removed = children[at].node.remove::<LEAF_MAX, CHILDREN_MAX>(versions, key)?;
                 children[at].live -= u64::from(removed.is_live());
-                tidy_up(children, at);
+                tidy_up::<LEAF_MAX, CHILDREN_MAX>(children, at);
                 Some(removed)
             }
         }
@@ -254,7 +259,7 @@ impl Node {
 }
 
 /// Builds the parent nodes for one level of the tree during a bulk load.
-fn parents(children: Vec<Child>) -> Vec<Child> {
+fn parents<const CHILDREN_MAX: usize>(children: Vec<Child>) -> Vec<Child> {
     let mut children = children.into_iter();
     let mut parents = Vec::new();
     while let Some(first) = children.next() {
@@ -295,7 +300,7 @@ fn split_point(len: usize, at: usize) -> usize {
     if at == len { len } else { len / 2 }
 }
 
-fn insert_in_leaf(
+fn insert_in_leaf<const LEAF_MAX: usize>(
     leaf: &mut Leaf,
     key: &[u8],
     id: VersionId,
@@ -322,7 +327,11 @@ fn insert_in_leaf(
 
 /// Inserts the new right sibling after the child at index `at` has been split. If this node must
 /// also be split, returns its right half.
-fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Child> {
+fn insert_child<const CHILDREN_MAX: usize>(
+    children: &mut Vec<Child>,
+    at: usize,
+    child: Child,
+) -> Option<Child> {
     children[at].live -= child.live;
     if children.len() < CHILDREN_MAX {
         children.insert(at + 1, child);
@@ -343,7 +352,7 @@ fn insert_child(children: &mut Vec<Child>, at: usize, child: Child) -> Option<Ch
 
 /// Rebalances the tree after a key was removed from the child at index `at`. An empty child is
 /// deleted, and a small one is merged with a neighbour.
-fn tidy_up(children: &mut Vec<Child>, at: usize) {
+fn tidy_up<const LEAF_MAX: usize, const CHILDREN_MAX: usize>(children: &mut Vec<Child>, at: usize) {
     if children[at].node.len() == 0 {
         children.remove(at);
         return;
@@ -371,6 +380,9 @@ fn tidy_up(children: &mut Vec<Child>, at: usize) {
 }
 
 #[cfg(test)]
+mod tiny_nodes;
+
+#[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
@@ -382,15 +394,19 @@ mod tests {
 
     /// An index paired with a `BTreeMap` that serves as the reference model.
     #[derive(Default)]
-    struct Pair {
-        versions: Versions,
-        index: Index,
-        map: BTreeMap<Vec<u8>, VersionId>,
+    pub(super) struct PairOf<const L: usize, const C: usize> {
+        pub(super) versions: Versions,
+        pub(super) index: Index<L, C>,
+        pub(super) map: BTreeMap<Vec<u8>, VersionId>,
         revision: i64,
     }
 
-    impl Pair {
-        fn set(&mut self, key: &[u8], live: bool) {
+    const LEAF_MAX: usize = 128;
+    const CHILDREN_MAX: usize = 64;
+    type Pair = PairOf<LEAF_MAX, CHILDREN_MAX>;
+
+    impl<const L: usize, const C: usize> PairOf<L, C> {
+        pub(super) fn set(&mut self, key: &[u8], live: bool) {
             self.revision += 1;
             let at = Position { revision: Revision(self.revision), sub: 0 };
             let version = u64::from(live);
@@ -408,13 +424,13 @@ mod tests {
             replaced.into_iter().for_each(|old| self.versions.drop_version(old));
         }
 
-        fn remove(&mut self, key: &[u8]) {
+        pub(super) fn remove(&mut self, key: &[u8]) {
             let removed = self.index.remove(&self.versions, key);
             assert_eq!(removed, self.map.remove(key));
             removed.into_iter().for_each(|old| self.versions.drop_version(old));
         }
 
-        fn compare(&self, start: &[u8], end: &[u8]) {
+        pub(super) fn compare(&self, start: &[u8], end: &[u8]) {
             let range = KeyRange::of(start, end);
             let expected: Vec<VersionId> =
                 self.map.iter().filter(|(key, _)| range.contains(key)).map(|(_, id)| *id).collect();
@@ -437,7 +453,7 @@ mod tests {
         }
     }
 
-    fn key(number: u64) -> Vec<u8> {
+    pub(super) fn key(number: u64) -> Vec<u8> {
         format!("{number:05}").into_bytes()
     }
 

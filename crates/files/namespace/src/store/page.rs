@@ -2,9 +2,6 @@
 
 use std::ops::Range;
 
-/// A page is split when it exceeds this size.
-const BYTES_MAX: usize = 3 << 10;
-
 /// The buffer grows in steps of this size, because doubling would waste a third of the memory.
 const GROWTH_BYTES: usize = 256;
 
@@ -61,9 +58,9 @@ impl Page {
         }
     }
 
-    /// Moves the upper half of an oversized page to a new page.
-    pub(super) fn split_if_full(&mut self) -> Option<Self> {
-        if self.bytes.len() <= BYTES_MAX || self.len() < 2 {
+    /// Moves the upper half to a new page, if this one exceeds `bytes_max`.
+    pub(super) fn split_if_full(&mut self, bytes_max: usize) -> Option<Self> {
+        if self.bytes.len() <= bytes_max || self.len() < 2 {
             return None;
         }
         let mut starts = self.starts.split_off(self.len() / 2);

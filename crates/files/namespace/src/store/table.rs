@@ -9,8 +9,9 @@ use super::page::{Page, Row};
 
 const HINTS: usize = 256;
 
+/// A page is split when it exceeds `PAGE_BYTES_MAX`. Only tests choose another size.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Table {
+pub(super) struct Table<const PAGE_BYTES_MAX: usize = { 3 << 10 }> {
     /// The slot of each page, keyed by the lower bound of its keys. None of these pages is empty.
     order: BTreeMap<Fence, usize>,
     slots: Vec<Arc<Page>>,
@@ -67,14 +68,17 @@ fn hint_of(key: &[u8]) -> usize {
     hash(0, key) as usize % HINTS
 }
 
-impl Table {
+impl<const PAGE_BYTES_MAX: usize> Table<PAGE_BYTES_MAX> {
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let (slot, index) = self.find(key)?;
         Some(self.slots[slot].row(index.ok()?).1)
     }
 
     /// The rows whose keys are `start` or greater.
-    pub(super) fn rows<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = Row<'a>> + use<'a> {
+    pub(super) fn rows<'a>(
+        &'a self,
+        start: &[u8],
+    ) -> impl Iterator<Item = Row<'a>> + use<'a, PAGE_BYTES_MAX> {
         let first = self.search(start).map(|(slot, index)| (slot, index.unwrap_or_else(|at| at)));
         let later = self.order.range((Excluded(Fence::new(start)), Unbounded));
         let pages = first.into_iter().chain(later.map(|(_, &slot)| (slot, 0)));
@@ -97,7 +101,7 @@ impl Table {
                 page.insert(index, row);
             }
         }
-        if let Some(upper) = page.split_if_full() {
+        if let Some(upper) = page.split_if_full(PAGE_BYTES_MAX) {
             self.link(upper);
         }
     }
@@ -169,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_table_behaves_like_a_sorted_map_while_it_grows_and_shrinks() {
-        let (mut table, mut model) = (Table::default(), BTreeMap::new());
+        let (mut table, mut model) = (<Table>::default(), BTreeMap::new());
         let mut random = Random::new(1);
         for step in 0..20_000 {
             let key = random.below(600).to_string().into_bytes();
@@ -188,5 +192,44 @@ mod tests {
         model.keys().for_each(|key| table.remove(key));
         assert_eq!((table.totals.digest, table.totals.bytes, table.order.len()), (0, 0, 0));
         assert_eq!(table.free_slots.len(), table.slots.len());
+    }
+
+    /// Pages never merge. An empty one is freed, and the page before it takes over its keys.
+    #[test]
+    fn tiny_pages_split_and_are_freed_at_every_position() {
+        let (mut table, mut model) = (Table::<24>::default(), BTreeMap::new());
+        let mut random = Random::new(1);
+        // Both count the first page, the middle ones and the last one.
+        let [mut splits, mut frees] = [[0; 3]; 2];
+        for step in 0..10_000 {
+            // Some keys differ only after a long prefix.
+            let prefix = ["", "a long common prefix "][random.below(4) as usize / 3];
+            let key = format!("{prefix}{}", random.below(30)).into_bytes();
+            let (old_table, old_model) = (table.clone(), model.clone());
+            if random.below(100) < [80, 5][step / 200 % 2] {
+                let value = vec![step as u8; (30 >> random.below(6)) as usize];
+                table.put((&key, &value));
+                model.insert(key.clone(), value);
+            } else {
+                table.remove(&key);
+                model.remove(&key);
+            }
+            // The copy shares its pages with the table, as a snapshot does.
+            for (table, model) in [(&table, &model), (&old_table, &old_model)] {
+                assert_eq!(table.get(&key), model.get(&key).map(Vec::as_slice), "step {step}");
+                let rows = model.iter().map(|(key, value)| (&key[..], &value[..]));
+                assert!(table.rows(&[]).eq(rows), "step {step}");
+            }
+            let pages = old_table.order.len();
+            let position = match old_table.order.range(..=Fence::new(&key)).count() {
+                0 => continue,
+                1 => 0,
+                number => 1 + usize::from(number == pages),
+            };
+            splits[position] += u32::from(table.order.len() > pages);
+            frees[position] += u32::from(table.order.len() < pages);
+        }
+        assert!(!splits.contains(&0), "splits by position: {splits:?}");
+        assert!(!frees.contains(&0), "freed pages by position: {frees:?}");
     }
 }

@@ -7,14 +7,14 @@
 use std::mem;
 use std::ops::Range;
 
-/// The maximum number of items in a leaf, or of children in a branch.
-const WIDTH_MAX: usize = 63;
-/// A node with fewer items or children than this is merged with a sibling.
-const WIDTH_MIN: usize = WIDTH_MAX / 4;
+/// The maximum number of items in a leaf, or of children in a branch. A node with less than a
+/// quarter of that is merged with a sibling.
+const WIDTH: usize = 63;
 
-/// A sequence of small items, addressed by rank (the first has rank 0).
+/// A sequence of small items, addressed by rank (the first has rank 0). Only tests choose
+/// another width.
 #[derive(Clone)]
-pub(super) struct RankTree<T> {
+pub(super) struct RankTree<T, const WIDTH_MAX: usize = WIDTH> {
     root: Node<T>,
 }
 
@@ -32,13 +32,13 @@ struct Child<T> {
     node: Node<T>,
 }
 
-impl<T> Default for RankTree<T> {
+impl<T, const WIDTH_MAX: usize> Default for RankTree<T, WIDTH_MAX> {
     fn default() -> Self {
         Self { root: Node::Leaf(Vec::new()) }
     }
 }
 
-impl<T: Copy> RankTree<T> {
+impl<T: Copy, const WIDTH_MAX: usize> RankTree<T, WIDTH_MAX> {
     /// The rank of the first item for which `is_before` is false, as in [`slice::partition_point`].
     pub(super) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
         let (mut node, mut rank) = (&self.root, 0);
@@ -55,7 +55,7 @@ impl<T: Copy> RankTree<T> {
         }
     }
 
-    pub(super) fn range(&self, ranks: Range<usize>) -> Iter<'_, T> {
+    pub(super) fn range(&self, ranks: Range<usize>) -> Iter<'_, T, WIDTH_MAX> {
         Iter { tree: self, ranks, front: &[], back: &[] }
     }
 
@@ -90,10 +90,10 @@ impl<T: Copy> RankTree<T> {
         growth: isize,
         change: impl FnOnce(&mut Vec<T>, usize) -> R,
     ) -> R {
-        let result = self.root.edit(rank, growth, change);
+        let result = self.root.edit::<R, WIDTH_MAX>(rank, growth, change);
         if self.root.width() > WIDTH_MAX {
             let mut children = vec![Child::new(mem::take(self).root)];
-            rebalance(&mut children, 0);
+            rebalance::<T, WIDTH_MAX>(&mut children, 0);
             self.root = Node::Branch(children);
         } else if let Node::Branch(children) = &mut self.root
             && children.len() == 1
@@ -105,7 +105,7 @@ impl<T: Copy> RankTree<T> {
 }
 
 impl<T: Copy> Node<T> {
-    fn edit<R>(
+    fn edit<R, const WIDTH_MAX: usize>(
         &mut self,
         mut rank: usize,
         growth: isize,
@@ -116,10 +116,10 @@ impl<T: Copy> Node<T> {
             Self::Branch(children) => {
                 let at = descend(children, &mut rank);
                 let child = &mut children[at];
-                let result = child.node.edit(rank, growth, change);
+                let result = child.node.edit::<R, WIDTH_MAX>(rank, growth, change);
                 child.len = child.len.wrapping_add_signed(growth);
                 child.last = child.node.last();
-                rebalance(children, at);
+                rebalance::<T, WIDTH_MAX>(children, at);
                 result
             }
         }
@@ -167,8 +167,8 @@ impl<T: Copy> Child<T> {
 }
 
 /// Splits or merges the child at index `at` if it has become too large or too small.
-fn rebalance<T: Copy>(children: &mut Vec<Child<T>>, mut at: usize) {
-    if children[at].node.width() < WIDTH_MIN {
+fn rebalance<T: Copy, const WIDTH_MAX: usize>(children: &mut Vec<Child<T>>, mut at: usize) {
+    if children[at].node.width() < WIDTH_MAX / 4 {
         at = at.saturating_sub(1);
         let (left, right) = (children.remove(at).node, children.remove(at).node);
         children.insert(at, Child::new(left.join(right)));
@@ -203,14 +203,14 @@ fn halves<T>(mut left: Vec<T>) -> [Vec<T>; 2] {
 }
 
 /// An iterator over the items in a range of ranks. It descends from the root once per leaf.
-pub(super) struct Iter<'a, T> {
-    tree: &'a RankTree<T>,
+pub(super) struct Iter<'a, T, const WIDTH_MAX: usize = WIDTH> {
+    tree: &'a RankTree<T, WIDTH_MAX>,
     ranks: Range<usize>,
     front: &'a [T],
     back: &'a [T],
 }
 
-impl<T: Copy> Iterator for Iter<'_, T> {
+impl<T: Copy, const WIDTH_MAX: usize> Iterator for Iter<'_, T, WIDTH_MAX> {
     type Item = T;
 
     fn next(&mut self) -> Option<T> {
@@ -227,7 +227,7 @@ impl<T: Copy> Iterator for Iter<'_, T> {
     }
 }
 
-impl<T: Copy> DoubleEndedIterator for Iter<'_, T> {
+impl<T: Copy, const WIDTH_MAX: usize> DoubleEndedIterator for Iter<'_, T, WIDTH_MAX> {
     fn next_back(&mut self) -> Option<T> {
         let rank = self.ranks.next_back()?;
         if self.back.is_empty() {
@@ -247,8 +247,8 @@ mod tests {
     #[test]
     fn matches_a_sorted_vector_while_it_grows_to_three_levels_and_empties() {
         let mut random = Random::new(1);
-        let (mut tree, mut model) = (RankTree::default(), Vec::new());
-        for _ in 0..3 * WIDTH_MAX * WIDTH_MAX {
+        let (mut tree, mut model) = (RankTree::<u64>::default(), Vec::new());
+        for _ in 0..3 * WIDTH * WIDTH {
             let item = random.below(5_000);
             let rank = tree.partition_point(|&other| other < item);
             assert_eq!(rank, model.partition_point(|&other| other < item));
@@ -269,5 +269,62 @@ mod tests {
             assert_eq!(tree.remove(rank), model.remove(rank));
         }
         assert_eq!(tree.root.width(), 0);
+    }
+
+    const TINY: usize = 8;
+
+    /// Checks a subtree, and counts its nodes by their height. Returns the height of `node`.
+    fn survey(node: &Node<u64>, counts: &mut [u32; 8]) -> usize {
+        assert!(node.width() <= TINY);
+        let mut height = 0;
+        if let Node::Branch(children) = node {
+            for child in children {
+                let len = match &child.node {
+                    Node::Leaf(items) => items.len(),
+                    Node::Branch(children) => total_len(children),
+                };
+                assert!(child.node.width() >= TINY / 4);
+                assert_eq!((child.len, child.last), (len, child.node.last()));
+                height = 1 + survey(&child.node, counts);
+            }
+        }
+        counts[height] += 1;
+        height
+    }
+
+    #[test]
+    fn tiny_nodes_split_and_merge_at_every_height() {
+        let mut random = Random::new(1);
+        let (mut tree, mut model) = (RankTree::<u64, TINY>::default(), Vec::new());
+        let [mut before, mut splits, mut merges] = [[0; 8]; 3];
+        for step in 0..12_000 {
+            let rank = random.below(model.len() as u64) as usize;
+            let inserts = [80, 10][step as usize / 1_500 % 2];
+            match random.below(100) {
+                roll if roll < inserts || model.is_empty() => {
+                    let rank = rank + usize::from(!model.is_empty() && roll % 2 == 0);
+                    tree.insert(rank, step);
+                    model.insert(rank, step);
+                }
+                95.. => {
+                    tree.replace(rank, step);
+                    model[rank] = step;
+                }
+                _ => assert_eq!(tree.remove(rank), model.remove(rank)),
+            }
+            let mut after = [0; 8];
+            survey(&tree.root, &mut after);
+            for height in (0..8).filter(|height| before[*height] > 0 && after[*height] > 0) {
+                splits[height] += u32::from(after[height] > before[height]);
+                merges[height] += u32::from(after[height] < before[height]);
+            }
+            if after != before {
+                assert!(tree.range(0..model.len()).eq(model.iter().copied()));
+                assert!(tree.range(0..rank).rev().eq(model[..rank].iter().rev().copied()));
+            }
+            before = after;
+        }
+        assert!(!splits[..3].contains(&0), "splits by height: {splits:?}");
+        assert!(!merges[..3].contains(&0), "merges by height: {merges:?}");
     }
 }
