@@ -75,7 +75,7 @@ wire_format!(enum Item {
 });
 
 /// The outcomes of a batch that was applied for the first time.
-#[derive(Debug)]
+#[derive(PartialEq, Eq, Debug)]
 pub struct Applied {
     pub(crate) proposer: Proposer,
     pub(crate) number: u64,

@@ -1,0 +1,163 @@
+//! Commands for the namespace.
+//!
+//! | file | what it draws |
+//! | --- | --- |
+//! | here | the commands of the master and the chunkservers, and queries |
+//! | `paths` | paths, most of which exist |
+//! | `edits`, `objects` | the changes of WebHDFS and of S3 |
+//! | `batches` | the entries of the files group, which carry all these |
+
+mod batches;
+mod edits;
+mod objects;
+mod paths;
+
+use bytes::Bytes;
+use quorate_contracts::WireReader;
+use quorate_namespace::{
+    Ask, CallId, Caller, Change, ChunkId, Command, Done, Edit, Extent, Namespace, Outcome, Query,
+};
+
+use crate::choices::Choices;
+use crate::generator::Generator;
+pub(crate) use batches::Batches;
+
+#[derive(Default)]
+pub(crate) struct Commands {
+    sequence: u64,
+}
+
+impl Generator for Commands {
+    type Machine = Namespace;
+
+    fn command(&mut self, c: &mut Choices<'_>, names: &Namespace) -> Bytes {
+        let kinds = [
+            ("allocate", if open_chunks(names).next().is_some() { 2 } else { 100 }),
+            ("edit", 60),
+            ("object", 30),
+            ("seal", 2),
+            ("relocate", 4),
+            ("collect", 3),
+            ("lease", 1),
+            ("mark", 1),
+            ("skip ids", 1),
+        ];
+        let command = match c.kind(&kinds) {
+            "allocate" => Command::Allocate { replication: c.near(3) as u16 },
+            "edit" => {
+                let (path, change) = edits::edit(c, names);
+                self.edit(c, path, change)
+            }
+            "object" => {
+                let (path, change) = objects::edit(c, names);
+                self.edit(c, path, Change::Object(Box::new(change)))
+            }
+            "seal" => Command::Seal { chunks: c.list(2, |c| chunk(c, names)) },
+            "relocate" => {
+                let from = live_range(c, names);
+                Command::Relocate { from, to: copy_of(c, names, from) }
+            }
+            "collect" => Command::Collect { unix_ms: c.unix_ms() },
+            "lease" => Command::Lease {
+                backup: c.number(),
+                until_ms: c.unix_ms(),
+                below: ChunkId(c.number()),
+            },
+            "mark" => Command::Mark { backup: c.number() },
+            _ => Command::SkipIds,
+        };
+        command.to_versioned()
+    }
+
+    fn observe(&mut self, outcome: &Outcome) -> bool {
+        !matches!(outcome, Err(_) | Ok(Done::Bool(false)))
+    }
+
+    fn read(&self, c: &mut Choices<'_>, names: &Namespace) -> String {
+        let mut path = paths::any(c, names);
+        let ask = match c.below(12) {
+            0 => Ask::Summary,
+            1 => Ask::List { after: c.text() },
+            2 => Ask::Read { offset: c.number(), length: c.number(), file_id: None },
+            3 => Ask::Read { offset: 0, length: u64::MAX, file_id: None },
+            4 => Ask::Trash,
+            5 => Ask::Walk { after: c.option(|c| paths::any(c, names)).unwrap_or_default() },
+            6 => Ask::Admit { id: None, change: edits::edit(c, names).1 },
+            _ => {
+                path = objects::bucket(c);
+                Ask::Object(Box::new(objects::ask(c)))
+            }
+        };
+        let answer = names.query(&Query { caller: caller(c), path, ask });
+        format!("{:?}", (answer, names.memory_bytes(), names.collect_due_ms()))
+    }
+
+    fn begin_anew(names: &mut Namespace) {
+        names.begin_anew(1);
+    }
+
+    fn describe(command: &[u8]) -> String {
+        format!("{:?}", Command::read_versioned(&mut WireReader::from_slice(command)))
+    }
+}
+
+impl Commands {
+    fn edit(&mut self, c: &mut Choices<'_>, path: String, change: Change) -> Command {
+        self.sequence += 1;
+        let id = c.rarely(|c| CallId { client: c.number(), sequence: c.near(self.sequence) });
+        let is_step = change.handles_extents() && c.flag();
+        let edit = Box::new(Edit { id, unix_ms: c.unix_ms(), caller: caller(c), path, change });
+        if is_step { Command::Step(edit) } else { Command::Edit(edit) }
+    }
+}
+
+fn caller(c: &mut Choices<'_>) -> Caller {
+    let user =
+        c.rarely(|c| Caller { user: c.text(), groups: c.list(2, Choices::text), superuser: false });
+    user.unwrap_or_else(|| Caller::superuser("a"))
+}
+
+fn open_chunks(names: &Namespace) -> impl Iterator<Item = (ChunkId, u32)> {
+    names.chunks_from(ChunkId(0)).filter(|(_, it)| !it.sealed).map(|(id, it)| (id, it.length))
+}
+
+fn chunk(c: &mut Choices<'_>, names: &Namespace) -> ChunkId {
+    let known = c.any(names.chunks_from(ChunkId(0))).map_or(0, |(id, _)| id.0);
+    ChunkId(c.near(known))
+}
+
+/// Usually new bytes at the end of an open chunk.
+fn extent(c: &mut Choices<'_>, names: &Namespace) -> Extent {
+    let (chunk, end) = c.any(open_chunks(names)).unwrap_or_default();
+    let length = c.pick(&[1, 2, 3, 10, 10, 4_096, 64 << 20]);
+    let extent = Extent { chunk, offset: end, length };
+    let odd = c.rarely(|c| Extent {
+        chunk: ChunkId(c.near(chunk.0)),
+        offset: c.number() as u32,
+        length: c.number() as u32,
+    });
+    odd.unwrap_or(extent)
+}
+
+fn extents(c: &mut Choices<'_>, names: &Namespace) -> Vec<Extent> {
+    if c.one_in(32) {
+        // More extents than the garbage collection of one command frees.
+        let first = extent(c, names);
+        let nth =
+            |n: u32| Extent { offset: first.offset.saturating_add(2 * n), length: 1, ..first };
+        return (0..100).map(nth).collect();
+    }
+    c.list(3, |c| extent(c, names))
+}
+
+/// Usually a range that files use, as compaction and restores choose it.
+fn live_range(c: &mut Choices<'_>, names: &Namespace) -> Extent {
+    let chunk = chunk(c, names);
+    let range = c.any(names.live_extents(chunk, 0)).unwrap_or_default();
+    let length = c.near(range.length.into()) as u32;
+    Extent { chunk, offset: c.near(range.offset.into()) as u32, length }
+}
+
+fn copy_of(c: &mut Choices<'_>, names: &Namespace, range: Extent) -> Extent {
+    Extent { length: c.near(range.length.into()) as u32, ..extent(c, names) }
+}
