@@ -131,6 +131,11 @@ impl<I: DataIo> DataDriver<I> {
         self.remote.leader
     }
 
+    /// On a worker, the voters' explanation while their group is parked.
+    pub fn parked(&self) -> Option<&str> {
+        self.remote.parked.as_ref().map(|(explanation, _)| explanation.as_str())
+    }
+
     /// The totals since the node started.
     pub fn counters(&self) -> Counters {
         self.node.counters()
@@ -299,9 +304,10 @@ impl<I: DataIo> DataDriver<I> {
     fn receive_from_voter(&mut self, now: Time, voter: NodeId, message: Down, io: &mut I) {
         match message {
             Down::Start => {}
+            Down::Parked(explanation) => self.remote.park(now, explanation),
             Down::Orders(orders) => {
                 if orders.fence.term > 0 {
-                    self.remote.leader = Some(voter);
+                    (self.remote.leader, self.remote.parked) = (Some(voter), None);
                 } else {
                     self.remote.leader.take_if(|leader| *leader == voter);
                 }

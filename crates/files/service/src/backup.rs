@@ -20,8 +20,9 @@ use quorate_namespace::{ChunkId, Command, Extent};
 use quorate_runtime::os::{file_date_ms, unix_ms};
 use quorate_runtime::query::Query;
 
-use crate::adapter::{GROUP, IsUsed};
+use crate::adapter::GROUP;
 use crate::file_system::{BackupCall, FileSystem};
+use crate::queries::IsUsed;
 
 const LEASE_MS: i64 = 300_000;
 const READ_BYTES_MAX: u64 = 4 << 20;

@@ -1,4 +1,4 @@
-//! How the control thread and the data thread's tasks reach the data driver. Gateways such as
+//! How other threads and the data thread's tasks reach the data driver. Gateways such as
 //! WebHDFS make typed calls to the master, and run uploads and downloads.
 
 use std::cell::{RefCell, RefMut};
@@ -22,9 +22,10 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use super::buffers::Buffers;
 use super::http::redirects::Redirects;
 use super::io::Io;
+use super::master_queue::MasterQueue;
 use super::status::{Activity, State};
 
-/// A message from the control thread to the data thread.
+/// A message for the data thread.
 pub(super) enum Command {
     Replies(Vec<Reply>),
     VoterConnected(NodeId),
@@ -40,13 +41,17 @@ pub(super) type FromDataThread = mpsc::UnboundedReceiver<ToControl>;
 pub(super) enum ToControl {
     /// The data thread starts, on first use or after a failure.
     Started,
-    /// Requests for this node's master. An empty list only wakes the event loop.
-    Master(Vec<Request>),
+    /// A client's connection has closed during the shutdown.
+    Closed,
     Voter(NodeId, ToVoter),
 }
 
-/// The state shared by the control thread and the data thread.
+/// The state shared by the control thread, the master's thread and the data thread.
 pub(super) struct Shared {
+    /// A worker has no master.
+    pub(super) master: Option<Arc<MasterQueue>>,
+    /// Why the master does not serve, and how often that has begun or changed.
+    outage: Mutex<(Option<String>, u64)>,
     commands: mpsc::UnboundedSender<Command>,
     activity: Mutex<Activity>,
     /// The newest topology.
@@ -66,12 +71,14 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new() -> (Arc<Self>, Commands) {
+    pub(super) fn new(master: Option<Arc<MasterQueue>>) -> (Arc<Self>, Commands) {
         let (commands, receiver) = mpsc::unbounded_channel();
         let (activity, topology, is_started, redirects, waker, needed, closing) =
             Default::default();
         (
             Arc::new(Self {
+                master,
+                outage: Mutex::default(),
                 commands,
                 activity,
                 topology,
@@ -95,6 +102,23 @@ impl Shared {
     pub(super) fn set_topology(&self, topology: Arc<Topology>) {
         self.topology.send_replace(Some(topology));
         self.waker.notify_one();
+    }
+
+    pub(super) fn set_outage(&self, new: Option<String>) {
+        let (outage, count) = &mut *lock(&self.outage);
+        *count += u64::from(new.is_some() && new != *outage);
+        *outage = new;
+    }
+
+    /// The explanation for clients, if the master that this node uses does not serve.
+    pub(super) fn outage(&self) -> Option<String> {
+        let is_stalled = self.master.as_ref().is_some_and(|master| master.is_stalled());
+        let stall = is_stalled.then(|| "the service is stalled on this node".to_owned());
+        lock(&self.outage).0.clone().or(stall)
+    }
+
+    pub(super) fn outage_count(&self) -> u64 {
+        lock(&self.outage).1
     }
 
     pub(super) fn set_down(&self, is_down: bool) {

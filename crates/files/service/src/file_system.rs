@@ -3,6 +3,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -13,12 +14,17 @@ use quorate_namespace::{Command, Extent};
 use quorate_webhdfs::{FileAccess, Grant};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::data_path::Shared;
+
 /// The capacity of the request queue. Callers wait while it is full.
 const COMMANDS_MAX: usize = 256;
 
 /// A handle to this node's file service. It can be used from any thread.
 #[derive(Clone)]
-pub(crate) struct FileSystem(mpsc::Sender<FileCommand>);
+pub(crate) struct FileSystem {
+    commands: mpsc::Sender<FileCommand>,
+    shared: Arc<Shared>,
+}
 
 /// A WebHDFS reply. A 2xx status means success, 4xx means that the request was refused, and 5xx
 /// means that the outcome is unknown.
@@ -45,9 +51,9 @@ pub(crate) enum BackupCall {
 type Answer<T> = oneshot::Sender<io::Result<T>>;
 
 impl FileSystem {
-    pub(super) fn new() -> (Self, mpsc::Receiver<FileCommand>) {
-        let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-        (Self(sender), commands)
+    pub(super) fn new(shared: Arc<Shared>) -> (Self, mpsc::Receiver<FileCommand>) {
+        let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
+        (Self { commands, shared }, receiver)
     }
 
     /// Makes a request as `user`, or as the superuser if `user` is empty. `target` is the encoded
@@ -104,7 +110,7 @@ impl FileSystem {
     async fn send<T>(&self, command: impl FnOnce(Answer<T>) -> FileCommand) -> io::Result<T> {
         let (answer, answered) = oneshot::channel();
         // If the service has stopped, the request is dropped, which closes its reply channel.
-        _ = self.0.send(command(answer)).await;
+        _ = self.commands.send(command(answer)).await;
         answered.await.map_err(|_| io::Error::other("the file service has stopped on this node"))?
     }
 }
@@ -113,5 +119,14 @@ impl FileAccess for FileSystem {
     fn grant(&self, user: &str) -> Pin<Box<dyn Future<Output = io::Result<Grant>> + '_>> {
         let user = user.into();
         Box::pin(self.send(|answer| FileCommand::Grant { user, answer }))
+    }
+
+    fn is_serving(&self) -> Pin<Box<dyn Future<Output = bool> + '_>> {
+        let root = self.call("", "GET", "/webhdfs/v1/?op=GETFILESTATUS", Bytes::new());
+        Box::pin(async { root.await.is_ok_and(|reply| reply.status < 500) })
+    }
+
+    fn outage_count(&self) -> u64 {
+        self.shared.outage_count()
     }
 }

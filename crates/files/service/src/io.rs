@@ -64,6 +64,9 @@ impl Driver for Io {
             }
         }
         driver.round(now, self);
+        if data_path.shared.master.is_none() {
+            data_path.shared.set_outage(driver.parked().map(str::to_owned));
+        }
         let mut activity = data_path.shared.activity();
         (activity.counters, activity.scrub) = (driver.counters(), driver.node().scrub_progress());
         drop(activity);
@@ -109,7 +112,11 @@ impl DataIo for Io {
     }
 
     fn send_to_master(&mut self, batch: Vec<Request>) {
-        _ = self.data_path.to_control.send(ToControl::Master(batch));
+        let shared = &self.data_path.shared;
+        let refusals = shared.master.as_ref().map(|master| master.offer(batch));
+        if let Some(refusals) = refusals.filter(|it| !it.is_empty()) {
+            shared.send(Command::Replies(refusals));
+        }
     }
 
     fn send_to_voter(&mut self, voter: NodeId, message: ToVoter) {

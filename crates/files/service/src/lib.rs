@@ -1,12 +1,14 @@
-//! The distributed file system, which clients access through WebHDFS and S3. Its master is a Raft group on
-//! the control thread. Clients, chunks and data connections are handled on a separate thread, which
-//! starts on first use.
+//! The distributed file system, which clients access through WebHDFS and S3. Its master is a Raft group.
+//! Clients, chunks and data connections are handled on the data thread. That thread and the master's
+//! start on first use.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `config`, `s3_config` | `[files]` and `[files.s3]` in the configuration |
 //! | `budget` | the limits that follow from the service's share of the node |
 //! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
+//! | `master_queue`, `master_inputs` | the master's requests from the data thread and from the control thread |
+//! | `queries` | what the node asks its master before a backup or a removal |
 //! | `worker` | connects the data thread to the voters, on a node without a master |
 //! | `topology` | the nodes, from the placement table |
 //! | `thread` | starts the data thread, and restarts it after a failure |
@@ -34,7 +36,10 @@ mod http;
 mod io;
 mod known_disks;
 mod links;
+mod master_inputs;
+mod master_queue;
 mod page_cache;
+mod queries;
 mod s3_config;
 mod scrub_file;
 mod service;

@@ -26,18 +26,20 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
 use quorate_runtime::users::{BACKUP, User};
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
-use super::adapter::{GROUP, MasterAdapter, catch_up, holdings, removal_guard};
+use super::adapter::{GROUP, MasterAdapter};
 use super::budget::{Budget, Limits};
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::s3::Keyring;
 use super::http::{Access, redirects, scope};
+use super::master_queue::MasterQueue;
+use super::queries::{catch_up, holdings, removal_guard};
 use super::scrub_file::ScrubFile;
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
@@ -147,8 +149,9 @@ fn start(
     port: Option<Port>,
     s3_port: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let (shared, commands) = Shared::new();
-    let (file_system, calls) = FileSystem::new();
+    let queue = (!node.is_worker()).then(|| Arc::new(MasterQueue::new(&node.groups.bell(GROUP))));
+    let (shared, commands) = Shared::new(queue.clone());
+    let (file_system, calls) = FileSystem::new(shared.clone());
     let files = config.is_on().then(|| file_system.clone());
     let (to_control, requests) = mpsc::unbounded_channel();
     node.exports.insert(file_system.clone());
@@ -164,25 +167,26 @@ fn start(
     let address = address
         .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
         .unwrap_or_default();
-    if node.is_worker() {
-        if !address.is_empty() {
-            let url = redirects::url(&address, config.tls.is_some());
-            node.published.send_modify(|all| _ = all.insert(DESCRIPTOR.name.into(), url));
-        }
-        worker::start(node, address, shared.clone(), requests, file_system);
-    } else {
-        node.membership.add_guard(removal_guard(node.inbox.clone(), file_system.clone()));
+    if let Some(queue) = queue {
+        node.membership.add_guard(removal_guard(node, file_system.clone()));
         let meter = budget.namespace.clone();
         let adapter = MasterAdapter::start(
             node,
             (config, address),
-            shared.clone(),
+            (shared.clone(), queue),
             requests,
             file_system,
             meter,
         );
         let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
-        node.groups.host((GROUP, Some("files")), (Default::default(), master), adapter)?;
+        let parts = (Default::default(), master);
+        node.groups.host_service((GROUP, Some("files")), parts, adapter, |_| {})?;
+    } else {
+        if !address.is_empty() {
+            let url = redirects::url(&address, config.tls.is_some());
+            node.published.send_modify(|all| _ = all.insert(DESCRIPTOR.name.into(), url));
+        }
+        worker::start(node, address, shared.clone(), requests, file_system);
     }
 
     let for_lane = shared.clone();
@@ -190,24 +194,27 @@ fn start(
         for_lane.send(Command::Connection(member, Box::new(channel)));
         for_lane.needed.notify_one();
     });
-    spawn_local(start_on_first_use(Setup {
-        config: config.clone(),
-        access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
-        disks,
-        scrub_file: scrub_file.clone(),
-        budget,
-        connector,
-        seed: random_u64()?,
-        level: node.level.clone(),
-        shared: shared.clone(),
-        port,
-        s3_port,
-        keys: Keyring::open(config.s3.keys.clone(), node.users.clone())?,
-        commands,
-        calls,
-        to_control,
-        is_worker: node.is_worker(),
-    }));
+    spawn_essential(
+        "files supervisor",
+        start_on_first_use(Setup {
+            config: config.clone(),
+            access: Access::new(config, &node.config.admin_names)?.with_users(&node.users),
+            disks,
+            scrub_file: scrub_file.clone(),
+            budget,
+            connector,
+            seed: random_u64()?,
+            level: node.level.clone(),
+            shared: shared.clone(),
+            port,
+            s3_port,
+            keys: Keyring::open(config.s3.keys.clone(), node.users.clone())?,
+            commands,
+            calls,
+            to_control,
+            is_worker: node.is_worker(),
+        }),
+    );
     let inbox = node.inbox.clone();
     let running = RunningFiles { shared, inbox, files, scrub_file, namespace, share };
     running.reconfigure(config);

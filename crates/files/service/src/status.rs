@@ -67,7 +67,8 @@ pub struct Status {
     pub namespace_full: bool,
     /// Whether too few chunkservers can take a write. Only the leader reports this.
     pub lacks_chunkservers: bool,
-    /// Whether the node is a worker or a learner, and counts only its own replicas and disks.
+    /// Whether the node counts only its own replicas and disks, because it is a worker or a learner,
+    /// or its master has an outage.
     pub is_local: bool,
 }
 
@@ -89,7 +90,7 @@ pub struct ScrubStatus {
     pub left_bytes: u64,
 }
 
-/// Status information that the control thread and the data thread exchange.
+/// Status information that the data thread and the master's adapter exchange.
 #[derive(Default)]
 pub struct Activity {
     pub(super) leader: Option<NodeId>,

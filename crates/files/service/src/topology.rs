@@ -6,7 +6,7 @@ use quorate_files::{Knowledge, NodeInfo, Role, Topology};
 use quorate_roster::Placement;
 use quorate_runtime::level::WORKERS;
 use quorate_runtime::service::StartContext;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 
 use crate::DESCRIPTOR;
 
@@ -16,7 +16,7 @@ pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 
     let mut has_level = node.is_worker() || level.get() >= WORKERS;
     let mut last = Arc::new(topology(&placement.borrow_and_update(), has_level));
     publish(last.clone());
-    spawn_local(async move {
+    spawn_essential("files topology", async move {
         loop {
             tokio::select! {
                 () = level.reached(WORKERS), if !has_level => has_level = true,

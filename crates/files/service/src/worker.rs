@@ -9,10 +9,11 @@ use quorate_runtime::members::LinkEvent;
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 
-use super::adapter::{GROUP, HandleRequest};
+use super::adapter::GROUP;
 use super::data_path::{Command, FromDataThread, Shared, ToControl};
+use super::queries::HandleRequest;
 use super::status::Status;
 use super::topology;
 use crate::file_system::FileSystem;
@@ -44,7 +45,7 @@ pub(super) fn start(
         },
     });
     let (for_task, waker) = (shared.clone(), node.inbox.requests(GROUP));
-    spawn_local(async move {
+    spawn_essential("files links", async move {
         while let Some(message) = outgoing.recv().await {
             match message {
                 ToControl::Started => {
@@ -53,7 +54,7 @@ pub(super) fn start(
                         .for_each(|it| for_task.send(Command::VoterConnected(it)));
                 }
                 ToControl::Voter(voter, message) => _ = link.send(voter, &message),
-                ToControl::Master(_) => {
+                ToControl::Closed => {
                     waker.push(());
                     waker.take();
                 }

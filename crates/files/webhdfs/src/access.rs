@@ -8,6 +8,12 @@ use std::pin::Pin;
 pub trait FileAccess: Send + Sync {
     /// Lets a local process use the files as `user`, or as the superuser if `user` is empty.
     fn grant(&self, user: &str) -> Pin<Box<dyn Future<Output = io::Result<Grant>> + '_>>;
+
+    /// Tries to read the namespace. While the service is stalled, this may not return.
+    fn is_serving(&self) -> Pin<Box<dyn Future<Output = bool> + '_>>;
+
+    /// A number that grows whenever the service stops serving on this node.
+    fn outage_count(&self) -> u64;
 }
 
 /// A local process' access to the files. The access ends when the grant is dropped.

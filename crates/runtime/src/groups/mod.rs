@@ -10,6 +10,7 @@
 //! | `moving` | moves a group to its thread |
 //! | `thread`, `distant` | a group's thread, and the control thread's handle to it |
 //! | `bell`, `batch` | requests for a group from any thread; its outputs for the control thread |
+//! | `link` | a group's end of the links to workers |
 //! | `peers` | applies the member list to the node's connections |
 //! | `remote` | stands for a group on a worker |
 //! | `backups`, `leader_history` | pending snapshots and recent leaders of a group |
@@ -25,6 +26,7 @@ mod host;
 pub mod idle;
 mod inbox;
 mod leader_history;
+mod link;
 mod moving;
 mod peers;
 mod remote;
@@ -40,6 +42,7 @@ pub use group::Shared;
 pub use host::Host;
 pub use host::Inputs;
 pub use inbox::{Inbox, Incoming};
+pub use link::GroupLink;
 pub use moving::{Arrival, Movable, SendService};
 pub use peers::MembershipRequest;
 pub use peers::Peers;

@@ -38,6 +38,8 @@ pub(super) struct ChunkManager {
     progress: Progress,
     /// The fencing token of the latest orders, or `None` if this master is not the leader.
     leading: Option<Fence>,
+    /// The last serial number of the masters that this one has replaced. It may lead in their term.
+    inherited_serial: u64,
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
     /// The sparse chunks that have yet to be compacted, the oldest last. The list is refilled only
@@ -57,10 +59,18 @@ impl ChunkManager {
             sweep: Sweep::default(),
             progress: Progress::default(),
             leading: None,
+            inherited_serial: 0,
             deadline: None,
             sparse: Vec::new(),
             compacting: None,
         }
+    }
+
+    pub(super) fn restarted(&self, boot: u64) -> Self {
+        let mut new = Self::new(self.node, self.config.clone(), boot);
+        new.inherited_serial = self.leading.map_or(self.inherited_serial, |fence| fence.serial);
+        new.set_topology(Arc::new(self.servers.topology().clone()));
+        new
     }
 
     pub(super) fn tune(&mut self, tuning: Tuning) {
@@ -79,7 +89,7 @@ impl ChunkManager {
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>, term: u64) {
         let term = (leader == Some(self.node)).then_some(term);
         if term != self.leading.map(|fence| fence.term) {
-            self.leading = term.map(|term| Fence { term, serial: 0 });
+            self.leading = term.map(|term| Fence { term, serial: self.inherited_serial });
             self.sweep.restart_leases();
             self.sparse.clear();
         }

@@ -5,6 +5,7 @@ mod chunk_health;
 mod chunk_manager;
 mod io;
 mod locations;
+mod outage;
 mod placement;
 mod proposals;
 mod queries;
@@ -27,6 +28,7 @@ use crate::link::{Call, FromMaster, Notice, ToMaster};
 use crate::state::{Item, Proposer, State, limited};
 use chunk_manager::ChunkManager;
 pub use io::{Reply, Request, Ticket};
+pub use outage::{TurnedAway, Unanswered};
 use proposals::{Proposals, Waiter};
 use queries::Queries;
 use remotes::{Remote, Remotes};
@@ -215,6 +217,16 @@ impl Service for Master {
     type Message = Infallible;
     type Request = Request;
     type Reply = Reply;
+
+    /// The new master has new sessions, so the chunkservers report all their replicas again.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        let first = RequestId::first(seed);
+        Some(Self {
+            chunk_manager: self.chunk_manager.restarted(first.0),
+            limit: self.limit,
+            ..Self::new(self.node, self.config.clone(), first)
+        })
+    }
 
     fn before_append(&self, _: Time, proposal: Proposal, _: Option<&[u8]>, _: &State) -> Proposal {
         match self.limit {

@@ -56,6 +56,8 @@ pub(crate) struct RemoteMaster {
     /// Whether a message arrives unless its voter is reported as lost.
     is_lossless: bool,
     pub(crate) leader: Option<NodeId>,
+    /// Why no master serves, and until when that holds unless a voter repeats it.
+    pub(crate) parked: Option<(String, Time)>,
     queue: VecDeque<Flight>,
     flights: BTreeMap<u64, Flight>,
     bytes: usize,
@@ -77,6 +79,7 @@ impl RemoteMaster {
             voters: BTreeMap::new(),
             is_lossless,
             leader: None,
+            parked: None,
             queue: VecDeque::new(),
             flights: BTreeMap::new(),
             bytes: 0,
@@ -106,6 +109,18 @@ impl RemoteMaster {
     pub(crate) fn interrupted(&mut self, now: Time, voter: NodeId) {
         self.suspect(now, voter);
         self.recall(voter, now + self.pause());
+    }
+
+    /// Fails all questions, because one of them may be the entry at which the masters have stopped.
+    /// An operator may skip that entry, so it must not be sent again.
+    pub(crate) fn park(&mut self, now: Time, explanation: String) {
+        self.parked = Some((explanation, now + self.config.stale_after));
+        while let Some(mut first) = self.flights.first_entry() {
+            let (id, flight) = (*first.key(), first.get_mut());
+            flight.in_doubt |= flight.voter.is_some();
+            self.finish(id, Err(Error::NoLeader));
+        }
+        self.replies.extend(self.queue.drain(..).map(|flight| flight.reply(Err(Error::NoLeader))));
     }
 
     fn recall(&mut self, voter: NodeId, retry_at: Time) {
@@ -178,6 +193,7 @@ impl RemoteMaster {
             lent: None,
         };
         match () {
+            () if self.parked.is_some() => self.replies.push(flight.reply(Err(Error::NoLeader))),
             () if flight.bytes > BYTES_MAX => self.replies.push(flight.reply(Err(Error::TooLarge))),
             () if self.queue.len() >= QUEUED_MAX => {
                 self.replies.push(flight.reply(Err(Error::Busy)))
@@ -204,6 +220,7 @@ impl RemoteMaster {
 
     /// Sends the questions that are due, and fails those that have expired.
     pub(crate) fn wake(&mut self, now: Time) {
+        self.parked.take_if(|(_, until)| *until <= now);
         while let Some(flight) = self.queue.pop_front_if(|flight| flight.expires <= now) {
             let error = if self.voters.is_empty() { Error::NoLeader } else { Error::Busy };
             self.replies.push(flight.reply(Err(error)));
@@ -419,6 +436,20 @@ mod tests {
         [1, 2].into_iter().for_each(|voter| client.lost(NodeId(voter)));
         [Time::ZERO, LATE].into_iter().for_each(|now| client.wake(now));
         assert!(matches!(client.replies[..], [Reply::Failed(0, Error::NoLeader)]));
+    }
+
+    #[test]
+    fn an_edit_is_not_repeated_once_the_masters_are_parked() {
+        let mut client = client();
+        sent(&mut client, Time::ZERO);
+        client.park(Time::ZERO, "parked".into());
+        client.request(Time::ZERO, edit());
+        client.wake(LATE);
+        assert!(matches!(
+            client.replies[..],
+            [Reply::Failed(0, Error::Unknown), Reply::Failed(0, Error::NoLeader)]
+        ));
+        assert!(client.messages.is_empty() && client.parked.is_none());
     }
 
     #[test]

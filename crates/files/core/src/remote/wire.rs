@@ -37,7 +37,13 @@ pub(crate) enum Down {
     Start,
     Orders(Box<Orders>),
     Answer(u64, Result<Response, Error>),
-    Compact { extents: Vec<Extent>, replication: u16 },
+    Compact {
+        extents: Vec<Extent>,
+        replication: u16,
+    },
+    /// Answers a heartbeat while no master serves, with the explanation for clients. An older worker
+    /// ignores it.
+    Parked(String),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -100,6 +106,7 @@ wire_format!(struct FromVoter { 0 });
 wire_format!(enum Up { 1 => Heartbeat(heartbeat), 2 => Ask(id, question), 3 => Seal(chunk), 4 => Compacted(moved) });
 wire_format!(enum Down {
     1 => Start, 2 => Orders(orders), 3 => Answer(id, result), 4 => Compact { extents, replication },
+    5 => Parked(explanation),
 });
 wire_format!(enum Question {
     1 => Change(command), 2 => Query(query), 3 => Locate(chunks), 4 => Health, 5 => Drain(node, draining),

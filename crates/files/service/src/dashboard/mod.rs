@@ -11,7 +11,8 @@ use quorate_runtime::config::Caller;
 use quorate_runtime::query::Query;
 use tokio::sync::mpsc;
 
-use super::adapter::{GROUP, HandleRequest};
+use super::adapter::GROUP;
+use super::queries::HandleRequest;
 
 /// The health request, which is the only request that does not reveal file names or contents.
 const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";

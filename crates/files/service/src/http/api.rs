@@ -51,6 +51,17 @@ impl Api {
         self.data_path.shared.config.borrow().settings()
     }
 
+    /// Refuses a request while the master does not serve.
+    pub(super) fn check_outage(&self) -> HandlerResult<()> {
+        self.data_path.shared.outage().map_or(Ok(()), |why| Err(Response::unavailable(&why)))
+    }
+
+    /// Converts the master's error. If an outage has caused a refusal, the response names it.
+    fn refusal(&self, error: Error) -> Response {
+        let outage = self.check_outage().err().filter(|_| error != Error::Unknown);
+        outage.unwrap_or_else(|| error_response(error))
+    }
+
     /// Waits for the memory that a buffer needs.
     pub(super) async fn reserve(&self, bytes: usize) -> HandlerResult<Option<Reserved>> {
         let mut reserved = None;
@@ -100,7 +111,7 @@ impl Api {
         &self,
         query: Query,
     ) -> HandlerResult<Result<Answer, quorate_namespace::Error>> {
-        self.data_path.query(query).await.map_err(error_response)
+        self.data_path.query(query).await.map_err(|error| self.refusal(error))
     }
 
     /// Runs the query in `next`, if there is one, and replaces it with the query for the following
@@ -127,7 +138,7 @@ impl Api {
         {
             edit.change = Change::Copy { destination: destination.clone() };
         }
-        self.apply(edit).await.map_err(error_response)
+        self.apply(edit).await.map_err(|error| self.refusal(error))
     }
 
     /// Whether the cluster has a level, or gets it soon.
@@ -156,7 +167,7 @@ impl Api {
     }
 
     pub(super) async fn health(&self) -> HandlerResult<Health> {
-        self.data_path.health().await.map_err(error_response)
+        self.data_path.health().await.map_err(|error| self.refusal(error))
     }
 }
 

@@ -43,7 +43,12 @@ impl From<quorate_namespace::Error> for Refusal {
 }
 
 pub(super) async fn answer(api: &Api, call: BackupCall) -> Response {
-    let result = execute(api, call).await;
+    // Without a master, an intact chunk would seem to be gone.
+    let explain = |refusal| {
+        let outage = api.data_path.shared.outage();
+        outage.map_or(refusal, |why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))
+    };
+    let result = execute(api, call).await.map_err(explain);
     result.map_err(|Refusal(status, cause)| error_response(status, &cause)).into_response()
 }
 

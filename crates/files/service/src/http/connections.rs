@@ -222,8 +222,8 @@ impl Drop for Connection {
         let data_path = &self.api.data_path;
         data_path.shared.activity().connections -= 1;
         if *data_path.shared.closing.borrow() {
-            // Wake the control thread, which waits for the last connection to close.
-            _ = data_path.to_control.send(ToControl::Master(Vec::new()));
+            // The shutdown waits for the last connection to close.
+            _ = data_path.to_control.send(ToControl::Closed);
         }
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::api::{Api, HandlerResult, error_response};
 
 const PROBLEMS_MAX: usize = 1_000;
-/// The maximum number of chunks to locate per request. The limit keeps the control thread from
+/// The maximum number of chunks to locate per request. The limit keeps the master's thread from
 /// being blocked for long.
 const LOCATED_MAX: usize = 4_096;
 

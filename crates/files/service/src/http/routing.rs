@@ -18,6 +18,9 @@ pub(super) async fn execute(
     user_agent: &[u8],
 ) -> HandlerResult<Reply> {
     api.data_path.shared.activity().requests += 1;
+    if !matches!(operation, Operation::Respond(_)) {
+        api.check_outage()?;
+    }
     let response = match operation {
         Operation::Respond(response) => response,
         Operation::Query(query, form) => {

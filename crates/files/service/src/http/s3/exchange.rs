@@ -62,8 +62,9 @@ impl<'a> Names<'a> {
         Self { api, answer: Cell::new(None) }
     }
 
-    /// Older members can read neither the edits nor the queries.
-    async fn check_level(&self) -> Result<()> {
+    /// Refuses a request during an outage, or if older members cannot read its edits and queries.
+    async fn check_available(&self) -> Result<()> {
+        self.api.check_outage().map_err(unavailable)?;
         let message = || "S3 needs all members to run this release; finish the upgrade".into();
         let is_reached = self.api.reaches(USERS_AND_OBJECTS).await;
         is_reached
@@ -78,7 +79,7 @@ impl ObjectStore for Names<'_> {
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {
-        self.check_level().await?;
+        self.check_available().await?;
         self.answer.take();
         let (answer, reserved) = self.api.query_reserving(query).await.map_err(unavailable)?;
         self.answer.set(reserved);
@@ -86,7 +87,7 @@ impl ObjectStore for Names<'_> {
     }
 
     async fn edit(&self, edit: Edit) -> Result<Done> {
-        self.check_level().await?;
+        self.check_available().await?;
         settled(self.api.apply(edit).await)
     }
 }
@@ -271,7 +272,7 @@ impl Exchange for Connected<'_> {
         if self.last.bytes.is_empty() && self.upload.is_none() {
             return Box::pin(self.edit(edit)).await;
         }
-        self.names.check_level().await?;
+        self.names.check_available().await?;
         let last = std::mem::take(&mut self.last);
         settled(self.take_upload().commit(last.bytes.clone(), edit.into()).await)
     }

@@ -1,0 +1,72 @@
+//! What the node itself asks its master. A master in an outage answers nothing, because its state
+//! is incomplete.
+
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_runtime::groups::Inbox;
+use quorate_runtime::membership::{MembershipHandle, RemovalGuard};
+use quorate_runtime::query::Query;
+use quorate_runtime::service::StartContext;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::adapter::GROUP;
+use crate::file_system::FileSystem;
+
+/// The counts of the other services wait for this one.
+const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(500);
+const GUARD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The dashboard's request for a handle to the file system.
+pub(super) struct HandleRequest(pub(super) mpsc::Sender<FileSystem>);
+
+/// Asks whether any command was ever applied.
+pub(super) struct IsUsed;
+
+/// Asks for an answer after a read barrier.
+pub(super) struct CatchUp;
+
+/// Asks how many replicas keep a node in the cluster.
+pub(super) struct Holdings(pub(super) NodeId);
+
+const UNDRAINED: &str =
+    "the member holds the only replica of some chunks; run `quorate fs drain ID` first";
+const UNKNOWN: &str = "the file service cannot tell whether the member holds the only replica of \
+    some chunks; see `quorate status`";
+
+/// Refuses to remove a running member that holds the only replica of a chunk, or may hold one.
+pub(super) fn removal_guard(node: &StartContext<'_>, file_system: FileSystem) -> RemovalGuard {
+    let (own, inbox, members) = (node.node(), node.inbox.clone(), node.membership.clone());
+    Box::new(move |removed| {
+        let (inbox, members, file_system) = (inbox.clone(), members.clone(), file_system.clone());
+        Box::pin(async move {
+            let loses = async {
+                match inbox.query(GROUP, Query::own(IsUsed)).await?.as_bool()? {
+                    true => file_system.would_lose_data(removed.clone()).await.ok(),
+                    false => Some(false),
+                }
+            };
+            match timeout(GUARD_TIMEOUT, loses).await {
+                Ok(Some(loses)) => loses.then_some(UNDRAINED),
+                _ => is_any_running(own, &members, &removed).await.then_some(UNKNOWN),
+            }
+        })
+    })
+}
+
+/// A member that is down has no readable replicas, so it can always be replaced.
+async fn is_any_running(own: NodeId, members: &MembershipHandle, nodes: &[NodeId]) -> bool {
+    let Ok(progress) = members.now().await else { return true };
+    nodes.iter().any(|node| *node == own || progress.connected.contains(node))
+}
+
+/// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.
+pub(super) async fn holdings(inbox: &Inbox, node: NodeId) -> Option<u64> {
+    timeout(HOLDINGS_TIMEOUT, inbox.query(GROUP, Query::own(Holdings(node)))).await.ok()??.as_u64()
+}
+
+/// Waits until this master has every acknowledged write, without starting the data thread.
+pub(super) async fn catch_up(inbox: &Inbox) -> bool {
+    inbox.query(GROUP, Query::own(CatchUp)).await.is_some_and(|answer| answer == true)
+}
