@@ -27,6 +27,9 @@ pub enum Request {
     Nodes(BTreeMap<u64, NodeInfo>),
     /// An event on the link to a node without Raft state.
     Link(NodeId, LinkInput<WorkerMessage>),
+    /// The group was parked, and an operator may have skipped a linked node's report. The node would
+    /// repeat it, so the attempts that are running end as stopped, whatever it reports of them.
+    Unparked,
 }
 
 /// An output for the driver.

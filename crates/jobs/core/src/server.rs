@@ -1,16 +1,18 @@
 //! The job service of one member. Inputs only update its state, and the work is done in one pass
 //! after each batch of inputs. The service sets no timer while there are no jobs or calls.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{
     NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
 };
 
+use crate::agenda::Agenda;
 use crate::command::{Command, Ending, is_submission, stamp};
 use crate::driver::{Event, Reply, Request};
 use crate::heartbeat::{self, Heartbeat, Workers};
-use crate::ids::WorkerId;
+use crate::ids::{AttemptId, WorkerId};
 use crate::machine::Jobs;
 use crate::pending_calls::{BACKOFF, Calls};
 use crate::remote::{Body, Feeds, LinkInput, WorkerMessage};
@@ -21,7 +23,7 @@ use crate::worker::{REPEAT, Worker};
 type Outputs = Vec<ServiceOutput<Server>>;
 
 /// A pass visits every running task and linked node, so the next one waits this long for each.
-/// That keeps a large cluster's passes from filling the control thread.
+/// In a large cluster, that leaves the group's thread time for Raft and for calls.
 const REST_PER_ITEM_US: u64 = 5;
 
 /// A node's settings.
@@ -61,6 +63,8 @@ pub struct Server {
     /// The earliest time at which news start another pass.
     rested_at: Time,
     memory_limit: Option<u64>,
+    /// See [`Request::Unparked`].
+    distrusted: BTreeSet<AttemptId>,
 }
 
 impl Server {
@@ -84,6 +88,7 @@ impl Server {
             has_news: false,
             rested_at: Time::ZERO,
             memory_limit: None,
+            distrusted: BTreeSet::new(),
         }
     }
 
@@ -160,7 +165,10 @@ impl Server {
                 self.workers.receive(now, beat, jobs.applied());
             }
             LinkInput::Message(WorkerMessage(Body::Propose(mut command))) => {
-                if let Command::End(_, ending) = &mut command {
+                if let Command::End(id, ending) = &mut command {
+                    if self.distrusted.contains(id) {
+                        *ending = Ending::Stopped;
+                    }
                     self.limit_retries(ending, jobs);
                 }
                 self.propose(&command, out);
@@ -247,6 +255,19 @@ impl Service for Server {
         !is_submission(command)
     }
 
+    /// The worker begins a new session, so this node's attempts and map output count as lost.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        let worker_timeout = self.workers.timeout;
+        Some(Self {
+            worker: self.worker.restarted(seed),
+            feeds: self.feeds.restarted(),
+            topology: self.topology.clone(),
+            memory_limit: self.memory_limit,
+            distrusted: self.distrusted.clone(),
+            ..Self::new(Config { node: self.node, session: seed, slots: 0, worker_timeout })
+        })
+    }
+
     fn before_append(&self, now: Time, proposal: Proposal, _: Option<&[u8]>, _: &Jobs) -> Proposal {
         stamp(proposal, self.unix_ms(now), self.memory_limit)
     }
@@ -286,6 +307,9 @@ impl Service for Server {
                 }
                 self.worker.handle(now, id, event)
             }
+            ServiceInput::Requested(Request::Unparked) => {
+                self.distrusted = jobs.running().map(|(id, _)| id).collect();
+            }
             ServiceInput::Requested(Request::LimitMemory(bytes)) => self.memory_limit = Some(bytes),
             ServiceInput::Requested(Request::WorkerTimeout(after)) => self.workers.timeout = after,
             ServiceInput::Requested(Request::Nodes(nodes)) => self.topology = Topology::new(nodes),
@@ -308,5 +332,86 @@ impl Service for Server {
             ServiceInput::Restored => {}
         }
         self.has_news = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::{LogIndex, StateMachine};
+
+    use super::*;
+    use crate::api::{JobSpec, Split, TaskFailure};
+    use crate::command::Start;
+    use crate::driver::Action;
+
+    const OWN: WorkerId = WorkerId { node: 1, session: 1 << 40 };
+    const LINKED: WorkerId = WorkerId { node: 9, session: 5 };
+
+    fn map(task: u32) -> AttemptId {
+        format!("1-map-{task}.0").parse().unwrap()
+    }
+
+    /// A job with one attempt on this node and one on a linked node.
+    fn running() -> (Server, Jobs) {
+        let (user, output, splits) = ("ada".into(), "/out".into(), vec![Split::default(); 2]);
+        let spec = JobSpec { token: "t".into(), user, output, splits, ..JobSpec::default() };
+        let start = |task, worker| Start { id: map(task), worker, is_rack_local: false };
+        let starts = Command::Start(vec![start(0, OWN), start(1, LINKED)]);
+        let mut jobs = Jobs::default();
+        for (at, command) in (1..).zip([Command::Submit(Box::new(spec)), starts]) {
+            let proposal = command.to_proposal(NodeId(1), RequestId(1));
+            jobs.apply(LogIndex(at), proposal.command(), &mut Vec::new());
+        }
+        let worker_timeout = Duration::from_secs(3);
+        let config = Config { node: NodeId(1), session: OWN.session, slots: 1, worker_timeout };
+        (Server::new(config), jobs)
+    }
+
+    fn step(
+        server: &mut Server,
+        jobs: &Jobs,
+        input: ServiceInput<'_, Server>,
+    ) -> (Vec<Action>, Vec<Command>) {
+        let (mut out, mut actions, mut commands) = (Vec::new(), Vec::new(), Vec::new());
+        server.step(Time::ZERO, input, jobs, &mut out);
+        for output in out {
+            match output {
+                ServiceOutput::Reply(Reply::Action(action)) => actions.push(action),
+                ServiceOutput::Propose(it) => {
+                    commands.push(Command::decode(it.command()).unwrap().1)
+                }
+                _ => {}
+            }
+        }
+        (actions, commands)
+    }
+
+    #[test]
+    fn a_restarted_server_stops_and_disowns_the_attempts_of_its_earlier_session() {
+        let (mut old, jobs) = running();
+        step(&mut old, &jobs, ServiceInput::Requested(Request::LimitMemory(77)));
+        assert!(matches!(step(&mut old, &jobs, ServiceInput::Wake).0[..], [Action::Run(_)]));
+        let mut new = old.restarted(2 << 40).unwrap().restarted(3 << 40).unwrap();
+        let late = Request::Event(map(0), Event::Ended(Ending::Stopped));
+        step(&mut new, &jobs, ServiceInput::Requested(late));
+        let (actions, commands) = step(&mut new, &jobs, ServiceInput::Wake);
+        assert!(matches!(actions[..], [Action::Stop(id)] if id == map(0)), "{actions:?}");
+        assert!(matches!(commands[..], [Command::LoseWorker(OWN)]), "{commands:?}");
+        assert_eq!((new.memory_limit, new.last_request), (Some(77), RequestId((3 << 40) + 1)));
+        let (actions, _) = step(&mut new, &Jobs::default(), ServiceInput::Wake);
+        assert!(matches!(actions[..], [Action::Release(1)]), "{actions:?}");
+    }
+
+    #[test]
+    fn a_linked_nodes_report_from_before_the_parking_is_not_proposed_again() {
+        let (mut server, jobs) = running();
+        let report = |server: &mut Server| {
+            let end = Command::End(map(1), Ending::Failed(TaskFailure::new("odd")));
+            let input = LinkInput::Message(WorkerMessage(Body::Propose(end)));
+            step(server, &jobs, ServiceInput::Requested(Request::Link(NodeId(9), input))).1
+        };
+        assert!(matches!(report(&mut server)[..], [Command::End(_, Ending::Failed(_))]));
+        step(&mut server, &jobs, ServiceInput::Requested(Request::Unparked));
+        assert!(matches!(report(&mut server)[..], [Command::End(_, Ending::Stopped)]));
     }
 }

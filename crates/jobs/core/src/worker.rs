@@ -76,6 +76,23 @@ impl Worker {
         Self { id, slots, attempts, held, disown_at, actions, commands }
     }
 
+    /// Creates the worker of a new session on a node that has kept running. It stops this worker's
+    /// attempts, and deletes their jobs' files when those end.
+    pub(crate) fn restarted(&self, session: u64) -> Self {
+        let mut new = Self::new(WorkerId { session, ..self.id }, self.slots);
+        let mut abandoned: BTreeSet<AttemptId> = self.attempts.keys().copied().collect();
+        for action in &self.actions {
+            match action {
+                Action::Stop(id) => _ = abandoned.insert(*id),
+                Action::Release(job) => _ = new.held.insert(*job),
+                Action::Fetch { .. } | Action::Run(_) => {}
+            }
+        }
+        new.held.extend(&self.held);
+        new.actions.extend(abandoned.into_iter().map(Action::Stop));
+        new
+    }
+
     pub(crate) fn busy_slots(&self) -> u32 {
         let busy = self.attempts.iter().filter(|(id, it)| id.kind.takes_slot() && it.has_process());
         busy.count() as u32
@@ -131,8 +148,8 @@ impl Worker {
         self.release(jobs);
     }
 
-    /// Reports this node's earlier sessions as lost, because their attempts and map output did not
-    /// survive the restart.
+    /// Reports this node's earlier sessions as lost, because their attempts and map output do not
+    /// survive a restart.
     fn disown_earlier_sessions(&mut self, now: Time, jobs: &impl Agenda) {
         let is_earlier = |it: &WorkerId| it.node == self.id.node && *it != self.id;
         if self.disown_at <= now

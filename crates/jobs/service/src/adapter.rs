@@ -1,20 +1,19 @@
 //! Connects the coordinator's Raft group to the HTTP handlers, the worker's thread and the links.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_contracts::GroupId;
-use quorate_jobs::{Answer, Call, Rejection, Reply, Request, Server};
+use quorate_jobs::{Answer, Call, Event, Rejection, Reply, Request, Server};
 use quorate_node::ClientAdapter;
-use quorate_raft::Replica;
+use quorate_raft::{Outage, Replica};
 use quorate_runtime::budget::Meter;
-use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::Inspect;
-use quorate_runtime::members::{Link, LinkEvent};
+use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use quorate_runtime::users::UserWatch;
+use serde_json::json;
 use tokio::sync::{Mutex, Notify, oneshot};
 
 use super::budget::Meters;
@@ -25,6 +24,9 @@ use super::worker::{Command, LogRequest, WorkerThread};
 
 /// The coordinator's Raft group.
 pub(super) const GROUP: GroupId = GroupId(6);
+
+/// The field with the explanation, in the answer to any query during an outage.
+pub(super) const OUTAGE: &str = "outage";
 
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
@@ -48,25 +50,28 @@ pub(super) struct Room {
 }
 
 pub(super) struct JobsAdapter {
-    queue: RequestQueue<Request>,
-    link: Link,
-    link_events: RequestQueue<LinkEvent>,
-    worker: Rc<WorkerThread>,
+    queue: GroupQueue<Request>,
+    link: GroupLink,
+    worker: Arc<WorkerThread>,
     slots: Option<u32>,
     callers: BTreeMap<u64, Caller>,
     calls: u64,
     state_memory: Meter,
     room: Room,
     users: UserWatch,
+    /// Whether the group has been parked during the current outage.
+    was_parked: bool,
+    /// The status as of the last report outside an outage.
+    status: RefCell<Status>,
     /// Is notified of every reply.
-    pub(super) activity: Rc<Notify>,
+    pub(super) activity: Arc<Notify>,
 }
 
 impl JobsAdapter {
     pub(super) fn new(
-        queue: RequestQueue<Request>,
-        (link, link_events): (Link, RequestQueue<LinkEvent>),
-        worker: Rc<WorkerThread>,
+        queue: GroupQueue<Request>,
+        link: GroupLink,
+        worker: Arc<WorkerThread>,
         slots: Option<u32>,
         meters: Meters,
         users: UserWatch,
@@ -75,7 +80,6 @@ impl JobsAdapter {
         Self {
             queue,
             link,
-            link_events,
             worker,
             slots,
             callers: BTreeMap::new(),
@@ -83,7 +87,9 @@ impl JobsAdapter {
             state_memory: meters.state,
             room,
             users,
-            activity: Rc::default(),
+            was_parked: false,
+            status: RefCell::new(Status { slots, ..Status::default() }),
+            activity: Arc::default(),
         }
     }
 }
@@ -91,8 +97,10 @@ impl JobsAdapter {
 impl ClientAdapter<Server> for JobsAdapter {
     fn requests(&mut self, requests: &mut Vec<Request>) {
         requests.extend(self.queue.take());
-        let inputs = self.link_events.take().into_iter().map(|event| decode(&self.link, event));
-        requests.extend(inputs.map(|(node, input)| Request::Link(node, input)));
+        for event in self.link.take() {
+            let (node, input) = decode(event, |node| self.link.close(node));
+            requests.push(Request::Link(node, input));
+        }
     }
 
     fn reply(&mut self, reply: Reply) {
@@ -105,16 +113,52 @@ impl ClientAdapter<Server> for JobsAdapter {
                 _ = self.callers.remove(&call).map(|it| it.send(answer));
             }
             Reply::Action(action) => self.worker.send(Command::Act(action)),
-            Reply::Send(node, update) => _ = self.link.send(node, &*update),
+            Reply::Send(node, update) => self.link.send(node, &*update),
         }
+    }
+
+    fn flush(&mut self) {
+        self.link.flush();
+    }
+
+    fn set_outage(&mut self, outage: Option<Outage>) {
+        self.was_parked |= matches!(outage, Some(Outage::Parked(_)));
+        if outage.is_some() {
+            // A caller without an answer reports an unknown outcome.
+            self.callers.clear();
+        } else if std::mem::take(&mut self.was_parked) {
+            self.queue.push(Request::Unparked);
+        }
+        self.link.set_paused(outage.is_some());
+    }
+
+    /// The links are paused, and an attempt's other events each answer one action.
+    fn turn_away(&mut self, request: Request, _: Outage) -> Option<Request> {
+        match request {
+            Request::Call(..) | Request::Event(_, Event::Progress(_)) => None,
+            request => Some(request),
+        }
+    }
+}
+
+impl Movable<Server> for JobsAdapter {
+    fn is_used(&self, replica: &Replica<Server>) -> bool {
+        replica.machine().submitted() > 0
+    }
+
+    fn depart(self) -> Arrival<Self> {
+        Box::new(|| self)
     }
 }
 
 impl Inspect<Server> for JobsAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
+        if replica.outage().is_some() {
+            return status.services.set(self.status.borrow().clone());
+        }
         let jobs = replica.machine();
         self.state_memory.set(jobs.active_memory_bytes());
-        status.services.set(Status {
+        self.status.replace(Status {
             is_full: self.state_memory.used() >= self.state_memory.limit() / 100 * 99,
             slots: self.slots,
             busy_slots: replica.service().busy_slots(),
@@ -122,12 +166,16 @@ impl Inspect<Server> for JobsAdapter {
             submitted: jobs.submitted(),
             failed: jobs.failed(),
         });
+        status.services.set(self.status.borrow().clone());
         if jobs.submitted() > 0 {
             status.groups.push(GroupStatus::new("jobs", &replica.status()));
         }
     }
 
     fn query(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
+        if let Some(outage) = replica.outage() {
+            return pending.answer(Some(json!({ OUTAGE: outage.to_string() })));
+        }
         let Query::Own(query) = pending.query else { return };
         let Ok(query) = query.downcast::<JobsQuery>() else { return };
         let is_internal = matches!(*query, JobsQuery::OwnCall(..) | JobsQuery::RunningUsers(_));

@@ -1,5 +1,5 @@
-//! The MapReduce job service. The coordinator's Raft group runs on the control thread, and the
-//! worker runs on a separate thread.
+//! The MapReduce job service. The coordinator's Raft group and the worker each have a thread, which
+//! starts on first use.
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -3,17 +3,18 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate_contracts::Time;
 use quorate_jobs::{RemoteOutput, RemoteWorker, Request};
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::event_loop::{Mailbox, Queue};
 use quorate_runtime::groups::{RemoteGroup, name_voter};
 use quorate_runtime::members::{Link, LinkEvent, PlacementWatch};
 use quorate_runtime::os::Uptime;
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
@@ -29,10 +30,11 @@ pub(super) fn start(
     service: RemoteWorker,
     setup: Setup,
     slots: Option<u32>,
-) -> Rc<WorkerThread> {
-    let waker = Rc::new(Notify::new());
-    let (events, link_events) = (queue(&waker), queue(&waker));
-    let worker = Rc::new(WorkerThread::new(setup, events.clone()));
+) -> Arc<WorkerThread> {
+    let waker = Arc::new(Notify::new());
+    let (events, link_events) = (Mailbox::new(waker.clone()), Queue::new(waker.clone()));
+    let for_worker = events.clone();
+    let worker = Arc::new(WorkerThread::new(setup, move |event| for_worker.push(event)));
     let for_link = link_events.clone();
     let link = node.open_link(GROUP, move |event| {
         if slots.is_some() {
@@ -44,26 +46,21 @@ pub(super) fn start(
         RemoteJobs { slots, busy_slots: busy_slots.clone(), link: link.clone(), placement };
     node.groups.add_remote(GROUP, remote);
     let driver = Driver { service, link, link_events, events, worker: worker.clone(), busy_slots };
-    spawn_local(driver.run(waker));
+    spawn_essential("jobs of a worker", driver.run(waker));
     worker
-}
-
-fn queue<T>(waker: &Rc<Notify>) -> RequestQueue<T> {
-    let waker = waker.clone();
-    RequestQueue::new(move || waker.notify_one())
 }
 
 struct Driver {
     service: RemoteWorker,
     link: Link,
-    link_events: RequestQueue<LinkEvent>,
-    events: RequestQueue<Request>,
-    worker: Rc<WorkerThread>,
+    link_events: Queue<LinkEvent>,
+    events: Mailbox<Request>,
+    worker: Arc<WorkerThread>,
     busy_slots: Rc<Cell<u32>>,
 }
 
 impl Driver {
-    async fn run(mut self, waker: Rc<Notify>) {
+    async fn run(mut self, waker: Arc<Notify>) {
         let mut uptime = Uptime::start();
         loop {
             self.step(uptime.read());
@@ -76,7 +73,7 @@ impl Driver {
 
     fn step(&mut self, now: Time) {
         for event in self.link_events.take() {
-            let (voter, input) = decode(&self.link, event);
+            let (voter, input) = decode(event, |voter| self.link.close(voter));
             self.service.link(voter, input);
         }
         for request in self.events.take() {

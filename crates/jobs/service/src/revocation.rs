@@ -1,7 +1,6 @@
 //! Kills the jobs of users who have lost the grant `jobs`. Every member does so, because a second
 //! kill has no effect, and no change of leader can then lose one.
 
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,13 +22,14 @@ pub(super) fn may_run(users: &Users, name: &str) -> bool {
     users.by_name(name).is_some_and(|user| user.has(GRANT))
 }
 
+#[derive(Clone)]
 pub(super) struct Revocations {
     pub(super) inbox: Inbox,
     pub(super) records: ClusterRecords,
     pub(super) users: UserWatch,
     /// Signals that the coordinator has answered a call or handed out work. That covers a submission
     /// that crosses a revocation, and a job that resumes after a restart.
-    pub(super) activity: Rc<Notify>,
+    pub(super) activity: Arc<Notify>,
 }
 
 impl Revocations {
@@ -48,9 +48,9 @@ impl Revocations {
         }
     }
 
-    /// Returns whether every running job has its grant.
+    /// Returns whether every running job is known to have its grant.
     async fn check(&self, known: &Users) -> bool {
-        let mut running = self.ask(JobsQuery::RunningUsers).await.unwrap_or_default();
+        let Some(mut running) = self.ask(JobsQuery::RunningUsers).await else { return false };
         running.retain(|job| !may_run(known, &job.user));
         if running.is_empty() {
             return true;

@@ -30,7 +30,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use super::adapter::{GROUP, JobsQuery, Room};
+use super::adapter::{GROUP, JobsQuery, OUTAGE, Room};
 use super::budget::SUBMISSION_COPIES;
 use super::worker::LogRequest;
 
@@ -160,7 +160,11 @@ impl Client {
     ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
         let refusal = self.node.query(GROUP, Query::own(query(answer))).await;
-        if let Some(Value::String(cause)) = refusal.map_err(|_| Rejection::Unknown)? {
+        let refusal = refusal.map_err(|_| Rejection::Unknown)?.unwrap_or_default();
+        if let Some(outage) = refusal[OUTAGE].as_str() {
+            return Err(Error(StatusCode::SERVICE_UNAVAILABLE, outage.into()));
+        }
+        if let Value::String(cause) = refusal {
             return Err(Error(StatusCode::MISDIRECTED_REQUEST, cause));
         }
         if let Ok(answer) = answered.await {

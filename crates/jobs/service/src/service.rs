@@ -2,17 +2,17 @@
 
 use std::any::Any;
 use std::path::Path;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::{Page, Web};
 use quorate_contracts::NodeId;
-use quorate_jobs::{Answer, Call, Jobs, RemoteWorker, Request, Server};
+use quorate_jobs::{Answer, Call, Event, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::groups::Inbox;
+use quorate_runtime::groups::{GroupLink, Inbox};
 use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::query::Query;
@@ -21,8 +21,9 @@ use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{keep_running, spawn_essential};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::adapter::{GROUP, JobsAdapter, JobsQuery};
 use super::budget::{Allowance, Meters};
@@ -32,6 +33,11 @@ use super::revocation::Revocations;
 use super::worker::{Command, LANE, Setup, WorkerThread};
 use super::{links, remote, routes};
 use crate::{Config, Status};
+
+/// If this many requests wait for the group, it is stalled, and reports of progress are dropped.
+const QUEUED_MAX: usize = 4_096;
+/// The counts of the other services wait for this one.
+const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
@@ -132,25 +138,22 @@ fn host(
     setup: Setup,
     slots: Option<u32>,
     meters: Meters,
-) -> Result<Rc<WorkerThread>, ServeError> {
-    let (queue, link_events) = (node.inbox.requests(GROUP), node.inbox.requests(GROUP));
+) -> Result<Arc<WorkerThread>, ServeError> {
+    let bell = node.groups.bell(GROUP);
+    let queue = bell.queue();
     let (level, requests, limit) = (node.level.clone(), queue.clone(), meters.state.limit());
-    spawn_local(async move {
+    spawn_essential("jobs memory limit", async move {
         level.reached(BOUNDED_WORK).await;
         requests.push(Request::LimitMemory(limit));
     });
-    spawn_local(links::follow_table(node.placement.clone(), queue.clone()));
-    let for_link = link_events.clone();
-    let link = node.open_link(GROUP, move |event| for_link.push(event));
-    let worker = Rc::new(WorkerThread::new(setup, queue.clone()));
-    let adapter = JobsAdapter::new(
-        queue,
-        (link, link_events),
-        worker.clone(),
-        slots,
-        meters,
-        node.users.clone(),
-    );
+    spawn_essential("jobs topology", links::follow_table(node.placement.clone(), queue.clone()));
+    let (link, _) = GroupLink::open(&node.links, (GROUP, bell), |_| {});
+    let for_worker = queue.clone();
+    let worker = Arc::new(WorkerThread::new(setup, move |request| match request {
+        Request::Event(_, Event::Progress(_)) if for_worker.len() >= QUEUED_MAX => {}
+        request => for_worker.push(request),
+    }));
+    let adapter = JobsAdapter::new(queue, link, worker.clone(), slots, meters, node.users.clone());
     if node.users.is_enforced() {
         let revocations = Revocations {
             inbox: node.inbox.clone(),
@@ -158,16 +161,29 @@ fn host(
             users: node.users.clone(),
             activity: adapter.activity.clone(),
         };
-        spawn_local(revocations.enforce());
+        keep_running("jobs revocations", move || revocations.clone().enforce());
     }
-    node.groups.host((GROUP, None), (Jobs::default(), server), adapter)?;
+    node.groups.host_service((GROUP, None), (Jobs::default(), server), adapter, |_| {})?;
     Ok(worker)
 }
 
 struct RunningJobs {
     inbox: Inbox,
-    worker: Rc<WorkerThread>,
+    worker: Arc<WorkerThread>,
     allowance: Allowance,
+}
+
+impl RunningJobs {
+    /// Counts a node's running attempts, and its map outputs that are still needed.
+    async fn count(&self, node: NodeId) -> Option<(u64, u64)> {
+        let (caller, answer) = oneshot::channel();
+        let query = JobsQuery::OwnCall(Call::Holdings(node.0), caller);
+        self.inbox.query(GROUP, Query::own(query)).await;
+        match answer.await {
+            Ok(Ok(Answer::Holdings { attempts, map_outputs })) => Some((attempts, map_outputs)),
+            _ => None,
+        }
+    }
 }
 
 impl Running for RunningJobs {
@@ -181,19 +197,12 @@ impl Running for RunningJobs {
 
     /// Counting passes a read barrier, also on a node where the service is off.
     fn catch_up(&self) -> LocalFuture<'_, bool> {
-        Box::pin(async { self.holdings(NodeId(0)).await.iter().all(|it| it.count.is_some()) })
+        Box::pin(async { self.count(NodeId(0)).await.is_some() })
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
-            let (caller, answer) = oneshot::channel();
-            self.inbox
-                .query(GROUP, Query::own(JobsQuery::OwnCall(Call::Holdings(node.0), caller)))
-                .await;
-            let counts = match answer.await {
-                Ok(Ok(Answer::Holdings { attempts, map_outputs })) => Some((attempts, map_outputs)),
-                _ => None,
-            };
+            let counts = timeout(HOLDINGS_TIMEOUT, self.count(node)).await.ok().flatten();
             let (attempts, map_outputs) = counts.unzip();
             vec![
                 Holding { what: "task attempts", count: attempts },

@@ -11,7 +11,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate_contracts::{BadSnapshot, LogIndex, PendingDigest, Progress, Random, StateMachine};
 
@@ -28,9 +28,9 @@ const DIGEST_SLICE_BYTES: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub struct Jobs {
     totals: Totals,
-    active: BTreeMap<JobId, Rc<Job>>,
+    active: BTreeMap<JobId, Arc<Job>>,
     /// Finished jobs, in the order in which they ended.
-    history: VecDeque<Rc<Job>>,
+    history: VecDeque<Arc<Job>>,
     /// The events of the command that is being applied.
     changed_outputs: Vec<AttemptId>,
     writer: Writer,
@@ -83,15 +83,15 @@ impl Jobs {
     }
 
     pub(crate) fn active(&self) -> impl Iterator<Item = &Job> {
-        self.active.values().map(Rc::as_ref)
+        self.active.values().map(Arc::as_ref)
     }
 
     pub(crate) fn active_job(&self, id: JobId) -> Option<&Job> {
-        self.active.get(&id).map(Rc::as_ref)
+        self.active.get(&id).map(Arc::as_ref)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Job> {
-        self.active().chain(self.history.iter().map(Rc::as_ref))
+        self.active().chain(self.history.iter().map(Arc::as_ref))
     }
 
     pub(crate) fn job(&self, id: JobId) -> Result<&Job, Rejection> {
@@ -137,7 +137,7 @@ impl Jobs {
         let job = Job::new(self.totals.submitted + 1, spec, now);
         self.make_room(&job, limit)?;
         self.totals.submitted += 1;
-        self.insert(Rc::new(job));
+        self.insert(Arc::new(job));
         Ok(self.totals.submitted)
     }
 
@@ -153,7 +153,7 @@ impl Jobs {
     /// Changes a job unless it has ended.
     fn change(&mut self, now: i64, id: JobId, change: impl FnOnce(&mut Job)) {
         let Some(mut shared) = self.active.remove(&id) else { return };
-        let job = Rc::make_mut(&mut shared);
+        let job = Arc::make_mut(&mut shared);
         job.clock_ms = job.elapsed_ms(now);
         change(job);
         self.changed_outputs.extend(std::mem::take(&mut job.changed_outputs));
@@ -164,7 +164,7 @@ impl Jobs {
         self.insert(shared);
     }
 
-    fn insert(&mut self, job: Rc<Job>) {
+    fn insert(&mut self, job: Arc<Job>) {
         if !job.state.has_ended() {
             self.active.insert(job.id, job);
             return;
@@ -240,7 +240,7 @@ impl StateMachine for Jobs {
             return Ok(Progress::More);
         };
         self.totals = totals;
-        jobs.into_iter().for_each(|job| self.insert(Rc::new(job)));
+        jobs.into_iter().for_each(|job| self.insert(Arc::new(job)));
         Ok(Progress::Done)
     }
 

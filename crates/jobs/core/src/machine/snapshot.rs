@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io::Read;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate_contracts::{BadSnapshot, Items, Progress};
 use serde::de::DeserializeOwned;
@@ -32,7 +32,7 @@ pub(super) struct Totals {
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     totals: Totals,
-    jobs: VecDeque<Rc<Job>>,
+    jobs: VecDeque<Arc<Job>>,
     has_begun: bool,
     /// The next task to write, or `None` if the current job itself has not
     /// been written yet.
@@ -40,7 +40,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(totals: Totals, jobs: VecDeque<Rc<Job>>) -> Self {
+    pub(super) fn new(totals: Totals, jobs: VecDeque<Arc<Job>>) -> Self {
         Self { totals, jobs, ..Self::default() }
     }
 

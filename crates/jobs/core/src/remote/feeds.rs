@@ -52,6 +52,12 @@ struct Feed {
 }
 
 impl Feeds {
+    /// Keeps only which nodes are linked.
+    pub(crate) fn restarted(&self) -> Self {
+        let feeds = self.feeds.keys().map(|node| (*node, Feed::default())).collect();
+        Self { feeds, ..Self::default() }
+    }
+
     /// The number of linked nodes.
     pub(crate) fn count(&self) -> usize {
         self.feeds.len()

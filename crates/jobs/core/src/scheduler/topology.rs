@@ -11,7 +11,7 @@ pub struct NodeInfo {
     pub is_draining: bool,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Topology {
     nodes: BTreeMap<u64, NodeInfo>,
     racks: BTreeMap<String, Vec<u64>>,

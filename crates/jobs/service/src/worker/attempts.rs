@@ -11,10 +11,12 @@ use quorate_jobs::task::{Assignment, Segment, TaskOrder};
 use quorate_jobs::{Action, AttemptId, Ending, Event, Request};
 use quorate_runtime::supervision::catch_panic;
 use quorate_runtime::tasks::spawn_local;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
+use super::file_outages::OutageWatch;
 use super::process::Process;
+use super::restarts::Reports;
 use super::setup::Setup;
 use super::transfer::{FetchError, fetch_segments};
 use super::usage::extra_memory;
@@ -28,7 +30,7 @@ struct Input {
 
 pub(super) struct Attempts {
     setup: Arc<Setup>,
-    events: mpsc::UnboundedSender<Request>,
+    reports: Arc<Reports>,
     inputs: RefCell<BTreeMap<AttemptId, Input>>,
     /// For each attempt, a notifier that stops its process.
     stops: RefCell<BTreeMap<AttemptId, Rc<Notify>>>,
@@ -39,8 +41,8 @@ pub(super) fn failed(message: impl Into<String>) -> Event {
 }
 
 impl Attempts {
-    pub(super) fn new(setup: Arc<Setup>, events: mpsc::UnboundedSender<Request>) -> Self {
-        Self { setup, events, inputs: RefCell::default(), stops: RefCell::default() }
+    pub(super) fn new(setup: Arc<Setup>, reports: Arc<Reports>) -> Self {
+        Self { setup, reports, inputs: RefCell::default(), stops: RefCell::default() }
     }
 
     pub(super) fn act(self: &Rc<Self>, action: Action) {
@@ -70,8 +72,7 @@ impl Attempts {
     }
 
     fn report(&self, id: AttemptId, event: Event) {
-        // Ignore the error, which can occur only while the node is shutting down.
-        _ = self.events.send(Request::Event(id, event));
+        self.reports.send(Request::Event(id, event));
     }
 
     async fn fetch(self: Rc<Self>, reduce: AttemptId, node: u64, maps: Vec<AttemptId>) {
@@ -114,8 +115,12 @@ impl Attempts {
                 "its file service is off; configure `[files]`, or set `slots = 0` in `[jobs]`",
             )
         })?;
-        let grant = tokio::select! {
-            grant = file_system.grant(&assignment.user) => grant?,
+        let access = async {
+            let watch = OutageWatch::begin(&**file_system).await;
+            file_system.grant(&assignment.user).await.map(|grant| (watch, grant))
+        };
+        let (watch, grant) = tokio::select! {
+            access = access => access?,
             () = stop.notified() => return Ok(Ending::Stopped),
         };
         segments.sort_by_key(|segment| segment.map);
@@ -131,6 +136,12 @@ impl Attempts {
             segments,
             memory_bytes,
         };
-        Process::run(setup, &order, stop, &|share| self.report(id, Event::Progress(share))).await
+        let progress = |share| self.report(id, Event::Progress(share));
+        let ending = Process::run(setup, &order, stop, &progress).await?;
+        tokio::select! {
+            biased;
+            ending = watch.judge(id, ending) => Ok(ending),
+            () = stop.notified() => Ok(Ending::Stopped),
+        }
     }
 }

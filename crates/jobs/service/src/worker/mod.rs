@@ -6,6 +6,7 @@
 //! | `setup` | the node settings that the thread needs |
 //! | `restarts` | restarts the thread after a failure |
 //! | `attempts` | carries out the service's actions |
+//! | `file_outages` | makes attempts wait for the file service |
 //! | `process` | runs one task process |
 //! | `usage` | measures memory and disk space |
 //! | `folders` | where map output and logs are kept |
@@ -13,6 +14,7 @@
 
 mod attempts;
 mod definition;
+mod file_outages;
 mod folders;
 mod process;
 mod restarts;
@@ -20,20 +22,19 @@ mod setup;
 mod transfer;
 mod usage;
 
-use std::cell::OnceCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_jobs::{Action, AttemptId, Request};
-use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::net::Detached;
 use quorate_runtime::tasks::{spawn_essential, spawn_local};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot};
 
 use crate::budget::Limits;
 use attempts::Attempts;
+use restarts::Reports;
 
 pub(super) use setup::{LANE, Setup};
 
@@ -53,43 +54,47 @@ pub(super) struct LogRequest {
     pub(super) answer: oneshot::Sender<io::Result<Vec<u8>>>,
 }
 
-/// The control thread's handle to the worker.
+/// Each run of the thread locks the queue until it ends.
+type Commands = Arc<Mutex<mpsc::UnboundedReceiver<Command>>>;
+
+/// A handle to the worker, for any thread.
 pub(super) struct WorkerThread {
     setup: Arc<Setup>,
-    queue: RequestQueue<Request>,
-    commands: OnceCell<mpsc::UnboundedSender<Command>>,
+    reports: Arc<Reports>,
+    commands: mpsc::UnboundedSender<Command>,
+    needed: Arc<Notify>,
 }
 
 impl WorkerThread {
-    pub(super) fn new(setup: Setup, queue: RequestQueue<Request>) -> Self {
-        Self { setup: Arc::new(setup), queue, commands: OnceCell::new() }
+    /// Prepares the thread, which passes its events to `deliver`. The calling thread supervises it.
+    pub(super) fn new(setup: Setup, deliver: impl Fn(Request) + Send + Sync + 'static) -> Self {
+        let (setup, reports) = (Arc::new(setup), Arc::new(Reports::new(deliver)));
+        let ((commands, receiver), needed) = (mpsc::unbounded_channel(), Arc::new(Notify::new()));
+        let supervisor =
+            restarts::supervise(setup.clone(), Arc::new(Mutex::new(receiver)), reports.clone());
+        let first_use = needed.clone();
+        spawn_essential("jobs supervisor", async move {
+            first_use.notified().await;
+            supervisor.await;
+        });
+        Self { setup, reports, commands, needed }
     }
 
     /// Applies new limits, also to the attempts that are running.
     pub(super) fn reconfigure(&self, limits: Limits, worker_timeout: Duration) {
         self.setup.set_limits(limits);
-        self.queue.push(Request::WorkerTimeout(worker_timeout));
+        self.reports.send(Request::WorkerTimeout(worker_timeout));
     }
 
     /// Sends a work item to the thread. While the thread is down, task attempts fail on this node
     /// and are retried on other nodes.
     pub(super) fn send(&self, command: Command) {
-        _ = self.commands.get_or_init(|| self.start()).send(command);
-    }
-
-    fn start(&self) -> mpsc::UnboundedSender<Command> {
-        let (sender, commands) = mpsc::unbounded_channel();
-        let supervisor = restarts::supervise(self.setup.clone(), commands, self.queue.clone());
-        spawn_essential("jobs supervisor", supervisor);
-        sender
+        _ = self.commands.send(command);
+        self.needed.notify_one();
     }
 }
 
-async fn work(
-    setup: Arc<Setup>,
-    mut commands: mpsc::UnboundedReceiver<Command>,
-    events: mpsc::UnboundedSender<Request>,
-) -> io::Result<()> {
+async fn work(setup: Arc<Setup>, commands: Commands, reports: Arc<Reports>) -> io::Result<()> {
     // On Linux, this lowers the priority of the calling thread only. The call fails if the node
     // already runs at an even lower priority.
     _ = rustix::process::setpriority_process(None, setup.config.task_nice.into());
@@ -99,11 +104,13 @@ async fn work(
             "tasks can overwrite the node's data or secrets in this folder; move them elsewhere"
         );
     }
-    let attempts = Rc::new(Attempts::new(setup.clone(), events));
+    let attempts = Rc::new(Attempts::new(setup.clone(), reports.clone()));
     let turns = Rc::new(Semaphore::new(transfer::SERVED_MAX));
+    let mut commands = commands.lock_owned().await;
     while let Some(command) = commands.recv().await {
         let (setup, turns) = (setup.clone(), turns.clone());
         match command {
+            _ if !reports.admit(&command) => {}
             Command::Act(action) => attempts.act(action),
             Command::Serve(channel) => drop(spawn_local(async move {
                 if let Err(error) = transfer::serve(&setup, &turns, *channel).await {

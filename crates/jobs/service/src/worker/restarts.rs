@@ -1,60 +1,65 @@
-//! Passes work to the worker's thread, and restarts the thread if it fails. The attempts that it
-//! was running fail, so the coordinator schedules them again. Finished map output stays on disk.
+//! Restarts the worker's thread if it fails. The attempts that it was running fail, so the
+//! coordinator schedules them again. Finished map output stays on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use quorate_jobs::{Action, AttemptId, Event, Request};
-use quorate_runtime::event_loop::{RequestQueue, RestartableThread};
-use tokio::sync::mpsc;
+use quorate_runtime::event_loop::RestartableThread;
+use quorate_runtime::sync::lock;
 
 use super::attempts::failed;
-use super::{Command, Setup, work};
+use super::{Command, Commands, Setup, work};
 
-pub(super) async fn supervise(
-    setup: Arc<Setup>,
-    mut commands: mpsc::UnboundedReceiver<Command>,
-    queue: RequestQueue<Request>,
-) {
-    let (mut thread, mut attempts) = (RestartableThread::new("jobs"), OpenAttempts::default());
-    let fail = |id| {
-        queue.push(Request::Event(id, failed("the node's worker has failed; see its log")));
-    };
+pub(super) async fn supervise(setup: Arc<Setup>, commands: Commands, reports: Arc<Reports>) {
+    let mut thread = RestartableThread::new("jobs");
     loop {
-        let ((forward, forwarded), (events, mut reported)) =
-            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let for_thread = setup.clone();
-        let mut run = pin!(thread.run(|| work(for_thread, forwarded, events)));
-        let failure = loop {
-            tokio::select! {
-                biased;
-                Some(report) = reported.recv() => {
-                    attempts.note_report(&report);
-                    queue.push(report);
-                }
-                ended = &mut run => if let Err(failure) = ended { break failure } else { return },
-                command = commands.recv() => match command {
-                    Some(command) => match attempts.admit(&command) {
-                        Ok(()) => _ = forward.send(command),
-                        Err(lost) => fail(lost),
-                    },
-                    None => return,
-                },
-            }
-        };
+        let parts = (setup.clone(), commands.clone(), reports.clone());
+        let run = thread.run(|| work(parts.0, parts.1, parts.2));
+        let Err(failure) = run.await else { return };
         let mut downtime = pin!(failure.wait());
         loop {
-            attempts.lose_all().for_each(fail);
+            reports.fail_all();
             let command = tokio::select! {
                 () = &mut downtime => break,
-                Some(command) = commands.recv() => command,
+                Some(command) = async { commands.lock().await.recv().await } => command,
             };
-            attempts.admit(&command).unwrap_or_else(fail);
+            reports.admit(&command);
             if let Command::Act(Action::Release(job)) = command {
                 setup.folders.release(job);
             }
         }
+    }
+}
+
+/// Passes the events of attempts to the service, and knows which attempts have yet to end.
+pub(super) struct Reports {
+    attempts: Mutex<OpenAttempts>,
+    deliver: Box<dyn Fn(Request) + Send + Sync>,
+}
+
+impl Reports {
+    pub(super) fn new(deliver: impl Fn(Request) + Send + Sync + 'static) -> Self {
+        Self { attempts: Mutex::default(), deliver: Box::new(deliver) }
+    }
+
+    pub(super) fn send(&self, report: Request) {
+        lock(&self.attempts).note_report(&report);
+        (self.deliver)(report);
+    }
+
+    /// Notes a command, and returns whether it may be executed.
+    pub(super) fn admit(&self, command: &Command) -> bool {
+        lock(&self.attempts).admit(command).map_err(|lost| self.fail(lost)).is_ok()
+    }
+
+    fn fail_all(&self) {
+        lock(&self.attempts).lose_all().for_each(|id| self.fail(id));
+    }
+
+    fn fail(&self, id: AttemptId) {
+        (self.deliver)(Request::Event(id, failed("the node's worker has failed; see its log")));
     }
 }
 
