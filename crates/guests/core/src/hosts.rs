@@ -47,6 +47,10 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
+    pub(crate) fn restarted(&self) -> Self {
+        Self { nodes: self.nodes.clone(), linked: self.linked.clone(), ready: BTreeMap::new() }
+    }
+
     pub(crate) fn set_nodes(&mut self, nodes: BTreeMap<NodeId, NodeInfo>) {
         self.nodes = nodes;
         self.ready.clear();

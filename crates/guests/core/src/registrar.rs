@@ -57,7 +57,8 @@ pub struct Registrar {
     has_news: bool,
 }
 
-/// Each change copies all records. After this many strings, the next entry waits for a later round.
+/// Each change copies all records. After this many strings, the next entry waits for a later round, so
+/// that the group's heartbeats are not delayed.
 const COPIED_MAX: usize = 100_000;
 /// The id of the proposals whose outcome nobody awaits.
 const UNAWAITED: RequestId = RequestId(0);
@@ -111,6 +112,12 @@ impl Service for Registrar {
     /// All commands are vital, because failover must work even when the disk is nearly full.
     fn is_vital(_: &[u8]) -> bool {
         true
+    }
+
+    /// The node chooses the request ids, and it keeps running.
+    fn restarted(&self, _: u64) -> Option<Self> {
+        let (hosts, feeds) = (self.hosts.restarted(), self.feeds.restarted());
+        Some(Self { hosts, feeds, ..Self::new(self.node) })
     }
 
     fn postpones_applying(&self, now: Time) -> Option<Time> {

@@ -40,6 +40,11 @@ pub(crate) struct Feeds {
 }
 
 impl Feeds {
+    /// Keeps only which workers are linked.
+    pub(crate) fn restarted(&self) -> Self {
+        Self { sent: self.sent.keys().map(|node| (*node, None)).collect(), ..Self::default() }
+    }
+
     pub(crate) fn set_linked(&mut self, node: NodeId, is_linked: bool) {
         _ = if is_linked { self.sent.insert(node, None) } else { self.sent.remove(&node) };
     }

@@ -195,3 +195,16 @@ fn a_cancelled_drain_withdraws_its_move() {
     leader.drain(&[]);
     assert_eq!((leader.guest.record.target, leader.registrar.deadline()), (None, None));
 }
+
+#[test]
+fn a_restarted_leader_keeps_the_hosts_and_tells_them_only_after_a_new_barrier() {
+    let mut leader = Leader::confirmed(2);
+    let (hosts, [worker, ..]) = (leader.guest.hosts.clone(), leader.workers());
+    leader.registrar = leader.registrar.restarted(1).unwrap();
+    (leader.sent, leader.barrier, leader.guest) = Default::default();
+    leader.step(ServiceInput::Restored);
+    leader.step(ServiceInput::Leader { leader: Some(LEADER), term: Term(2) });
+    assert!(leader.guest.hosts == hosts && leader.sent.is_empty());
+    leader.step(ServiceInput::ReadReady { id: leader.barrier.unwrap() });
+    assert!(leader.has_told(worker));
+}

@@ -1,332 +1,128 @@
-//! The front end of the registry's Raft group. It passes changes on to the supervisors and to the
-//! workers, and answers API calls.
+//! Connects the registry's Raft group to the workers' links, and to the calls and supervisors on the
+//! control thread.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
-use std::path::PathBuf;
-use std::rc::Rc;
-use std::time::Duration;
-
-use axum::response::Response;
-use bytes::Bytes;
-use quorate_contracts::{NodeId, RequestId};
-use quorate_guests::{Action, Export, Guests, Hash, Notice, Registrar, Rejection, Request, Spec};
+use quorate_contracts::RequestId;
+use quorate_guests::{Guests, Notice, Registrar, Rejection, Request};
 use quorate_node::ClientAdapter;
-use quorate_raft::Replica;
-use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::Inspect;
-use quorate_runtime::level::USERS_AND_OBJECTS;
-use quorate_runtime::members::{Link, LinkEvent};
+use quorate_raft::{Outage, Replica};
+use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
+use quorate_runtime::members::LinkEvent;
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
-use quorate_runtime::tasks::spawn_local;
-use serde_json::{Value, json};
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 
-use super::api::{Call, Transfer, refusal, respond, take_call};
-use super::local_guests::{Guest, LocalGuests};
-use super::source::Source;
-use super::supervisors::Supervisors;
-use super::{backups, exports, messages, modules};
+use super::messages;
 
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// What the adapter shares with the calls in progress.
-#[derive(Default)]
-pub(super) struct Shared {
-    guests: RefCell<Guests>,
-    waiting: RefCell<BTreeMap<RequestId, oneshot::Sender<Result<(), Rejection>>>>,
-}
-
-impl Shared {
-    /// Waits until this node knows every acknowledged change.
-    pub(super) async fn catch_up(&self, local_guests: &LocalGuests) -> Result<(), Value> {
-        let outcome = self.outcome(local_guests.request(Request::CatchUp)).await;
-        outcome.unwrap_or(Err(Rejection::Unavailable)).map_err(|it| rejected(&it))
-    }
-
-    /// Finds a guest by a linearizable read.
-    pub(super) async fn current(
-        &self,
-        local_guests: &LocalGuests,
-        name: &str,
-    ) -> Result<Rc<Guest>, Value> {
-        self.catch_up(local_guests).await?;
-        local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))
-    }
-
-    pub(super) async fn outcome(&self, id: RequestId) -> Result<Result<(), Rejection>, Value> {
-        let (sender, outcome) = oneshot::channel();
-        self.waiting.borrow_mut().insert(id, sender);
-        let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, outcome).await;
-        self.waiting.borrow_mut().remove(&id);
-        let outcome = outcome.ok().and_then(Result::ok);
-        outcome.ok_or_else(|| refusal(504, "no majority confirmed the change in time"))
-    }
-
-    fn replicas_on(&self, node: NodeId) -> usize {
-        let guests = self.guests.borrow();
-        let running = guests.values().filter(|guest| guest.record.has_replicas());
-        running.flat_map(|it| &it.record.view.members).filter(|it| it.node == node).count()
-    }
+/// A message from the group to the control thread.
+pub(super) enum News {
+    Guests(Guests),
+    Outcome(RequestId, Result<(), Rejection>),
+    NewLeader,
+    /// The replica has replayed its log.
+    Open,
+    Outage(Option<Outage>),
+    Query(PendingQuery),
 }
 
 pub(super) struct GuestsAdapter {
-    local_guests: Rc<LocalGuests>,
-    link: Link,
-    link_events: RequestQueue<LinkEvent>,
-    /// Whether guests may start. This is false while the node replays its log, because the log may
-    /// mention guests that were removed long ago.
-    is_open: bool,
-    supervisors: Supervisors,
-    shared: Rc<Shared>,
+    queue: GroupQueue<Request>,
+    link: GroupLink,
+    control: mpsc::UnboundedSender<News>,
+    /// The newest list of guests, if the control thread lacks it. A replay produces many in a row.
+    guests: Option<Guests>,
+    /// During an outage, no list is passed on. The node would delete the guests that it lacks.
+    is_down: bool,
 }
 
 impl GuestsAdapter {
     pub(super) fn new(
-        local_guests: Rc<LocalGuests>,
-        link: Link,
-        link_events: RequestQueue<LinkEvent>,
+        queue: GroupQueue<Request>,
+        link: GroupLink,
+        control: mpsc::UnboundedSender<News>,
     ) -> Self {
-        let (supervisors, shared) = (Supervisors::new(local_guests.clone()), Rc::default());
-        Self { local_guests, link, link_events, is_open: false, supervisors, shared }
+        Self { queue, link, control, guests: None, is_down: false }
     }
 
-    /// Ends the requests that the new leader's log lacks, so that their clients retry at once.
-    fn end_lost_requests(&self) {
-        let earlier: Vec<RequestId> = self.shared.waiting.borrow().keys().copied().collect();
-        if earlier.is_empty() {
-            return;
+    fn send_guests(&mut self) {
+        if let Some(guests) = self.guests.take_if(|_| !self.is_down) {
+            _ = self.control.send(News::Guests(guests));
         }
-        let (local_guests, shared) = (self.local_guests.clone(), self.shared.clone());
-        spawn_local(async move {
-            if shared.catch_up(&local_guests).await.is_ok() {
-                shared.waiting.borrow_mut().retain(|id, _| !earlier.contains(id));
-            }
-        });
     }
 
-    fn follow(&mut self) {
-        if self.is_open {
-            self.supervisors.follow(&self.shared.guests.borrow());
-        }
+    /// Sends news after the list of guests that preceded them.
+    fn send(&mut self, news: News) {
+        self.send_guests();
+        _ = self.control.send(news);
     }
 }
 
 impl ClientAdapter<Registrar> for GuestsAdapter {
     fn requests(&mut self, requests: &mut Vec<Request>) {
-        requests.extend(self.local_guests.queue.take());
-        requests.extend(self.link_events.take().into_iter().filter_map(|event| match event {
+        requests.extend(self.queue.take());
+        requests.extend(self.link.take().into_iter().filter_map(|event| match event {
             LinkEvent::Connected(worker) => Some(Request::Linked(worker, true)),
             LinkEvent::Lost(worker) => Some(Request::Linked(worker, false)),
             LinkEvent::Message(worker, body) => {
-                messages::decode(&self.link, worker, &body).map(Request::Forwarded)
+                messages::decode(worker, &body, || self.link.close(worker)).map(Request::Forwarded)
             }
         }));
     }
 
     fn reply(&mut self, notice: Notice) {
         match notice {
-            Notice::Guests(guests) => {
-                self.shared.guests.replace(guests);
-                self.follow();
-            }
-            Notice::Outcome(id, outcome) => {
-                _ = self.shared.waiting.borrow_mut().remove(&id).map(|it| it.send(outcome))
-            }
-            Notice::NewLeader => self.end_lost_requests(),
-            Notice::Send(worker, excerpt) => messages::send(&self.link, worker, &excerpt),
+            Notice::Guests(guests) => self.guests = Some(guests),
+            Notice::Send(worker, excerpt) => self.link.send(worker, &messages::encode(&excerpt)),
+            Notice::Outcome(..) | Notice::NewLeader if self.is_down => {}
+            Notice::Outcome(id, outcome) => self.send(News::Outcome(id, outcome)),
+            Notice::NewLeader => self.send(News::NewLeader),
         }
     }
 
+    fn flush(&mut self) {
+        self.send_guests();
+        self.link.flush();
+    }
+
     fn open(&mut self) {
-        self.is_open = self.local_guests.config.listen.is_some();
-        self.follow();
+        self.send(News::Open);
+    }
+
+    fn set_outage(&mut self, outage: Option<Outage>) {
+        self.is_down = outage.is_some();
+        self.link.set_paused(self.is_down);
+        self.send(News::Outage(outage));
+    }
+
+    fn turn_away(&mut self, request: Request, _: Outage) -> Option<Request> {
+        match request {
+            Request::Propose(id, _) | Request::CatchUp(id) => {
+                self.send(News::Outcome(id, Err(Rejection::Unavailable)));
+                None
+            }
+            Request::Forwarded(_) => None,
+            Request::Nodes(_) | Request::Linked(..) => Some(request),
+        }
+    }
+}
+
+impl Movable<Registrar> for GuestsAdapter {
+    fn is_used(&self, replica: &Replica<Registrar>) -> bool {
+        !replica.machine().records().is_empty()
+    }
+
+    fn depart(self) -> Arrival<Self> {
+        Box::new(|| self)
     }
 }
 
 impl Inspect<Registrar> for GuestsAdapter {
     fn report(&self, replica: &Replica<Registrar>, status: &mut NodeStatus) {
-        status.services.set(self.local_guests.status());
-        if !self.shared.guests.borrow().is_empty() {
+        if self.is_used(replica) {
             status.groups.push(GroupStatus::new("guests", &replica.status()));
         }
     }
 
-    fn query(&mut self, _: &Replica<Registrar>, mut pending: PendingQuery) {
-        let Some((name, call)) = take_call(&mut pending) else { return };
-        if !self.is_open && !matches!(call, Call::Holdings(_) | Call::Names) {
-            return pending.answer(
-                self.local_guests.config.listen.map(|_| rejected(&Rejection::Unavailable)),
-            );
-        }
-        let (local_guests, shared) = (self.local_guests.clone(), self.shared.clone());
-        spawn_local(async move {
-            let (Ok(value) | Err(value)) = execute(&local_guests, &shared, &name, call).await;
-            pending.answer(Some(value));
-        });
+    fn query(&mut self, _: &Replica<Registrar>, pending: PendingQuery) {
+        self.send(News::Query(pending));
     }
-}
-
-async fn execute(
-    local_guests: &Rc<LocalGuests>,
-    shared: &Rc<Shared>,
-    name: &str,
-    call: Call,
-) -> Result<Value, Value> {
-    let action = match call {
-        Call::Names => {
-            shared.catch_up(local_guests).await?;
-            return Ok(shared.guests.borrow().keys().cloned().collect());
-        }
-        Call::Logs(offset) => {
-            let guest = local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))?;
-            return Ok(guest.logs(offset));
-        }
-        Call::Holdings(node) => {
-            shared.catch_up(local_guests).await?;
-            return Ok(shared.replicas_on(node).into());
-        }
-        Call::Memory(answer) => {
-            _ = answer.send(local_guests.budget.modules.clone());
-            return Ok(json!({}));
-        }
-        Call::Transfer(what, answer) => {
-            let (local_guests, shared, name) =
-                (local_guests.clone(), shared.clone(), name.to_owned());
-            spawn_local(async move {
-                _ = answer.send(
-                    transfer(&local_guests, &shared, &name, what).await.unwrap_or_else(respond),
-                );
-            });
-            return Ok(json!({}));
-        }
-        Call::Act(Action::Move(Some(to))) if local_guests.address_of(to).is_none() => {
-            return Err(refusal(409, &format!("{to} is not a member or a worker")));
-        }
-        Call::Act(Action::Move(Some(to))) if local_guests.placement.borrow().is_draining(to) => {
-            return Err(refusal(409, &format!("{to} is draining")));
-        }
-        Call::Act(action) => action,
-    };
-    commit(local_guests, shared, name, action, None).await
-}
-
-async fn transfer(
-    local_guests: &LocalGuests,
-    shared: &Shared,
-    name: &str,
-    what: Transfer,
-) -> Result<Response, Value> {
-    match what {
-        Transfer::Run(spec, files, _taken) => {
-            run(local_guests, shared, name, spec, files).await.map(respond)
-        }
-        Transfer::Upgrade(id, hash, module, _taken) => {
-            check_level(local_guests)?;
-            let guest = shared.current(local_guests, name).await?;
-            if guest.record.borrow().spec.options.is_none() {
-                return Err(rejected(&Rejection::Unsupervised));
-            }
-            modules::check_room(local_guests, module.len() as u64).await.map_err(cannot_store)?;
-            store(guest.path_of(hash), hash, module).await?;
-            commit(local_guests, shared, name, Action::Upgrade(id, hash), None).await.map(respond)
-        }
-        Transfer::Files(path) => {
-            let record = shared.current(local_guests, name).await?.record.borrow().clone();
-            if !record.has_replicas() {
-                return Err(rejected(&Rejection::Ended));
-            }
-            match exports::request(local_guests, shared, name, &record, Export::Files(path)).await?
-            {
-                (_, 0) => Err(refusal(404, "the guest has no such file or directory")),
-                image => Ok(exports::respond(vec![image])),
-            }
-        }
-        Transfer::Save => backups::save(local_guests, shared, name).await,
-        Transfer::Restore(body) => {
-            backups::restore(local_guests, shared, name, body).await.map(|()| respond(json!({})))
-        }
-    }
-}
-
-async fn run(
-    local_guests: &LocalGuests,
-    shared: &Shared,
-    name: &str,
-    spec: Spec,
-    files: Vec<(Hash, Bytes)>,
-) -> Result<Value, Value> {
-    admit(local_guests, name, &spec, files.iter().map(|it| it.1.len() as u64).sum()).await?;
-    local_guests
-        .config
-        .certificate(&spec)
-        .map_err(|cause| refusal(501, &format!("on {}, {cause}", local_guests.node())))?;
-    let directory = local_guests.directory_of(name, &spec);
-    for (hash, bytes) in files {
-        store(directory.join(spec.file_name(hash)), hash, bytes).await?;
-    }
-    commit(local_guests, shared, name, Action::Create(spec), Some(directory)).await
-}
-
-async fn store(path: PathBuf, hash: Hash, bytes: Bytes) -> Result<Hash, Value> {
-    let length = bytes.len() as u64;
-    modules::store(path, &mut Source::body(bytes), length, Some(hash)).await.map_err(cannot_store)
-}
-
-pub(super) fn cannot_store(error: io::Error) -> Value {
-    let is_bad = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
-    refusal(if is_bad { 400 } else { 507 }, &format!("cannot store the module: {error}"))
-}
-
-/// Older members cannot read format 2 of the registry.
-fn check_level(local_guests: &LocalGuests) -> Result<(), Value> {
-    let cause = "this needs the same version of Quorate on every member";
-    (local_guests.level.get() >= USERS_AND_OBJECTS).then_some(()).ok_or(refusal(503, cause))
-}
-
-/// Checks that this node can take a new guest with files of this size.
-pub(super) async fn admit(
-    local_guests: &LocalGuests,
-    name: &str,
-    spec: &Spec,
-    bytes: u64,
-) -> Result<(), Value> {
-    spec.options.iter().try_for_each(|_| check_level(local_guests))?;
-    // A retry must succeed although the guest's own processes have taken the room.
-    if local_guests.guest(name).is_none_or(|it| it.record.borrow().ended.is_some()) {
-        drop(local_guests.budget.admit().map_err(|cause| refusal(507, &cause))?);
-        modules::check_room(local_guests, bytes).await.map_err(cannot_store)?;
-    }
-    let found = local_guests.config.find_program().map(drop);
-    found.map_err(|error| refusal(501, &format!("on {}, {error}", local_guests.node())))
-}
-
-async fn commit(
-    local_guests: &LocalGuests,
-    shared: &Shared,
-    name: &str,
-    action: Action,
-    stored_in: Option<PathBuf>,
-) -> Result<Value, Value> {
-    if let Err(rejection) = shared.outcome(local_guests.propose(name, action)).await? {
-        // While the cluster is unavailable, an earlier attempt may still create the guest.
-        let is_used = |it: &_| local_guests.guest(name).is_some_and(|guest| guest.directory == *it);
-        let unused = stored_in.filter(|it| rejection != Rejection::Unavailable && !is_used(it));
-        unused.into_iter().for_each(modules::delete);
-        return Err(rejected(&rejection));
-    }
-    // The node has just applied an entry that it proposed, so its list of guests is up to date.
-    modules::sweep(local_guests);
-    Ok(json!({ "epoch": local_guests.guest(name).map(|guest| guest.status().epoch) }))
-}
-
-pub(super) fn rejected(rejection: &Rejection) -> Value {
-    let code = match rejection {
-        Rejection::Unknown => 404,
-        Rejection::Unavailable => 503,
-        _ => 409,
-    };
-    refusal(code, &rejection.to_string())
 }

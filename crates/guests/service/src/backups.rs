@@ -17,8 +17,8 @@ use quorate_runtime::os::random_u64;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::adapter::{Shared, admit, cannot_store, rejected};
 use super::api::refusal;
+use super::calls::{Shared, admit, cannot_store, rejected};
 use super::local_guests::LocalGuests;
 use super::source::Source;
 use super::{exports, modules};
@@ -76,6 +76,7 @@ pub(super) async fn restore(
     // A client may read a refusal only after it has sent everything.
     while source.read(64 << 10).await.is_ok() {}
     let (spec, deadline) = (received?, Instant::now() + START_TIMEOUT);
+    let outages = shared.outage_count.get();
     // The same settings make a retry harmless, whereas the client's retry would find the name taken.
     loop {
         match shared.outcome(local_guests.propose(name, Action::Create(spec.clone()))).await {
@@ -83,6 +84,10 @@ pub(super) async fn restore(
             Ok(Err(rejection)) if rejection != Rejection::Unavailable => {
                 modules::delete(local_guests.directory_of(name, &spec));
                 return Err(rejected(&rejection));
+            }
+            // This may be the entry that the replicas cannot apply.
+            outcome if shared.outage_count.get() != outages => {
+                return Err(outcome.err().unwrap_or(refusal(504, "the registry has failed")));
             }
             _ if Instant::now() < deadline => sleep(POLL).await,
             _ => return Err(refusal(504, "no majority confirmed the change in time")),

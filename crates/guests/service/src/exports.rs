@@ -14,8 +14,8 @@ use quorate_runtime::tasks::spawn_local;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::adapter::Shared;
 use super::api::refusal;
+use super::calls::Shared;
 use super::links::replica;
 use super::local_guests::LocalGuests;
 use super::source::Source;

@@ -5,7 +5,8 @@
 //! | --- | --- |
 //! | `service`, `config`, `status` | wiring, `[guests]`, status and metrics |
 //! | `api` | the routes of `quorate guest` |
-//! | `adapter` | on a member: connects the registry to the routes, the supervisors and the links |
+//! | `adapter` | on a member: connects the registry's group to the links and the control thread |
+//! | `calls` | on a member: answers the routes, and passes changes on to the supervisors |
 //! | `remote`, `messages` | on a worker: follows the leader; the messages between the two |
 //! | `supervisors` | starts and stops each guest's supervisor |
 //! | `local_guests` | this node's guests, and their shared state |
@@ -19,6 +20,7 @@ mod adapter;
 mod api;
 mod backups;
 mod budget;
+mod calls;
 mod config;
 mod exports;
 mod links;

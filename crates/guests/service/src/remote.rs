@@ -10,7 +10,7 @@ use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::spawn_essential;
 use tokio::sync::Notify;
 
 use super::api::{Call, refusal, take_call};
@@ -24,7 +24,10 @@ pub(super) fn start(node: &mut StartContext<'_>, local_guests: Rc<LocalGuests>, 
     let events = RequestQueue::new(move || for_queue.notify_one());
     let for_link = events.clone();
     let link = node.open_link(GROUP, move |event| for_link.push(event));
-    spawn_local(follow(local_guests.clone(), link.clone(), events, waker));
+    spawn_essential(
+        "guests of a worker",
+        follow(local_guests.clone(), link.clone(), events, waker),
+    );
     node.groups.add_remote(GROUP, RemoteGuests { local_guests, link });
 }
 
@@ -43,7 +46,7 @@ async fn follow(
                 LinkEvent::Connected(voter) => follower.set_linked(voter, true),
                 LinkEvent::Lost(voter) => follower.set_linked(voter, false),
                 LinkEvent::Message(voter, body) => {
-                    if let Some(excerpt) = messages::decode(&link, voter, &body)
+                    if let Some(excerpt) = messages::decode(voter, &body, || link.close(voter))
                         && let Some(guests) = follower.receive(voter, excerpt)
                         && local_guests.config.listen.is_some()
                     {
@@ -55,7 +58,7 @@ async fn follow(
         }
         for request in local_guests.queue.take() {
             if let (Request::Propose(_, command), Some(voter)) = (request, follower.voter()) {
-                messages::send(&link, voter, &command);
+                link.send(voter, &messages::encode(&command));
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
@@ -13,7 +14,7 @@ use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_runtime::config::MemberAddress;
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::{Inbox, first_request};
+use quorate_runtime::groups::{GroupLink, GroupQueue, Inbox, first_request};
 use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::query::Query;
@@ -22,18 +23,24 @@ use quorate_runtime::service::{
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::ClientPort;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::{spawn_essential, spawn_local};
 use quorate_runtime::views::shorten_election_timeout;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::adapter::GuestsAdapter;
 use super::budget::Budget;
 use super::local_guests::{GROUP, LocalGuests};
-use super::{api, links, remote};
+use super::{api, calls, links, remote};
 use crate::{Config, Status};
 
 const LANE: Lane = Lane(4);
+/// If this many requests wait for the group, it is stalled, and further ones are dropped. Replicas
+/// repeat their commands, and calls time out.
+const QUEUED_MAX: usize = 4_096;
+/// The counts of the other services wait for this one.
+const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// The fixed facts about the service. Backups save each guest through its own route.
 pub const DESCRIPTOR: Descriptor = Descriptor {
@@ -99,9 +106,13 @@ fn start(
 ) -> Result<Box<dyn Running>, ServeError> {
     let waker = Rc::new(Notify::new());
     let for_queue = waker.clone();
-    let queue = match node.is_worker() {
-        true => RequestQueue::new(move || for_queue.notify_one()),
-        false => node.inbox.requests(GROUP),
+    let to_group = (!node.is_worker()).then(|| node.groups.bell(GROUP).queue());
+    let queue = match to_group.clone() {
+        None => RequestQueue::new(move || for_queue.notify_one()),
+        Some(group) => RequestQueue::with_handler(move |batch| {
+            let room = QUEUED_MAX.saturating_sub(group.len());
+            batch.into_iter().take(room).for_each(|request| group.push(request));
+        }),
     };
     let local_guests = Rc::new(LocalGuests {
         config: config.clone(),
@@ -115,12 +126,12 @@ fn start(
         level: node.level.clone(),
         stop_deadline: Default::default(),
     });
-    if node.is_worker() {
-        remote::start(node, local_guests.clone(), waker);
-    } else {
-        host(node, local_guests.clone())?;
+    match to_group {
+        None => remote::start(node, local_guests.clone(), waker),
+        Some(queue) => host(node, local_guests.clone(), queue)?,
     }
-    let edges = listener.map(|it| spawn_local(links::accept_edges(local_guests.clone(), it)));
+    let accept = |port| links::accept_edges(local_guests.clone(), port);
+    let edges = listener.map(|port| spawn_essential("guests port", accept(port)));
     node.open_lane(LANE, move |member, channel| {
         if let Ok(channel) = channel.attach() {
             spawn_local(links::read_greeting(local_guests.clone(), Peer::Member(member), channel));
@@ -131,18 +142,23 @@ fn start(
 
 /// Starts the registry's group. A node votes in this group even if it does not host guests, so that
 /// it can act as a tie-breaker between two nodes that do.
-fn host(node: &mut StartContext<'_>, local_guests: Rc<LocalGuests>) -> Result<(), ServeError> {
-    spawn_local(follow_placement(node.placement.clone(), local_guests.queue.clone()));
-    let link_events = node.inbox.requests(GROUP);
-    let for_link = link_events.clone();
-    let link = node.open_link(GROUP, move |event| for_link.push(event));
+fn host(
+    node: &mut StartContext<'_>,
+    local_guests: Rc<LocalGuests>,
+    queue: GroupQueue<Request>,
+) -> Result<(), ServeError> {
+    spawn_essential("guests topology", follow_placement(node.placement.clone(), queue.clone()));
+    let (link, _) = GroupLink::open(&node.links, (GROUP, node.groups.bell(GROUP)), |_| {});
+    let (control, news) = mpsc::unbounded_channel();
+    spawn_essential("guests calls", calls::serve(local_guests.clone(), news));
+    node.groups.report_locally(move |status| status.services.set(local_guests.status()));
     let parts = (Registry::default(), Registrar::new(node.node()));
-    let adapter = GuestsAdapter::new(local_guests, link, link_events);
-    Ok(node.groups.host_timed((GROUP, None), parts, adapter, shorten_election_timeout)?)
+    let adapter = GuestsAdapter::new(queue, link, control);
+    Ok(node.groups.host_service((GROUP, None), parts, adapter, shorten_election_timeout)?)
 }
 
 /// Keeps the registrar informed of the nodes.
-async fn follow_placement(mut changes: PlacementWatch, queue: RequestQueue<Request>) {
+async fn follow_placement(mut changes: PlacementWatch, queue: GroupQueue<Request>) {
     loop {
         let placement = changes.borrow_and_update().clone();
         let describe = |node: NodeId| NodeInfo {
@@ -172,7 +188,8 @@ impl Running for RunningGuests {
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
             let query = Query::own((String::new(), api::Call::Holdings(node)));
-            let count = self.inbox.query(GROUP, query).await.and_then(|it| it.as_u64());
+            let answer = timeout(HOLDINGS_TIMEOUT, self.inbox.query(GROUP, query)).await;
+            let count = answer.ok().flatten().and_then(|it| it.as_u64());
             vec![Holding { what: "guest replicas", count }]
         })
     }

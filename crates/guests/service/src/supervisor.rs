@@ -61,6 +61,7 @@ impl Drop for Supervised<'_> {
         let is_listed = local_guests.guest(&guest.name).is_some_and(|it| std::ptr::eq(&*it, guest));
         let is_needed = kind == Kind::Replica && is_listed && guest.record.borrow().is_durable();
         while is_needed
+            && !std::thread::panicking()
             && matches!(self.1.try_wait(), Ok(None))
             && std::time::Instant::now() < local_guests.stop()
         {

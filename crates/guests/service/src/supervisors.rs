@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use quorate_guests::{Guests, Hosted};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::tasks::keep_running;
 use tokio::task::JoinHandle;
 
 use super::local_guests::{Guest, LocalGuests};
@@ -35,7 +35,9 @@ impl Supervisors {
             let guest = guests.entry(name.clone()).or_insert_with(|| {
                 let directory = self.local_guests.directory_of(name, &record.spec);
                 let guest = Guest::new(name.clone(), directory, record.clone());
-                let supervisor = spawn_local(supervise(self.local_guests.clone(), guest.clone()));
+                let (local_guests, own) = (self.local_guests.clone(), guest.clone());
+                let start = move || supervise(local_guests.clone(), own.clone());
+                let supervisor = keep_running("a guest's supervisor", start);
                 self.tasks.insert(name.clone(), supervisor);
                 guest
             });

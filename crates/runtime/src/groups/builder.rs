@@ -10,7 +10,7 @@ use quorate_raft::{Replica, Skips, Timing};
 use quorate_roster::{GroupRow, Replicas};
 
 use super::group::GroupMonitor;
-use super::moving::Moving;
+use super::moving::{LocalReport, Moving};
 use super::remote::{RemoteGroup, StandIn};
 use crate::budget::Buffers;
 use crate::config::{ConfigError, NodeConfig};
@@ -19,6 +19,7 @@ use crate::error::ServeError;
 use crate::event_loop::Mailbox;
 use crate::groups::{Administered, Bell, GroupNews, Inspect, Movable, SendService};
 use crate::os::random_u64;
+use crate::status::NodeStatus;
 use crate::traces::{self, Exporter, Tracer};
 
 /// The recovered state of every group in a log.
@@ -35,6 +36,7 @@ pub struct GroupBuilder<'c> {
     hosted: Vec<Box<dyn Administered>>,
     news: Mailbox<GroupNews>,
     bells: BTreeMap<GroupId, Bell>,
+    local_report: Option<LocalReport>,
     /// The skips that this node has stored. A group must know them before it applies an entry.
     pub skips: BTreeMap<GroupId, Skips>,
     /// The service whose groups are being added.
@@ -73,6 +75,7 @@ impl<'c> GroupBuilder<'c> {
             hosted,
             news,
             bells,
+            local_report: None,
             skips,
             service,
             rows,
@@ -113,6 +116,12 @@ impl<'c> GroupBuilder<'c> {
         self.bells.entry(id).or_insert_with(|| Bell::new(id, self.news.clone())).clone()
     }
 
+    /// Lets the next group of [`Self::host_service`] add to the status on the control thread, for the
+    /// part of its service that stays there.
+    pub fn report_locally(&mut self, report: impl Fn(&mut NodeStatus) + 'static) {
+        self.local_report = Some(Box::new(report));
+    }
+
     /// Starts a service's group, which moves to a thread of its own once it is used. If the group
     /// has a name and tracing is enabled, its writes are traced under that name. `adjust` may
     /// override the configured timeouts.
@@ -128,7 +137,9 @@ impl<'c> GroupBuilder<'c> {
             bell.start_thread();
         }
         let group = self.build(group, parts, adapter, adjust)?;
-        self.hosted.push(Box::new(Moving::new(self.service, bell, Box::new(group))));
+        let mut moving = Moving::new(self.service, bell, Box::new(group));
+        moving.local_report = self.local_report.take();
+        self.hosted.push(Box::new(moving));
         Ok(())
     }
 

@@ -100,6 +100,9 @@ impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
     }
 }
 
+/// Adds the status of the part of a service that stays on the control thread.
+pub(super) type LocalReport = Box<dyn Fn(&mut NodeStatus)>;
+
 enum Place {
     Here(Box<dyn Unmoved>),
     Leaving,
@@ -114,6 +117,7 @@ pub(super) struct Moving {
     place: Place,
     may_report: bool,
     retry_at: Time,
+    pub(super) local_report: Option<LocalReport>,
 }
 
 impl Moving {
@@ -126,6 +130,7 @@ impl Moving {
             place: Place::Here(group),
             may_report: false,
             retry_at: Time::ZERO,
+            local_report: None,
         }
     }
 
@@ -224,6 +229,7 @@ impl Hosted<Shared> for Moving {
 impl Administered for Moving {
     fn report(&self, status: &mut NodeStatus) {
         self.get().report(status);
+        self.local_report.iter().for_each(|report| report(status));
     }
 
     fn order(&mut self, now: Time, order: Order, shared: &mut Shared) {
