@@ -94,7 +94,7 @@ enum Verb {
     Serve(node::Serve),
     /// Initialize a node's data directory
     Format(node::Format),
-    /// Inspect and verify a node's log files, or skip a fatal Redis command in them
+    /// Inspect and verify a node's log files, or skip an entry that cannot be applied
     #[command(subcommand)]
     Log(node::Log),
     /// Drain or remove a node, transfer leadership to it, or restart one of `quorate up`
@@ -186,7 +186,8 @@ impl Verb {
             Self::Node(node) => node.is_local(),
             Self::Bench(bench) => bench.is_local(),
             Self::Verify(verify) => verify.is_local(),
-            Self::Up(_) | Self::Serve(_) | Self::Format(_) | Self::Log(_) | Self::Doctor(_) => true,
+            Self::Log(log) => log.is_local(),
+            Self::Up(_) | Self::Serve(_) | Self::Format(_) | Self::Doctor(_) => true,
             Self::MrTask | Self::RedisReplica | Self::Certs(_) | Self::Token(_) => true,
             Self::Restore(restore) => restore.is_local(),
             Self::Recover(_) | Self::Import(_) | Self::Address(_) => true,

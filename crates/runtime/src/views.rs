@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{GroupId, LogIndex, Malformed, NodeId, Time, WireFormat};
 use quorate_node::{ClientAdapter, Event, Hosted};
-use quorate_raft::{Replica, Timing};
+use quorate_raft::{Outage, Replica, Timing};
 use quorate_views::{
     LeaseTerms, Message, SharedLease, View, ViewServer, ViewServerInput, ViewServerRequest,
     ViewUpdate, Views,
@@ -172,6 +172,15 @@ impl ClientAdapter<ViewServer> for Adapter {
         }
     }
 
+    fn set_outage(&mut self, _: Option<Outage>) {
+        self.views.latest.borrow_mut().is_current = false;
+    }
+
+    /// Replicas repeat their requests, and stop serving when their leases expire.
+    fn turn_away(&mut self, _: ViewServerInput, _: Outage) -> Option<ViewServerInput> {
+        None
+    }
+
     fn facts(&self, replica: &Replica<ViewServer>, _: Duration) -> Option<ViewServerInput> {
         let (mut latest, status) = (self.views.latest.borrow_mut(), replica.status());
         latest.take(replica.machine().as_of(), replica.machine().all());
@@ -184,7 +193,7 @@ impl Inspect<ViewServer> for Adapter {
     fn report(&self, replica: &Replica<ViewServer>, status: &mut NodeStatus) {
         let views = replica.machine().all();
         status.views = views.iter().map(|(name, view)| ViewStatus::new(name, view)).collect();
-        if !views.is_empty() {
+        if !views.is_empty() || replica.outage().is_some() {
             status.groups.push(GroupStatus::new("views", &replica.status()));
         }
     }

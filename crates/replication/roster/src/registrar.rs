@@ -184,6 +184,10 @@ impl Service for Registrar {
     type Request = RegistrarRequest;
     type Reply = RegistrarReply;
 
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        Some(Self::new(self.node, self.base.clone(), RequestId::first(seed)))
+    }
+
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let first = self.pending.values().map(|pending| pending.again_at.min(pending.until)).min();
         first.map(|at| (at, "retry a membership change"))

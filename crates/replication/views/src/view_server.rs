@@ -304,6 +304,11 @@ impl Service for ViewServer {
     /// An update, and the node that must get it: this one or a worker.
     type Reply = (NodeId, ViewUpdate);
 
+    /// If this node still leads, the new server waits for the old one's leases as any new leader does.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        Some(Self::new(self.node, self.terms, RequestId::first(seed)))
+    }
+
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let wake_at = self.leader_state.as_ref().and_then(|leader_state| leader_state.wake_at);
         wake_at.map(|at| (at, "the end of a lease"))
@@ -503,6 +508,22 @@ mod tests {
         fixture.change(0, &[2, 3]);
         fixture.run_until(5_000);
         fixture.elect(2);
+        fixture.elect(1);
+        fixture.change(1, &[2]);
+        fixture.run_until(5_999);
+        assert!(!fixture.is_settled());
+        fixture.run_until(6_001);
+        assert!(fixture.is_settled());
+    }
+
+    #[test]
+    fn a_restarted_server_waits_for_the_leases_of_the_failed_one() {
+        let mut fixture = Fixture::new();
+        fixture.change(0, &[2, 3]);
+        fixture.run_until(5_000);
+        fixture.ask(3, LogIndex(0));
+        fixture.view_server = fixture.view_server.restarted(1 << 32).unwrap();
+        fixture.step(ServiceInput::Restored);
         fixture.elect(1);
         fixture.change(1, &[2]);
         fixture.run_until(5_999);

@@ -31,9 +31,11 @@ use quorate_runtime::os::unix_ms;
 use quorate_runtime::records::{Records, Section};
 use quorate_runtime::status::Metrics;
 use quorate_runtime::supervision::spawn_temporary_thread;
+use quorate_runtime::views;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
 
+use super::catch_up::check_groups;
 use super::{AdminHandle, Unavailable, error_response};
 
 /// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
@@ -121,6 +123,10 @@ async fn give_service(
             Err(behind) => behind.into_response(),
         },
         Some((name, Backup::Chain(..))) => {
+            // Without its view, a chain would look unused.
+            if let Err(failed) = check_groups(&status, |it| it.id == views::GROUP.0) {
+                return Ok(failed.into_response());
+            }
             let take = async move |node: Rc<NodeHandle>| match node.services.get(name) {
                 Some(service) => service.back_up(&status).await,
                 None if status.views.iter().all(|view| view.name != name) => Ok(None),
@@ -140,6 +146,9 @@ async fn give(State(admin): State<AdminHandle>) -> Result<Response, Unavailable>
         }
     }
     let status = admin.status().await?;
+    if let Err(failed) = check_groups(&status, |it| it.id != GroupId::SYSTEM.0) {
+        return Ok(failed.into_response());
+    }
     let groups = admin.catalog.groups().map(|group| group.id).rev();
     let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == group.0));
     // Start all snapshots together, so that they are taken at nearly the same time.

@@ -8,10 +8,11 @@
 //! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
 //! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
 //! | `/restarts`, `/level` | rolling restarts, and the hold of the level (`nodes`) |
+//! | `POST /skip/GROUP/INDEX` | skips the entry at which a group is parked (`skip`) |
 //! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
 //! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |
-//! | `/health` | 200 once the node serves the clients of every service; 503 before, and while it stops |
+//! | `/health` | 200 once the node serves the clients of every service that is not parked; 503 before, and while it stops |
 //! | `/metrics` | Prometheus text |
 //! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
 //! | `/users` | the cluster's users (`users`) |
@@ -34,6 +35,7 @@ mod nodes;
 mod owner;
 mod rules;
 mod settings;
+mod skip;
 mod users;
 
 use std::path::PathBuf;
@@ -237,6 +239,7 @@ fn router(
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
         .merge(settings::routes())
         .merge(clock::routes())
+        .merge(skip::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(may_back_up))
         .route("/status", get(give_status))
@@ -293,7 +296,7 @@ async fn give_health(State(admin): State<AdminHandle>) -> Response {
         return json_response(StatusCode::SERVICE_UNAVAILABLE, health);
     }
     match admin.status().await {
-        Ok(status) if status.serves_all() && !TRANSFERS.is_stopping() => {
+        Ok(status) if status.is_ready() && !TRANSFERS.is_stopping() => {
             json_response(StatusCode::OK, "{\"healthy\":true}")
         }
         _ => json_response(StatusCode::SERVICE_UNAVAILABLE, "{\"healthy\":false}"),

@@ -87,7 +87,7 @@ async fn remove(
     operate(admin, Operation::Remove { node: NodeId(id), force }).await
 }
 
-async fn operate(admin: AdminHandle, operation: Operation) -> Answer {
+pub(crate) async fn operate(admin: AdminHandle, operation: Operation) -> Answer {
     let timeout = Operation::TIMEOUT + Duration::from_secs(1);
     Ok(match admin.ask(timeout, async move |node| node.roles.operate(operation).await).await? {
         Ok(answer) => json_response(StatusCode::OK, answer),

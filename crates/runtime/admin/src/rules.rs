@@ -122,6 +122,7 @@ mod tests {
             (Method::GET, "/dashboard/a.js", Need::Grant(STATUS)),
             (Method::GET, "/dashboard/sign-in", Need::Grant(ADMIN)),
             (Method::POST, "/users/a/grant", Need::Grant(ADMIN)),
+            (Method::POST, "/skip/kv/17", Need::Grant(ADMIN)),
             (Method::GET, "/new", Need::Grant(ADMIN)),
         ] {
             assert_eq!(need(&method, path, &[]), expected, "{method} {path}");

@@ -14,7 +14,7 @@
 //! | `roles`, `addresses` | carries out what the controller decides; a node's address and names |
 //! | `settings` | the settings that are set once for the whole cluster |
 //! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; stores and changes users and settings |
-//! | `timekeeping`, `level` | learns the cluster's time; learns its level |
+//! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; learns its level; stores the entries that its groups skip |
 //! | `calls`, `authority` | calls between members; the cluster's certificate authority |
 
 pub mod addresses;
@@ -28,6 +28,7 @@ pub mod records;
 pub mod roles;
 pub mod serve;
 pub mod settings;
+mod skip_file;
 #[cfg(test)]
 mod test_support;
 pub mod timekeeping;

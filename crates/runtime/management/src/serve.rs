@@ -370,6 +370,8 @@ fn start(
         links: links.clone(),
         connector: connector.clone(),
     };
+    let skips = roles::OwnSkips::open(data_dir.skips())?;
+    context.groups.skips = skips.stored.borrow().groups.clone();
     let services = Services::start(opened.services, &mut context)?;
     let StartContext { mut groups, views, mut lanes, published, .. } = context;
     let parts = roles::Parts {
@@ -382,6 +384,7 @@ fn start(
         cluster: data_dir.identity().cluster,
         run: RunId(incarnation),
         restarter: opened.restarter,
+        skips,
     };
     let roles = Roles::start(config, cluster_settings, parts);
     let enrolment = Enrolment::start(config, &reporter, &records, &roles);

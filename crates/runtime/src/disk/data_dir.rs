@@ -8,10 +8,11 @@
 //! DIR/peers.json      the incarnations of the other members, as first seen
 //! DIR/members.json    the list of members, once it was changed: where to find them at the next start
 //! DIR/records         the newest known users, settings and certificate authority
+//! DIR/skips.json      the entries that an operator has skipped, if any
 //! DIR/log/            segments and snapshots (docs/internals/storage.md)
 //! ```
 //!
-//! After `quorate recover`, the last four items are stored in `DIR/recovered-INCARNATION/`, and
+//! After `quorate recover`, the last five items are stored in `DIR/recovered-INCARNATION/`, and
 //! `identity.json` points to that subdirectory. Replacing `identity.json` therefore switches to the
 //! new incarnation atomically.
 
@@ -50,6 +51,7 @@ pub struct DataDir {
 
 /// Each recovery creates a subdirectory whose name starts with this prefix.
 const LIFE: &str = "recovered-";
+const SKIPS: &str = "skips.json";
 
 /// A new incarnation of a data directory that is still being written.
 #[derive(Debug)]
@@ -61,6 +63,11 @@ pub struct Generation {
 }
 
 impl Generation {
+    /// The file with the skips of the new incarnation.
+    pub fn skips(&self) -> PathBuf {
+        self.home.join(SKIPS)
+    }
+
     /// The log directory of the new incarnation.
     pub fn log(&self) -> PathBuf {
         self.home.join("log")
@@ -367,6 +374,11 @@ impl DataDir {
         self.home.join("records")
     }
 
+    /// The file with the entries of the log that must not be applied.
+    pub fn skips(&self) -> PathBuf {
+        self.home.join(SKIPS)
+    }
+
     /// Prepares a new incarnation of the directory with a different cluster id. The current
     /// incarnation stays valid until [`turn_to`](Self::turn_to) is called. Any files left by an
     /// interrupted attempt are removed.
@@ -401,8 +413,8 @@ impl DataDir {
 
     /// This incarnation's files, which a recovery leaves in place for inspection.
     pub fn files(&self) -> Vec<PathBuf> {
-        let names =
-            ["log", "peers.json", "members.json", "records"].map(|name| self.home.join(name));
+        let names = ["log", "peers.json", "members.json", "records", SKIPS]
+            .map(|name| self.home.join(name));
         let files = if self.was_recovered() { vec![self.home.clone()] } else { names.to_vec() };
         files.into_iter().filter(|file| file.exists()).collect()
     }

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId};
+use quorate_contracts::{EntryId, GroupId, NodeId};
 use quorate_node::ClientAdapter;
-use quorate_raft::Replica;
+use quorate_raft::{Outage, Replica};
 use quorate_roster::{
     Change, Convergence, Edit, NotChanged, RecordEdit, Registrar, RegistrarReply, RegistrarRequest,
     Roster, RosterVersion, TableEdit, Ticket,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::catalog::Catalog;
 use crate::config::MemberAddress;
@@ -32,6 +32,8 @@ pub use own_address::AskAddress;
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a promoted learner may take to become a voter.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
+
+const OUT_OF_SERVICE: &str = "the system group has failed on this node; see `quorate status`";
 
 /// The condition that a membership change must meet to succeed. If the condition is not met in
 /// time, the change is rolled back.
@@ -72,13 +74,26 @@ pub struct MembershipHandle {
     pub catalog: Catalog,
     own: Option<OwnAddress>,
     guards: Rc<RefCell<Vec<RemovalGuard>>>,
+    stuck_at: watch::Sender<Option<EntryId>>,
 }
 
 impl MembershipHandle {
     /// Creates a handle to the system group behind `inbox`.
     pub fn new(inbox: Inbox, catalog: Catalog) -> Self {
         let queue = inbox.requests(GroupId::SYSTEM);
-        Self { queue, inbox, catalog, own: None, guards: Rc::default() }
+        Self {
+            queue,
+            inbox,
+            catalog,
+            own: None,
+            guards: Rc::default(),
+            stuck_at: watch::Sender::default(),
+        }
+    }
+
+    /// Reports the entry that this node's replica of the system group cannot apply.
+    pub fn watch_stuck_at(&self) -> watch::Receiver<Option<EntryId>> {
+        self.stuck_at.subscribe()
     }
 
     /// Lets the handle ask the other members for this node's address.
@@ -212,13 +227,15 @@ pub struct Registry {
     known: KnownMembers,
     asked: BTreeMap<Ticket, oneshot::Sender<Result<Roster, NotChanged>>>,
     next: u64,
+    stuck_at: watch::Sender<Option<EntryId>>,
 }
 
 impl Registry {
     /// Serves the handle's requests, and passes the group's state to `known`.
     pub fn new(membership: &MembershipHandle, known: KnownMembers) -> Self {
         let (queue, inbox) = (membership.queue.clone(), membership.inbox.clone());
-        Self { queue, inbox, known, asked: BTreeMap::new(), next: 0 }
+        let stuck_at = membership.stuck_at.clone();
+        Self { queue, inbox, known, asked: BTreeMap::new(), next: 0, stuck_at }
     }
 
     fn arrived(&mut self, arrival: MembershipRequest) -> RegistrarRequest {
@@ -255,6 +272,22 @@ impl ClientAdapter<Registrar> for Registry {
                 }
             }
         }
+    }
+
+    /// The node continues with the roster, the table and the records that it has.
+    fn set_outage(&mut self, outage: Option<Outage>) {
+        self.stuck_at.send_replace(outage.and_then(Outage::entry));
+        // A dropped sender makes the outcome unknown.
+        self.asked.clear();
+    }
+
+    fn turn_away(&mut self, request: RegistrarRequest, _: Outage) -> Option<RegistrarRequest> {
+        if let RegistrarRequest::Change { ticket, .. } = request
+            && let Some(answer) = self.asked.remove(&ticket)
+        {
+            _ = answer.send(Err(NotChanged::Refused(OUT_OF_SERVICE)));
+        }
+        None
     }
 }
 

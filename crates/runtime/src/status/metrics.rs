@@ -160,6 +160,7 @@ impl Metrics {
         writes(self, &status.writes);
         super::failures::add_metrics(self, &status.failures, status.panics);
         groups(self, &status.groups);
+        super::outage::add_metrics(self, &status.groups);
         super::digests::add_metrics(self, status);
     }
 

@@ -4,7 +4,7 @@ use quorate_contracts::{EntryId, LogIndex, Service, Term};
 use quorate_raft::{Outage, Replica};
 use serde::{Deserialize, Serialize};
 
-use super::GroupStatus;
+use super::{GroupStatus, Metrics, NodeStatus, ServiceStatuses};
 
 /// Why a replica serves no clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,17 @@ pub enum OutageKind {
     Stuck,
     /// A majority cannot apply an entry.
     Parked,
+}
+
+impl OutageKind {
+    /// Its name in the status and in the metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Rebuilding => "rebuilding",
+            Self::Stuck => "stuck",
+            Self::Parked => "parked",
+        }
+    }
 }
 
 /// The outage of one replica.
@@ -64,6 +75,52 @@ impl GroupStatus {
             |ms: u64| format!("the service's thread has not run for {} s", ms.div_ceil(1_000));
         self.stalled_ms.map(stall).or(self.outage.map(|it| it.outage().to_string()))
     }
+
+    /// The entry at which the whole group is parked, if it is.
+    pub fn parked_at(&self) -> Option<EntryId> {
+        self.outage.filter(|it| it.kind == OutageKind::Parked)?.outage().entry()
+    }
+
+    /// Whether this replica has failed, unlike the majority of its group.
+    fn has_failed_alone(&self) -> bool {
+        self.outage.is_some() && self.parked_at().is_none()
+    }
+
+    /// Whether the group has lost redundancy on this node, because the replica has failed alone or
+    /// has stalled.
+    pub fn is_sick(&self) -> bool {
+        self.has_failed_alone() || self.stalled_ms.is_some()
+    }
+}
+
+impl<S: ServiceStatuses> NodeStatus<S> {
+    /// Whether clients should be sent to this node. A parked group is out of service on every node,
+    /// and a stall can be, so neither may turn the clients of other services away.
+    pub fn is_ready(&self) -> bool {
+        let is_parked = |service| {
+            self.groups.iter().any(|it| it.service == service && it.parked_at().is_some())
+        };
+        self.clients().all(|(service, clients)| clients.serving || is_parked(service))
+            && !self.groups.iter().any(GroupStatus::has_failed_alone)
+            && !(self.is_worker() && self.links.is_empty())
+    }
+}
+
+pub(super) fn add_metrics(metrics: &mut Metrics, groups: &[GroupStatus]) {
+    let mut add = |name, help, kind, value: fn(&GroupStatus) -> f64| {
+        metrics.head(name, help, kind);
+        groups.iter().for_each(|it| metrics.labelled(name, ("group", &it.name), value(it)));
+    };
+    let help = "failures after which the replica's state was discarded";
+    add("quorate_raft_failures_total", help, "counter", |it| it.failures as f64);
+    let help = "1 while the replica is rebuilding, stuck or parked";
+    add("quorate_raft_outage", help, "gauge", |it| it.outage.is_some().into());
+    let help = "1 while a majority of the replicas cannot apply an entry";
+    add("quorate_raft_parked", help, "gauge", |it| it.parked_at().is_some().into());
+    let help = "for how long the group's thread has stalled, or 0";
+    add("quorate_raft_stalled_seconds", help, "gauge", |it| {
+        it.stalled_ms.unwrap_or(0) as f64 / 1e3
+    });
 }
 
 /// Logs that a replica's outage has begun, changed or ended.
@@ -85,5 +142,32 @@ pub(crate) fn log_outage<S: Service>(group: &dyn std::fmt::Display, replica: &Re
             "the group is parked, because its replicas cannot apply an entry. Install a corrected \
              build, or run `quorate log skip`"
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::sections::tests::with_two_services;
+
+    #[test]
+    fn a_parked_group_leaves_its_node_ready_and_well_but_a_lone_failure_does_not() {
+        use OutageKind::{Parked, Rebuilding, Stuck};
+        for (kind, stalled_ms, serving, is_ready, is_sick) in [
+            (None, None, true, true, false),
+            (None, None, false, false, false),
+            (None, Some(900), true, true, true),
+            (Some(Parked), None, false, true, false),
+            (Some(Stuck), None, true, false, true),
+            (Some(Rebuilding), None, true, false, true),
+        ] {
+            let mut status = with_two_services();
+            (status.services[0].1.serving, status.services[1].1.serving) = (true, serving);
+            let outage = kind.map(|kind| OutageStatus { kind, ..OutageStatus::default() });
+            let service = "second".to_owned();
+            status.groups = vec![GroupStatus { service, outage, stalled_ms, ..Default::default() }];
+            let found = (status.is_ready(), status.groups[0].is_sick());
+            assert_eq!(found, (is_ready, is_sick), "{kind:?}, {stalled_ms:?}, {serving}");
+        }
     }
 }

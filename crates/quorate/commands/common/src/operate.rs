@@ -48,7 +48,7 @@ impl Subject {
     /// Sends a request, and returns the body of the answer. `what` names the action for an error
     /// message, and `help` is the advice after a refusal.
     pub fn send(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
-        Self::send_to(self.choose(what)?, request, what, help)
+        Self::send_to(choose(self.addresses()?, Some(self.id()), what)?, request, what, help)
     }
 
     /// Like [`Self::send`], for a request that a worker cannot answer.
@@ -86,26 +86,36 @@ impl Subject {
     fn addresses(&self) -> Result<Vec<Address>, Failure> {
         Nodes { dir: self.dir.clone(), admin: self.admin.clone() }.addresses()
     }
+}
 
-    /// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
-    /// be about to restart.
-    fn choose(&self, what: &str) -> Result<Address, Failure> {
-        let mut fallback = None;
-        for address in self.addresses()? {
-            let status = ask_status_within::<Services>(address.clone(), STATUS_TIMEOUT);
-            let Some(status) = status.ok().filter(|it| it.id != 0) else { continue };
-            let is_led = status.groups.iter().any(|group| group.leader.is_some());
-            if !is_led && status.links.is_empty() {
-                fallback.get_or_insert(address);
-            } else if status.id == self.id() {
-                fallback = Some(address);
-            } else {
-                return Ok(address);
-            }
+/// Like [`Subject::send`], for a request that concerns no single node.
+pub fn send_to_cluster(
+    nodes: &Nodes,
+    request: &str,
+    what: &str,
+    help: &str,
+) -> Result<String, Failure> {
+    Subject::send_to(choose(nodes.addresses()?, None, what)?, request, what, help)
+}
+
+/// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
+/// be about to restart.
+fn choose(addresses: Vec<Address>, subject: Option<u64>, what: &str) -> Result<Address, Failure> {
+    let mut fallback = None;
+    for address in addresses {
+        let status = ask_status_within::<Services>(address.clone(), STATUS_TIMEOUT);
+        let Some(status) = status.ok().filter(|it| it.id != 0) else { continue };
+        let is_led = status.groups.iter().any(|group| group.leader.is_some());
+        if !is_led && status.links.is_empty() {
+            fallback.get_or_insert(address);
+        } else if Some(status.id) == subject {
+            fallback = Some(address);
+        } else {
+            return Ok(address);
         }
-        let help = "is the cluster running? name it with --cluster";
-        fallback.ok_or_else(|| Failure::new(Kind::Unreachable, what, "no node answers", help))
     }
+    let help = "is the cluster running? name it with --cluster";
+    fallback.ok_or_else(|| Failure::new(Kind::Unreachable, what, "no node answers", help))
 }
 
 /// The services' parts of a status, which do not matter here.

@@ -3,6 +3,7 @@
 //! progress may be reported as torn.
 
 mod entries;
+mod skip;
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use quorate_server::{ChainDirectory, DataDir, DataDirError, NewNode, REDIS_CHAIN
 use quorate_storage::{GroupReport, Identity, Inspection, Problem, SegmentReport, Start, inspect};
 use serde_json::{Value, json};
 
-/// Inspect and verify a node's log files, or skip a fatal Redis command in them
+/// Inspect and verify a node's log files, or skip an entry that cannot be applied
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
 pub enum Log {
@@ -28,12 +29,15 @@ pub enum Log {
     /// Show the last entries of a node's Redis log, with their commands
     #[command(after_help = "Example:\n  quorate log entries /var/lib/quorate --last 100")]
     Entries(entries::Entries),
-    /// Skip Redis commands that crash or hang a node at every start. Their writes are lost
-    #[command(after_help = "Example:
-  quorate log skip /var/lib/quorate 4711@3 --operation 2
+    /// Skip the entry at which a Raft group is parked, or Redis commands that crash or hang a node at
+    /// every start. Their writes are lost
+    #[command(after_help = "Examples:
+  quorate log skip --group kv --index 17                        in a running cluster
+  quorate log skip /var/lib/quorate --group system --index 17
+  quorate log skip /var/lib/quorate 4711@3 --operation 2        Redis; the original files are kept
 
-Stop all nodes first, and run the same command on each. The original files are kept.")]
-    Skip(entries::Skip),
+With a directory, stop all nodes first, and run the same command on each.")]
+    Skip(skip::Skip),
 }
 
 #[derive(Args)]
@@ -56,6 +60,11 @@ fn data_directory() -> impl TypedValueParser<Value = PathBuf> {
 }
 
 impl Log {
+    /// Whether the command works on this machine's files, and not on a running cluster.
+    pub fn is_local(&self) -> bool {
+        !matches!(self, Self::Skip(skip) if !skip.is_local())
+    }
+
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let (target, verifies) = match self {

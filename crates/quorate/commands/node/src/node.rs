@@ -113,7 +113,7 @@ impl Target {
         drop(turn);
         let end = Instant::now() + TIMEOUT;
         while !ask_status::<ServicesStatus>(entry.admin)
-            .is_ok_and(|status| status.serves_all() && status.pid == pid)
+            .is_ok_and(|status| status.is_ready() && status.pid == pid)
         {
             if let Ok(Some(status)) = child.try_wait() {
                 return Err(did_not_start(&directory, self.id, NotStarted::Ended(status)));

@@ -390,7 +390,7 @@ pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result
 /// Whether to announce a node, `waited` after its start.
 fn is_ready(status: &NodeStatus, waited: Duration) -> bool {
     let is_led = status.leaderless().next().is_none() || waited > ELECTIONS_TIMEOUT;
-    (status.serves_all() && is_led) || status.rejections.iter().any(|(_, why)| why == REMOVED)
+    (status.is_ready() && is_led) || status.rejections.iter().any(|(_, why)| why == REMOVED)
 }
 
 /// The nodes that `up` started.

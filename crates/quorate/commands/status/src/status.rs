@@ -7,6 +7,7 @@ mod expiries;
 mod failures;
 mod files;
 pub(crate) mod guests;
+mod outages;
 pub(crate) mod tables;
 pub(crate) mod workers;
 
@@ -111,7 +112,10 @@ fn is_well(rows: &[Row]) -> bool {
     let observes = |row: &&Row| row.id.is_some_and(|id| learners.contains(&id));
     let (observers, voters): (Vec<&Row>, Vec<&Row>) = members().partition(observes);
     let judged = if voters.is_empty() { observers } else { voters };
-    let works = |status: &NodeStatus| status.serves_all() && status.leaderless().next().is_none();
+    let works = |status: &NodeStatus| {
+        let has_trouble = status.groups.iter().any(|group| group.trouble().is_some());
+        status.serves_all() && !has_trouble && status.leaderless().next().is_none()
+    };
     let working = judged.iter().filter(|row| row.status.as_ref().is_some_and(works)).count();
     working > judged.len() / 2
 }

@@ -5,9 +5,11 @@ mod chain_log;
 mod log;
 mod recover;
 mod rejoin;
+mod skip;
 
 pub use bootstrap::{Bootstrap, BootstrapError};
 pub use chain_log::ChainLog;
 pub use log::OfflineError;
 pub use recover::{LogEnd, RecoverError, Recovery, Survivor};
 pub use rejoin::rejoin;
+pub use skip::{SkipError, skip_system_entry};

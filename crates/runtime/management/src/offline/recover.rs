@@ -22,7 +22,7 @@ use quorate_contracts::{
     ClusterId, Entry, EntryId, EntryKind, GroupId, HardState, LogIndex, NodeId, Record, Recovered,
     RequestId, SnapshotMeta, Term, WireFormat, WriteMark,
 };
-use quorate_raft::Membership;
+use quorate_raft::{Membership, Skip};
 use quorate_roster::{List, Member, Roster, RosterVersion, replacement};
 use quorate_runtime::catalog::{Catalog, RevisionGap};
 use quorate_runtime::config::NodeConfig;
@@ -33,6 +33,7 @@ use thiserror::Error;
 
 use crate::offline::log::{Offline, OfflineError};
 use crate::offline::rejoin::successor;
+use crate::skip_file::StoredSkips;
 
 /// The chunk size in bytes for copying logs and snapshots.
 const PIECE_BYTES: usize = 1 << 20;
@@ -163,6 +164,7 @@ impl Survivor {
         let generation = self.data_dir.next_generation(cluster).map_err(io)?;
         let (mut new, _) =
             Offline::open(&generation.log(), generation.identity, StorageOptions::default())?;
+        self.copy_skips(&generation)?;
         let mut version = RosterVersion(0);
         // The old views might contain only lost members. Discarding the views lets this member
         // restart each chain from its own data.
@@ -198,6 +200,23 @@ impl Survivor {
 
     fn alone(&self) -> List {
         List::from([(self.data_dir.identity().node, self.own.clone())])
+    }
+
+    /// Keeps the skips of the entries that the new log takes over. Any other could hit a new entry.
+    fn copy_skips(&mut self, generation: &Generation) -> Result<(), RecoverError> {
+        let path = self.data_dir.skips();
+        let io = |error| RecoverError::Io { path: path.clone(), error };
+        let mut kept = StoredSkips::default();
+        for (group, entry) in StoredSkips::read(&path).map_err(io)?.decided() {
+            let is_in_log =
+                |it: &Recovered| it.base.index < entry.index && entry.index <= it.last.index;
+            if self.groups.get(&group).is_some_and(is_in_log)
+                && self.read(group, entry.index, entry.index)?.iter().any(|it| it.id == entry)
+            {
+                kept.insert(group, entry, Skip::Decided);
+            }
+        }
+        if kept.groups.is_empty() { Ok(()) } else { kept.write(&generation.skips()).map_err(io) }
     }
 
     /// Copies a group's snapshot and log, and appends the new membership. Returns the new end of the log.
@@ -416,6 +435,24 @@ mod tests {
         registry.apply(system.last.index, command.command(), &mut Vec::new()).unwrap();
         assert_eq!(registry.roster(), Some(&roster), "as it is remembered");
         drop(data_dir);
+        std::fs::remove_dir_all(&config.data_dir).unwrap();
+    }
+
+    #[test]
+    fn recovery_keeps_only_the_decided_skips_of_entries_that_the_survivor_has() {
+        let config = directory("recover-skips");
+        let path = || DataDir::open(&config.data_dir, NodeId(3)).unwrap().skips();
+        let id = |index, term| EntryId::new(LogIndex(index), Term(term));
+        let mut stored = StoredSkips::default();
+        for entry in [id(3, 4), id(2, 3), id(5, 5)] {
+            stored.insert(GroupId::COORDINATION, entry, Skip::Decided);
+        }
+        stored.insert(GroupId::KEY_VALUE, id(10, 4), Skip::Proposed);
+        stored.insert(views::GROUP, id(2, 1), Skip::Decided);
+        stored.write(&path()).unwrap();
+        Survivor::open(&config, CATALOG).unwrap().recover(&[1, 2]).unwrap();
+        let kept = Vec::from_iter(StoredSkips::read(&path()).unwrap().all());
+        assert_eq!(kept, [(GroupId::COORDINATION, id(3, 4), Skip::Decided)]);
         std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
 

@@ -9,12 +9,14 @@
 //! | `operations` | what operators ask for; a worker forwards it to a voter |
 //! | `draining` | what a draining node holds; hands its leaderships over |
 //! | `restarting` | this node's own restart |
+//! | `skipping` | skips an entry of a parked group; passes the skips to this node's groups |
 
 mod draining;
 mod leading;
 mod operations;
 mod reporting;
 mod restarting;
+mod skipping;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -45,6 +47,8 @@ pub use quorate_controller::levels::Level;
 pub use quorate_controller::restarts::{End, Restart, Wish};
 pub use quorate_roster::REMOVED;
 pub use restarting::{RestartCheck, Restarter};
+pub(crate) use skipping::OwnSkips;
+pub use skipping::{SkipWish, Skipped};
 
 /// A request about roles from another node.
 enum Request {
@@ -56,10 +60,12 @@ enum Request {
     Holdings(NodeId),
     /// Performs an operation for a worker, and returns the result as JSON.
     Operate(Operation),
-    /// Returns the node's `Report`.
+    /// Returns the node's `Report`, as builds of level 6 read it.
     Report,
     /// Ends this run, if it is the node's turn. Returns the cause of a refusal, or nothing.
     Restart(RunId),
+    /// Returns the member's `Report` with its replicas.
+    FullReport,
 }
 
 wire_format!(enum Request {
@@ -69,6 +75,7 @@ wire_format!(enum Request {
     4 => Operate(operation),
     5 => Report,
     6 => Restart(run),
+    7 => FullReport,
 });
 
 /// The parts of a node that the controller works with.
@@ -82,6 +89,7 @@ pub(crate) struct Parts {
     pub(crate) cluster: ClusterId,
     pub(crate) run: RunId,
     pub(crate) restarter: Rc<Restarter>,
+    pub(crate) skips: OwnSkips,
 }
 
 /// A node's part in managing the cluster.
@@ -110,6 +118,8 @@ impl Roles {
             silences: RefCell::default(),
             holds_level: Cell::new(config.data_dir.join(HOLD_FILE).exists()),
         });
+        let following = roles.clone();
+        keep_running("stored skips", move || following.clone().follow_skips());
         if !roles.is_worker {
             let leading = roles.clone();
             keep_running("controller", move || leading.clone().run());
@@ -154,7 +164,8 @@ impl Roles {
             Request::Holdings(node) => json(&self.holdings(node).await),
             Request::Operate(_) if self.is_worker => None,
             Request::Operate(operation) => json(&self.perform(operation).await),
-            Request::Report => Some(self.report().await?.to_bytes()),
+            Request::Report => Some(self.report().await?.for_level_6().to_bytes()),
+            Request::FullReport => Some(self.report().await?.to_full_bytes()),
             Request::Restart(run) => {
                 Some(self.restart_in_turn(run).await.unwrap_or_default().into())
             }

@@ -9,12 +9,12 @@ use quorate_controller::operation::{Demotion, demote};
 use quorate_controller::restarts::{self, Restart};
 use quorate_controller::{Refusal, View};
 use quorate_roster::{NotChanged, TableEdit};
-use quorate_runtime::level::{CONTROLLER, USERS_AND_OBJECTS, WORKERS};
+use quorate_runtime::level::{CONTAINMENT, CONTROLLER, USERS_AND_OBJECTS, WORKERS};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::{DrainProgress, Request, Roles};
+use super::{DrainProgress, Request, Roles, SkipWish};
 
 use OperationError::{NotFound, Refused, Unknown};
 
@@ -48,6 +48,8 @@ pub enum Operation {
     HoldLevel,
     /// Ends the hold, and returns the new [`Level`].
     FinishUpgrade,
+    /// Skips the entry at which a group is parked, and returns [`Skipped`](super::Skipped).
+    Skip(SkipWish),
 }
 
 impl Operation {
@@ -60,6 +62,7 @@ impl Operation {
             Self::Progress(_) | Self::Drain(..) | Self::Remove { .. } | Self::Demote(_) => WORKERS,
             Self::HoldLevel | Self::FinishUpgrade => USERS_AND_OBJECTS,
             Self::Restart(_) | Self::RestartProgress | Self::CancelRestart => CONTROLLER,
+            Self::Skip(_) => CONTAINMENT,
         }
     }
 }
@@ -74,6 +77,7 @@ wire_format!(enum Operation {
     7 => CancelRestart,
     8 => HoldLevel,
     9 => FinishUpgrade,
+    10 => Skip(wish),
 });
 
 /// The state of the present or the last rolling restart.
@@ -179,6 +183,7 @@ impl Roles {
                 self.propose(change).await?;
                 Ok(json!({ "done": "no further node is restarted" }))
             }
+            Operation::Skip(ref wish) => Ok(json!(self.skip(wish).await?)),
             Operation::HoldLevel => {
                 let known = self.knowledge();
                 self.store_level(known.view(), levels::hold(known.view())).await
@@ -251,7 +256,7 @@ impl Roles {
 }
 
 /// Why one attempt at an operation has failed.
-enum Attempt {
+pub(super) enum Attempt {
     /// It was based on an old view, or something else will be over in a moment.
     NotYet(String),
     Failed(OperationError),

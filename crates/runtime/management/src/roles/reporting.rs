@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{ClusterId, GroupId, NodeId, WireFormat};
-use quorate_controller::{Report, RosterReport, Sickness, Survey, View};
+use quorate_contracts::{ClusterId, GroupId, LogIndex, NodeId, WireFormat};
+use quorate_controller::{ReplicaReport, Report, RosterReport, Sickness, Survey, View};
 use quorate_roster::{Placement, Records};
 use quorate_rpc::Failure;
-use quorate_runtime::level::FIRST;
+use quorate_runtime::level::{CONTAINMENT, FIRST};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::{DiskState, GroupStatus, NodeStatus, ServiceStatuses};
 use serde::de::IgnoredAny;
@@ -79,9 +79,17 @@ impl Roles {
         let members = self.placement().roster.members;
         let heard = self.heard();
         nodes.retain(|node| heard.contains(node) || !members.contains_key(node));
-        let results = self.call(nodes, MemberRequest::Roles(Request::Report.to_bytes()), TIMEOUT);
-        let (results, own) = tokio::join!(results, self.report());
+        // The level says nothing about the builds of workers.
+        let has_full_report =
+            |node: &NodeId| members.contains_key(node) && self.node.level.get() >= CONTAINMENT;
+        let (full, short): (Vec<_>, Vec<_>) = nodes.into_iter().partition(has_full_report);
+        let short = self.call(short, MemberRequest::Roles(Request::Report.to_bytes()), TIMEOUT);
+        let (full, results, own) =
+            tokio::join!(self.ask(full, &Request::FullReport, TIMEOUT), short, self.report());
         let mut reports = BTreeMap::from_iter(own.map(|own| (self.node.client.own, own)));
+        for (node, body) in full {
+            reports.extend(Report::from_full_bytes(&body).ok().map(|it| (node, it)));
+        }
         let mut older = Vec::new();
         for (node, result) in results {
             match result {
@@ -132,6 +140,7 @@ impl Roles {
 
     pub(super) async fn report(&self) -> Option<Report> {
         let records = self.node.client.members.records().version();
+        let has_all_skips = self.node.skips.delivered.get() == records;
         let status = self.node.client.status().await?;
         let is_damaged = status.groups.iter().any(|group| group.missing.is_some())
             || status.digests().any(|(_, digests)| digests.contradicted);
@@ -141,7 +150,9 @@ impl Roles {
             () if !self.syncs(&status).await? => Some(Sickness::DiskHangs),
             () if status.room != DiskState::Enough => Some(Sickness::DiskFull),
             () if is_damaged => Some(Sickness::Damaged),
-            () if !status.serves_all() => Some(Sickness::NotServing),
+            // A parked group is no reason to keep other nodes running, and a restart may be its cure.
+            () if status.groups.iter().any(GroupStatus::is_sick) => Some(Sickness::ReplicaFailed),
+            () if !status.is_ready() => Some(Sickness::NotServing),
             () => None,
         };
         Some(Report {
@@ -152,6 +163,7 @@ impl Roles {
             hears: self.heard(),
             sickness,
             shortfall,
+            replicas: status.groups.iter().map(|it| replica_report(it, has_all_skips)).collect(),
             ..from_status(&status)
         })
     }
@@ -179,6 +191,17 @@ impl Roles {
 
 pub(super) fn system_group(status: &NodeStatus) -> Option<&GroupStatus> {
     status.groups.iter().find(|group| group.id == GroupId::SYSTEM.0)
+}
+
+/// A promise counts only if the replica has made it with the newest skips.
+fn replica_report(group: &GroupStatus, has_all_skips: bool) -> (GroupId, ReplicaReport) {
+    let is_current = has_all_skips && group.stalled_ms.is_none();
+    let report = ReplicaReport {
+        applied: LogIndex(group.applied),
+        stuck_at: group.outage.and_then(|it| it.outage().entry()),
+        has_promised: is_current && group.outage.is_some_and(|it| it.has_promised),
+    };
+    (GroupId(group.id), report)
 }
 
 /// The part of a report that every build has in its status.

@@ -26,22 +26,14 @@ pub(crate) struct Entries {
     json: bool,
 }
 
-#[derive(Args)]
-pub(crate) struct Skip {
-    /// Data directory of a stopped node
-    #[arg(value_name = "DIR", value_parser = super::data_directory())]
-    dir: PathBuf,
-
-    /// The entry, as `quorate log entries` shows it
-    #[arg(value_name = "INDEX@EPOCH", value_parser = parse_id)]
-    entry: EntryId,
-
-    /// Skip only this operation of the entry. A transaction is one operation
-    #[arg(long, value_name = "NUMBER")]
-    operation: Option<usize>,
+/// The Redis entry to skip on a stopped node, or one of its operations.
+pub(super) struct RedisSkip {
+    pub(super) dir: PathBuf,
+    pub(super) entry: EntryId,
+    pub(super) operation: Option<usize>,
 }
 
-fn parse_id(text: &str) -> Result<EntryId, &'static str> {
+pub(super) fn parse_id(text: &str) -> Result<EntryId, &'static str> {
     let id = |(index, epoch): (&str, &str)| {
         Some(EntryId::new(LogIndex(index.parse().ok()?), Term(epoch.parse().ok()?)))
     };
@@ -101,7 +93,7 @@ impl Entries {
     }
 }
 
-impl Skip {
+impl RedisSkip {
     pub(super) fn run(self) -> Result<Done, Failure> {
         as_owner_of(&self.dir, || self.skip())
     }

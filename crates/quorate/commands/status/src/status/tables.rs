@@ -6,7 +6,7 @@ use quorate_cli::terminal::{Cell, Table, Tone, bytes, duration, left, right};
 use quorate_etcd::messages::etcdserverpb::AlarmType;
 use quorate_server::{DiskState, GroupStatus, NodeStatus, ServicesStatus};
 
-use super::{budgets, chain, digests, files, workers};
+use super::{budgets, chain, digests, files, outages, workers};
 use crate::Row;
 
 /// A member is highlighted if it lags by more than this many entries. Even a busy cluster has fewer
@@ -47,6 +47,7 @@ pub(super) fn in_detail(rows: &[Row], all: All, colours: bool) -> String {
         remarks.push(format!("and {more} more warnings; --workers shows them all"));
     }
     remarks.extend(super::failures::advice(rows));
+    remarks.extend(outages::advice(rows));
     remarks.extend(super::expiries::advice(rows));
     remarks.extend(held_level(rows));
     if !failing.is_empty() || !remarks.is_empty() {
@@ -110,6 +111,7 @@ pub(super) fn state(row: &Row, status: &NodeStatus) -> Cell {
     match status {
         _ if row.removed => Cell::new("removed", Tone::Odd),
         status if digests::is_contradicted(status) => Cell::new("diverged", Tone::Bad),
+        status if let Some(state) = outages::state(status) => state,
         status if !status.serves_all() => Cell::new("not serving", Tone::Bad),
         status if status.leaderless().next().is_some() => Cell::new("no leader", Tone::Bad),
         status if status.room != DiskState::Enough => Cell::new("disk full", Tone::Bad),
@@ -186,13 +188,15 @@ fn of_member(name: &str, row: &Row, group: &GroupStatus, newest: u64) -> [Cell; 
 
 pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     let answers = rows.iter().filter_map(|row| row.status.as_ref());
-    let mut remarks: Vec<String> = answers.clone().filter_map(room).collect();
+    let mut remarks = outages::remarks(rows);
+    remarks.extend(answers.clone().filter_map(room));
     let unlinked = answers.clone().filter(|status| status.is_worker() && !status.serves_all());
     let unlinked: Vec<u64> = unlinked.map(|status| status.id).collect();
     if !unlinked.is_empty() {
         remarks.push(format!("not connected to a voter: {}", workers::names(&unlinked)));
     }
-    if answers.clone().any(|status| !status.is_worker() && !status.serves_all()) {
+    let is_late = |it: &NodeStatus| !it.serves_all() && outages::state(it).is_none();
+    if answers.clone().any(|status| !status.is_worker() && is_late(status)) {
         let why = "not serving: a node serves clients once it has caught up with the leader of every group";
         remarks.push(why.to_string());
     }

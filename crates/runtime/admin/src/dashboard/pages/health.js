@@ -1,7 +1,7 @@
 // Pure functions that describe the cluster's current and imminent problems.
 
 import { bytes } from "./dom.js";
-import { groupNames, leading, membersOf, serviceTitle } from "./members.js";
+import { groupNames, leading, membersOf, serviceTitle, troubleOf } from "./members.js";
 
 const DAY_S = 86_400;
 /** Warn this many days before a node's certificate expires. */
@@ -16,7 +16,7 @@ const [NO_SPACE, CORRUPT] = [1, 2];
  * works), a short label `word`, a sentence `text`, and `next` with the remedy or consequence.
  */
 export function troubles(cluster, now = Date.now()) {
-  const found = [...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...differences(cluster), ...replicas(cluster), ...clocks(cluster), ...certificates(cluster, now / 1000)];
+  const found = [...outages(cluster), ...rejections(cluster), ...members(cluster), ...disks(cluster), ...alarms(cluster), ...logs(cluster), ...differences(cluster), ...replicas(cluster), ...clocks(cluster), ...certificates(cluster, now / 1000)];
   return [...found.filter(({ kind }) => kind === "bad"), ...found.filter(({ kind }) => kind !== "bad")];
 }
 
@@ -27,8 +27,20 @@ export function listed(names) {
 
 const names = (nodes) => listed(nodes.map((node) => `n${node.id ?? node}`));
 
+/** Whether a node has caught up. `outages` reports one whose replica has failed. */
 function isServing(node) {
-  return node.serving && (node.kv?.serving ?? true);
+  return (node.serving && (node.kv?.serving ?? true)) || node.groups.some(({ outage }) => outage);
+}
+
+/** Reports the groups that are parked, and the replicas that have failed or stalled. */
+function outages(cluster) {
+  return groupNames(cluster).flatMap((name) => {
+    const failed = membersOf(cluster, name).filter(({ group }) => troubleOf(group) && !group.digests?.contradicted);
+    const parked = failed.find(({ group }) => troubleOf(group) === "parked")?.group;
+    if (parked) return [{ kind: "bad", word: "parked", text: `${serviceTitle(name)} is parked at entry ${parked.outage.index}: ${parked.failure}.`, next: "Install a corrected build, or skip the entry: `quorate status` shows how." }];
+    const kind = failed.length * 2 < cluster.nodes.length ? "warn" : "bad";
+    return failed.map(({ id, group }) => ({ kind, word: troubleOf(group), text: `${serviceTitle(name)} is ${troubleOf(group)} on n${id}.`, next: "The node's log has the details." }));
+  });
 }
 
 /** The voters according to the leader, or else to any member that answers. Observers do not count for a majority. */

@@ -41,3 +41,8 @@ export function leading(members) {
   const claims = members.filter((member) => member.group?.role === "leader");
   return claims.sort((a, b) => b.group.term - a.group.term)[0] ?? null;
 }
+
+/** Why a replica serves no clients: `stalled`, `rebuilding`, `stuck` or `parked`. @param {{ stalled_ms?: number, outage?: { kind: string } } | null | undefined} group */
+export function troubleOf(group) {
+  return group?.stalled_ms === undefined ? group?.outage?.kind : "stalled";
+}

@@ -2,13 +2,13 @@
 
 import { byId, brief, bytes, clock, fillTable, make, span, whole } from "./dom.js";
 import { budgetRows, gauges, NEAR_PERCENT } from "./capacity.js";
-import { membersOf, serviceTitle } from "./members.js";
+import { membersOf, serviceTitle, troubleOf } from "./members.js";
 
 /**
  * @typedef {{ address: string, tls: boolean }} Port
  * @typedef {{ id: number, version?: string, rack?: string, draining?: boolean, room?: string, disk_free_bytes: number | null, resident_bytes: number,
  *   uptime_ms: number, serving: boolean, kv?: { serving: boolean }, writes?: { refused?: string }[], ports?: Record<string, Port>,
- *   budgets?: import("./capacity.js").Meter[] }} Status
+ *   budgets?: import("./capacity.js").Meter[], groups?: { name: string, stalled_ms?: number, outage?: { kind: string } }[] }} Status
  * @typedef {{ id: number, node: Status | null, listed: { address: string, votes: boolean, admin: string | null } | null }} Member
  * @typedef {{ nodes: Status[] }} Cluster
  * @typedef {{ now: (key: string, node: number) => number | null }} History
@@ -28,6 +28,8 @@ export function showOverview(cluster, history, events) {
 function stateOf({ node, listed }) {
   if (!listed) return ["removed", ""];
   if (!node) return listed.admin ? ["down", "bad"] : ["not started", "warn"];
+  const failed = node.groups?.find(troubleOf);
+  if (failed) return [`${serviceTitle(failed.name)} ${troubleOf(failed)}`, "bad"];
   if ((node.room ?? "enough") !== "enough") return ["disk full", "bad"];
   if (node.writes?.some(({ refused }) => refused)) return ["writes fail", "bad"];
   if (!node.serving || node.kv?.serving === false) return ["catching up", "warn"];

@@ -2,7 +2,7 @@
 // module supplies its summary.
 
 import { make } from "./dom.js";
-import { leading, membersOf } from "./members.js";
+import { leading, membersOf, serviceTitle, troubleOf } from "./members.js";
 
 /** The states of a service from worst to best, each with its colour. */
 const TONES = { failing: "bad", degraded: "warn", repairing: "warn", busy: "good", healthy: "good", unused: "", off: "" };
@@ -34,12 +34,25 @@ function failingWrites(title, { nodes = [] }) {
   return { state: "failing", text: causes.join(" ") };
 }
 
+/**
+ * The summary of a service whose replicas have failed or stalled, which overrides the service's own.
+ * @param {string} title
+ * @param {{ nodes?: { id: number, groups?: { name: string, stalled_ms?: number, outage?: { kind: string } }[] }[] }} cluster
+ * @returns {Summary | undefined}
+ */
+function failedReplicas(title, { nodes = [] }) {
+  const failed = nodes.flatMap(({ id, groups = [] }) => groups.filter((group) => troubleOf(group) && serviceTitle(group.name) === title).map((group) => ({ id, trouble: troubleOf(group) })));
+  if (!failed.length) return undefined;
+  if (failed.some(({ trouble }) => trouble === "parked")) return { state: "failing", text: "It is parked: its replicas cannot apply an entry." };
+  return { state: failed.length * 2 < nodes.length ? "repairing" : "failing", text: `It is ${failed.map(({ id, trouble }) => `${trouble} on n${id}`).join(", ")}.` };
+}
+
 /** @param {Source[]} sources @param {object} cluster @returns {Service[]} */
 export function summarizeAll(sources, cluster) {
   const states = Object.keys(TONES);
   // Healthy services keep their positions, so that the cards do not jump as load comes and goes.
   const rank = (/** @type {Service} */ { state }) => Math.min(states.indexOf(state), states.indexOf("busy"));
-  return sources.map(({ summarize, ...source }) => ({ ...source, ...(failingWrites(source.title, cluster) ?? summarize(cluster)) })).sort((a, b) => rank(a) - rank(b));
+  return sources.map(({ summarize, ...source }) => ({ ...source, ...(failedReplicas(source.title, cluster) ?? failingWrites(source.title, cluster) ?? summarize(cluster)) })).sort((a, b) => rank(a) - rank(b));
 }
 
 /**
