@@ -1,17 +1,19 @@
 #!/usr/bin/env python3
-"""Measures the CPU time per operation on the leader's control thread, with and without connection threads.
+"""Measures the CPU time per operation on the thread of the leader's group, with and without connection threads.
 
 The inverse is the most that a node could serve if its other threads had cores of their own. All clients connect to the leader.
-The control thread is pinned to one core, and everything else runs on the others.
+That thread is pinned to one core, and everything else runs on the others.
 """
 
 import argparse
 import json
 import os
+import socket
 import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
@@ -28,20 +30,31 @@ LOADS = {
 CORES = os.sched_getaffinity(0)
 
 
-def control_ns(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0])
+def group_thread(pid: int, service: str) -> int:
+    """The id of the group's thread. An older build runs its groups on the main thread."""
+    names = Path(f"/proc/{pid}/task").glob("*/comm")
+    return next((int(name.parent.name) for name in names if name.read_text() == f"{service} group\n"), pid)
+
+
+def cpu_ns(pid: int, thread: int) -> int:
+    return int(Path(f"/proc/{pid}/task/{thread}/schedstat").read_text().split()[0])
 
 
 def measure(cluster: QuorateCluster, generator: str, load: str, seconds: int) -> float:
     """Microseconds per operation, including the load's setup."""
     name, port = ("kv", "etcd") if load.startswith("kv") else ("coordination", "zookeeper")
     leader = cluster.members()[next(group["leader"] for group in cluster.status()[1]["groups"] if group["name"] == name)]
-    os.sched_setaffinity(leader["pid"], {max(CORES)})
-    before = control_ns(leader["pid"])
+    host, _, number = leader[port].rpartition(":")
+    # The first client starts the thread.
+    socket.create_connection((host, int(number))).close()
+    time.sleep(0.5)
+    thread = group_thread(leader["pid"], port)
+    os.sched_setaffinity(thread, {max(CORES)})
+    before = cpu_ns(leader["pid"], thread)
     flags = f"bench {load} --servers {leader[port]} --keys 100 --seconds {seconds} --warmup 0 --json"
     operations = json.loads(subprocess.check_output([generator, *flags.split()]))["operations"]
-    used = control_ns(leader["pid"]) - before
-    os.sched_setaffinity(leader["pid"], os.sched_getaffinity(0))
+    used = cpu_ns(leader["pid"], thread) - before
+    os.sched_setaffinity(thread, os.sched_getaffinity(0))
     return float(used / 1000 / operations)
 
 

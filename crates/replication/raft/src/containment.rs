@@ -222,6 +222,12 @@ impl<S: Service> Replica<S> {
         }
     }
 
+    /// Ends the pauses between rebuilds, because an operator has acted.
+    pub(crate) fn hurry_recovery(&mut self, now: Time) {
+        self.failures.in_a_row = 0;
+        self.recovery.iter_mut().for_each(|it| it.begins_at = it.begins_at.min(Some(now)));
+    }
+
     /// Notes that a snapshot has been loaded, which may have come from the leader.
     pub(crate) fn continue_from_snapshot(&mut self) {
         if let Some(recovery) = &mut self.recovery {

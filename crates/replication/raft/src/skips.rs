@@ -42,6 +42,7 @@ impl<S: Service> Replica<S> {
             && self.skips.get(&entry) != before.get(&entry)
         {
             recovery.is_stuck = self.skips.get(&entry) == Some(&Skip::Proposed);
+            self.hurry_recovery(now);
         }
         // A replica that was given up may have applied the entry while it was away.
         let is_news = |(entry, skip): &(&EntryId, &Skip)| {

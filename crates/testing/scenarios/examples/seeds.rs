@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use quorate_scenarios::{
     Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, clocks,
-    divergence, files, jobs, kv, labs, lessons, management, raft, roster, views, zk,
+    divergence, files, isolation, jobs, kv, labs, lessons, management, raft, roster, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -81,6 +81,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::divergence::NAME => chain::divergence::run(seed, &options),
         clocks::NAME => clocks::run(seed, &options),
         divergence::NAME => divergence::run(seed, &options),
+        isolation::NAME => isolation::run(seed, &options),
         files::NAME => files::run(seed, &options),
         files::WORKERS => files::run_with_workers(seed, &options),
         files::OBJECTS => files::run_with_objects(seed, &options),

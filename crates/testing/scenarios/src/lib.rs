@@ -15,6 +15,7 @@
 //! | [`chain::redis`] | the Redis server on a chain, under the same faults |
 //! | [`chain::on_views`] | a chain whose views and leases come from the `views` Raft group on the same hosts |
 //! | [`divergence`], [`chain::divergence`] | replicas whose state changes silently are noticed and rebuilt |
+//! | [`isolation`] | one group panics, stalls and is parked, while its neighbours continue |
 //! | [`files`] | the file system: masters, chunkservers and their disks, under all faults |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`clocks`] | cluster time, under wrong and jumping wall clocks |
@@ -36,6 +37,7 @@ mod check_history;
 pub mod clocks;
 pub mod divergence;
 pub mod files;
+pub mod isolation;
 pub mod jobs;
 pub mod kv;
 pub mod labs;

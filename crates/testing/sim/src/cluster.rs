@@ -45,6 +45,11 @@ pub struct WorldOptions {
     pub lease: Option<Lease>,
     /// Whether servers detect silent members with `quorate_node::Detector`.
     pub adaptive_detection: bool,
+    /// Whether every group but the system group runs as if on a thread of its own, and reports its
+    /// failures and stalls.
+    pub threads: bool,
+    /// Whether replicas survive panics. Otherwise a panic fails the run.
+    pub contains_panics: bool,
     /// The maximum clock drift, in parts per million.
     pub drift_ppm_max: u64,
     /// Whether servers receive the wall-clock time at startup and every second.
@@ -67,6 +72,8 @@ impl Default for WorldOptions {
             limits: Limits::default(),
             lease: None,
             adaptive_detection: false,
+            threads: false,
+            contains_panics: false,
             drift_ppm_max: 0,
             wall_clock: false,
             trace: false,
@@ -156,7 +163,12 @@ impl Cluster {
             let (seed, config) = (self.seeds.next_u64(), config.clone());
             groups.push(make(Start { config, recovered, seed }, &mut self.env));
         }
-        let node = Node::new(groups, self.start_tracker(id));
+        let mut node = Node::new(groups, self.start_tracker(id));
+        if self.env.options.threads {
+            let (now, report) = (self.clock(id), || quorate_node::Event::ReportFailures);
+            let groups = self.group_ids().into_iter().filter(|group| *group != GroupId::SYSTEM);
+            groups.for_each(|group| node.step(now, group, report(), &mut self.env));
+        }
         self.nodes.put(id, Some(node));
         let Some(machine) = self.env.machines.get_mut(id) else { return };
         machine.is_up = true;
@@ -180,6 +192,7 @@ impl Cluster {
         config.timing = options.timing;
         config.limits = options.limits;
         config.lease = options.lease;
+        config.contains_panics = options.contains_panics;
         config
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{Entry, GroupId, LogIndex, NodeId, SnapshotInput, Time};
 use quorate_node::{Event as Told, Node};
-use quorate_raft::Members;
+use quorate_raft::{Members, Skips};
 use quorate_storage::StorageEvent;
 
 use crate::cluster::Cluster;
@@ -99,6 +99,18 @@ impl Cluster {
             return Ok(false);
         }
         self.tell(node, group, Told::CompareDigests(interval)).map(|()| true)
+    }
+
+    /// Stores a group's skips on a running server, where they survive crashes, and then tells the group.
+    pub fn store_skips(&mut self, group: GroupId, node: NodeId, skips: Skips) -> Checked {
+        let is_awake = self.is_awake(node);
+        let Some(machine) = self.env.machines.get_mut(node).filter(|_| is_awake) else {
+            return Ok(());
+        };
+        match machine.skips.insert(group, skips.clone()).unwrap_or_default() == skips {
+            true => Ok(()),
+            false => self.tell(node, group, Told::Skip(skips)),
+        }
     }
 
     /// Runs all events due by `until`.

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::rc::Rc;
 
-use quorate_contracts::{GroupId, NodeId, Recovered, RequestId, Service};
+use quorate_contracts::{GroupId, NodeId, Recovered, RequestId, Service, Time};
 use quorate_node::{ClientAdapter, Group, Hosted};
 use quorate_raft::{Config, Raft, Replica};
 use quorate_roster::{List, Registrar, Registry};
@@ -14,6 +14,7 @@ use quorate_roster::{List, Registrar, Registry};
 use crate::environment::SimEnvironment;
 use crate::invariants::Checks;
 use crate::members::Listed;
+use crate::thread::Threaded;
 
 /// Replies to clients, each with the server that sent it.
 type Replies<R> = Rc<RefCell<Vec<(NodeId, R)>>>;
@@ -63,6 +64,9 @@ pub(crate) type Simulated<S> = Group<S, Clients<S>, Checks>;
 /// A group with its service type erased.
 pub(crate) trait AnyGroup: Hosted<SimEnvironment> + Any {
     fn raft(&self) -> &Raft;
+
+    /// Stalls the group's thread, if it has one.
+    fn stall(&mut self, _until: Time) {}
 }
 
 impl<S: Service + 'static> AnyGroup for Simulated<S> {
@@ -73,7 +77,8 @@ impl<S: Service + 'static> AnyGroup for Simulated<S> {
 
 /// Downcasts a group to the given service.
 pub(crate) fn of_service<S: Service + 'static>(group: &dyn AnyGroup) -> Option<&Simulated<S>> {
-    (group as &dyn Any).downcast_ref()
+    let group = group as &dyn Any;
+    group.downcast_ref().or_else(|| group.downcast_ref::<Threaded<S>>().map(|it| &it.group))
 }
 
 /// Mutably downcasts a group to the given service.
@@ -127,10 +132,15 @@ impl Groups {
             let node = config.node;
             let (machine, service) = make(node, seed);
             let replica = Replica::new(config, recovered, machine, service, seed);
+            let replica =
+                replica.with_skips(env.machine().skips.get(&id).cloned().unwrap_or_default());
             env.started(nth, &replica);
             let clients = Clients { node, replies: replies.clone() };
             let group: Simulated<S> = Group::new(id, replica, durable, clients, Checks { nth });
-            Box::new(group) as Box<dyn AnyGroup>
+            match env.options.threads && id != GroupId::SYSTEM {
+                true => Box::new(Threaded::new(group)) as Box<dyn AnyGroup>,
+                false => Box::new(group),
+            }
         };
         self.made.push((id, Box::new(start)));
         handle

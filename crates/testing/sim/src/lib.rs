@@ -28,6 +28,7 @@ mod queue;
 mod safety;
 mod servers;
 mod store;
+mod thread;
 mod trace;
 mod traffic;
 mod world;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{EntryId, Incarnation, NodeId, Random, Time};
+use quorate_contracts::{EntryId, GroupId, Incarnation, NodeId, Random, Time};
 use quorate_node::Detector;
+use quorate_raft::Skips;
 use quorate_roster::Roster;
 
 use crate::cluster::WorldOptions;
@@ -27,6 +28,8 @@ pub(crate) struct Machine {
     before: BTreeMap<Incarnation, Vec<MemoryStore>>,
     /// The latest member list that the server received.
     pub(crate) roster: Option<Roster>,
+    /// The skips that the server has stored.
+    pub(crate) skips: BTreeMap<GroupId, Skips>,
     /// Whether the server has been upgraded to a build that can host newly introduced groups.
     pub(crate) is_upgraded: bool,
     pub(crate) is_up: bool,
@@ -71,6 +74,7 @@ impl Machine {
             incarnation: Incarnation(u64::from(options.founders.is_some_and(|most| id.0 > most))),
             before: BTreeMap::new(),
             roster: None,
+            skips: BTreeMap::new(),
             is_upgraded: false,
             is_up: false,
             generation: 0,

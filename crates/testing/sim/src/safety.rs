@@ -51,6 +51,8 @@ struct View {
     commit: LogIndex,
     applied: LogIndex,
     last: EntryId,
+    /// A failure discards the state.
+    failures: u64,
 }
 
 impl View {
@@ -63,6 +65,7 @@ impl View {
             commit: raft.commit(),
             applied: replica.applied().index,
             last: raft.last(),
+            failures: replica.failures().count,
         }
     }
 }
@@ -130,7 +133,10 @@ impl Safety {
         replica: &Replica<S>,
         record: &Record,
     ) -> Result<Option<(Term, Term)>, Violation> {
-        let removed = match record.truncate_from {
+        // A parked replica writes its entries again, which removes none.
+        let end = self.views.get(replica.raft().node()).map(|view| view.last);
+        let is_rewritten = record.entries.iter().any(|entry| Some(entry.id) == end);
+        let removed = match record.truncate_from.filter(|_| !is_rewritten) {
             Some(from) => self.removes(replica.raft().node(), from)?,
             None => None,
         };
@@ -174,8 +180,11 @@ impl Safety {
     ) -> Checked {
         let raft = replica.raft();
         let node = raft.node();
-        let before = self.views.get(node).copied().unwrap_or_default();
+        let mut before = self.views.get(node).copied().unwrap_or_default();
         let view = View::of(replica);
+        if view.failures > before.failures {
+            before.applied = LogIndex::ZERO;
+        }
         nothing_goes_back(node, &before, &view)?;
         if view.leads {
             self.leads(replica, &before, &view)?;

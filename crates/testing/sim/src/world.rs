@@ -9,6 +9,7 @@ use crate::Violation;
 use crate::cluster::{Cluster, WorldOptions};
 use crate::drive::Checked;
 use crate::group::{Groups, Handle, of_service, of_service_mut};
+use crate::thread::threaded;
 
 /// The id of the single group in a [`World`].
 const GROUP: GroupId = GroupId(1);
@@ -119,8 +120,12 @@ impl Cluster {
         let reachable = has_it && self.is_awake(node);
         if reachable {
             self.act(node, |node, now, env| {
-                let hosted = node.group_mut(group.id).and_then(of_service_mut::<S>);
-                let hosted = hosted.expect("a handle is of a group of this cluster");
+                let Some(hosted) = node.group_mut(group.id) else { return };
+                if let Some(threaded) = threaded::<S>(hosted) {
+                    return threaded.request(now, request, env);
+                }
+                let hosted =
+                    of_service_mut::<S>(hosted).expect("a handle is of a group of this cluster");
                 hosted.input(now, Input::Requested(ReplicaRequest::Client(request)), env);
             })?;
         }

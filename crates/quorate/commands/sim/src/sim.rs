@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_scenarios::{
-    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, jobs, kv,
-    labs, lessons, management, raft, roster, views, zk,
+    CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, isolation,
+    jobs, kv, labs, lessons, management, raft, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -77,6 +77,8 @@ pub enum Sim {
     ChainDurability(Storm),
     /// Test that a Raft group notices and rebuilds replicas whose state changes silently
     Divergence(Storm),
+    /// Test that a Raft group panics, stalls and is parked without harm to its neighbours
+    Isolation(Storm),
     /// Test that a chain notices and rebuilds replicas whose state changes silently
     ChainDivergence(Storm),
     /// Test chains that share their nodes' leases, while one replica stalls, ends or is busy
@@ -212,6 +214,7 @@ impl Sim {
                 storm.run(chain::durability::NAME, None, &chain::durability::run)
             }
             Self::Divergence(storm) => storm.run(divergence::NAME, None, &divergence::run),
+            Self::Isolation(storm) => storm.run(isolation::NAME, None, &isolation::run),
             Self::ChainDivergence(storm) => {
                 storm.run(chain::divergence::NAME, None, &chain::divergence::run)
             }

@@ -94,6 +94,13 @@ impl Action {
             Self::Crash { node, noticed } => world.crash(*node, *noticed),
             Self::CrashInWrite { node } => world.crash_in_write(*node),
             Self::Restart { node } => world.restart(*node),
+            Self::Stop { node, duration }
+                if world.has_threads() && duration.as_millis() % 2 == 0 =>
+            {
+                let groups = world.group_ids();
+                let group = groups[duration.as_millis() as usize / 2 % groups.len()];
+                world.stall(group, *node, *duration);
+            }
             Self::Stop { node, duration } => world.pause(*node, *duration),
             Self::Split { side } => split(world, side, None),
             Self::Bridge { side, bridge } => split(world, side, Some(*bridge)),

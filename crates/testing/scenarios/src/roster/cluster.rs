@@ -97,7 +97,11 @@ impl Cluster {
         trace: bool,
         add: impl FnOnce(&mut Builder) -> Vec<Handle<Clerk>>,
     ) -> Self {
-        let options = WorldOptions { founders: Some(FOUNDERS), ..profile.world(trace) };
+        let options = WorldOptions {
+            founders: Some(FOUNDERS),
+            threads: seed.is_multiple_of(3),
+            ..profile.world(trace)
+        };
         let mut builder = Builder::default();
         let registry = builder.groups.add_registry(founders());
         let ledgers = add(&mut builder);

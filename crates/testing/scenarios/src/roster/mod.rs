@@ -340,7 +340,7 @@ impl Scripted for Run {
     }
 }
 
-fn member(id: NodeId, votes: bool) -> Member {
+pub(crate) fn member(id: NodeId, votes: bool) -> Member {
     Member { votes, address: format!("h{}:7400", id.0), ..Member::default() }
 }
 

@@ -1,0 +1,102 @@
+//! An operator who skips whichever entry a replica is stuck at, and the controller's part in that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::{ClusterId, GroupId, NodeId};
+use quorate_controller::{ReplicaReport, Report, RunId, Survey, View, skips};
+use quorate_raft::{Outage, Raft};
+use quorate_roster::{Change, Placement, RegistrarRequest, Ticket};
+
+use super::{FRAGILE, Run};
+use crate::Failure;
+
+/// How often, per tick, a server stores new skips and the leader has a round.
+const ROUND_PPM: u32 = 100_000;
+
+impl Run {
+    /// Proposes to skip the entry at which a server is stuck. No replica is ever given up.
+    pub(super) fn propose_skip(&mut self, at: NodeId) -> Result<(), Failure> {
+        let outage = self.cluster.replica(&self.fragile, at).and_then(|it| it.outage());
+        let Some(entry) = outage.and_then(Outage::entry) else { return Ok(()) };
+        let change =
+            self.decide(at, |it| skips::propose(it, FRAGILE, entry, &BTreeSet::new()).ok());
+        self.submit(at, change)?;
+        // The worst moment for a corrected build is between the reports and the decision.
+        if self.random.chance_ppm(100 * self.fix_ppm) {
+            let node = self.any_node();
+            self.install_fix(node);
+        }
+        Ok(())
+    }
+
+    pub(super) fn follow_skips(&mut self) -> Result<(), Failure> {
+        for node in self.cluster.ids() {
+            if !self.random.chance_ppm(ROUND_PPM) {
+                continue;
+            }
+            let known =
+                self.decide(node, |it| Some((it.view.records.version(), skips::all(it.view))));
+            let stored = self.stored_version.entry(node).or_default();
+            if let Some((version, mut all)) = known.filter(|(version, _)| version > stored) {
+                *stored = version;
+                self.cluster.store_skips(
+                    FRAGILE,
+                    node,
+                    all.remove(&FRAGILE).unwrap_or_default(),
+                )?;
+            }
+            if self.cluster.raft(GroupId::SYSTEM, node).is_some_and(Raft::is_leader) {
+                self.submit(node, self.decide(node, skips::advance))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn submit(&mut self, at: NodeId, change: Option<Change>) -> Result<(), Failure> {
+        let Some(change) = change else { return Ok(()) };
+        self.cluster.say(Some(at), || format!("proposes {:?}", change.edit));
+        self.cluster.request(
+            &self.registry,
+            at,
+            RegistrarRequest::Change { ticket: Ticket(0), change },
+        )?;
+        Ok(())
+    }
+
+    /// Lets a running server decide from its own records, and the reports that reach it.
+    fn decide<T>(&self, node: NodeId, decide: impl FnOnce(Survey<'_>) -> Option<T>) -> Option<T> {
+        let cluster = &self.cluster;
+        let registry =
+            cluster.replica(&self.registry, node).filter(|_| cluster.is_awake(node))?.machine();
+        let placement = Placement { roster: cluster.roster(node), table: registry.table().clone() };
+        let (records, unix_s) = (&**registry.records(), cluster.now().as_nanos() / 1_000_000_000);
+        let view = View {
+            node,
+            cluster: ClusterId(1),
+            level: skips::LEVEL,
+            unix_s,
+            placement: &placement,
+            records,
+        };
+        let reached = cluster
+            .ids()
+            .into_iter()
+            .filter(|it| cluster.is_awake(*it) && !cluster.is_cut(*it, node));
+        let reports: BTreeMap<_, _> =
+            reached.filter_map(|it| Some((it, self.report_of(it)?))).collect();
+        decide(Survey { view, reports: &reports })
+    }
+
+    fn report_of(&self, node: NodeId) -> Option<Report> {
+        let replica = self.cluster.replica(&self.fragile, node)?;
+        let stuck_at = replica.outage().and_then(Outage::entry);
+        let has_promised = stuck_at.is_some_and(|entry| replica.has_stopped_before(entry));
+        let own = ReplicaReport { applied: replica.applied().index, stuck_at, has_promised };
+        Some(Report {
+            run: RunId(self.cluster.generation(node)),
+            records: self.stored_version.get(&node).copied().unwrap_or_default(),
+            replicas: [(FRAGILE, own)].into(),
+            ..Report::default()
+        })
+    }
+}
