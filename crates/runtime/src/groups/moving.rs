@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, NodeId, Service, StateMachine, Time};
+use quorate_contracts::{EntryKind, GroupId, Malformed, NodeId, Service, StateMachine, Time};
 use quorate_node::{Event, Group, Hosted, Summary};
 use quorate_raft::Replica;
 use quorate_roster::{Convergence, Roster};
@@ -25,6 +25,10 @@ pub type Arrival<F> = Box<dyn FnOnce() -> F + Send>;
 
 /// The client adapter of a group that gets its own thread.
 pub trait Movable<S: Service>: Inspect<S> + Sized + 'static {
+    /// Whether the service writes to its log although nobody uses it. Otherwise the first command
+    /// moves the group, before it is applied.
+    const LOGS_WHILE_UNUSED: bool = false;
+
     /// Whether clients have stored anything. This is asked often, until it is true.
     fn is_used(&self, replica: &Replica<S>) -> bool;
 
@@ -66,7 +70,13 @@ pub(super) trait Unmoved: Administered {
 impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
     fn wants_thread(&self, bell: &Bell) -> bool {
         let replica = self.replica();
-        (bell.needs_thread() || replica.outage().is_some() || self.front().is_used(replica))
+        let last = replica.raft().entry(replica.raft().last().index);
+        let has_command =
+            !F::LOGS_WHILE_UNUSED && last.is_some_and(|it| it.kind == EntryKind::Command);
+        (bell.needs_thread()
+            || has_command
+            || replica.outage().is_some()
+            || self.front().is_used(replica))
             && replica.can_move()
             && !Hosted::<Shared>::is_waiting(self)
     }

@@ -180,6 +180,9 @@ impl ZooKeeperAdapter {
 }
 
 impl Movable<Server> for ZooKeeperAdapter {
+    /// It publishes the members in `/zookeeper/config`.
+    const LOGS_WHILE_UNUSED: bool = true;
+
     fn is_used(&self, replica: &Replica<Server>) -> bool {
         let tree = replica.machine();
         tree.sessions().len() > 0 || tree.znodes() > BUILT_IN_ZNODES
