@@ -131,3 +131,12 @@ fn a_chunked_reply_counts_only_when_it_is_complete() {
     assert_eq!(files.status("/a").unwrap().length, 5);
     assert_eq!(requests.try_iter().count(), script.len());
 }
+
+#[test]
+fn a_request_is_not_repeated_while_the_service_is_parked() {
+    let parked = refusal(503, "RetriableException", "the service is parked, because ...");
+    let (files, requests) = cluster(&[&[&parked], &[&reply(200, "")]]);
+    let error = files.mkdirs("/d").unwrap_err();
+    assert!(format!("{error:?}").contains("parked"), "{error:?}");
+    assert_eq!(requests.try_iter().count(), 1);
+}

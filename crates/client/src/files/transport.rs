@@ -22,6 +22,9 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait before retrying once every server has failed.
+/// A node says this if the file system is down on all nodes until an operator acts. The request may
+/// be the cause, so it is not repeated.
+const PARKED: &str = "the service is parked";
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The settings of a client.
@@ -158,7 +161,9 @@ impl Files {
             let has_tried_all = failures % self.servers().len() == 0;
             // Give up early if no node has ever answered, because the addresses are probably wrong.
             let is_hopeless = has_tried_all && !is_in_doubt && !self.pool().has_had_reply;
-            if is_hopeless || self.record_failure_and_check_timeout(&mut failing_since) {
+            let is_parked = error.to_string().contains(PARKED);
+            if is_hopeless || is_parked || self.record_failure_and_check_timeout(&mut failing_since)
+            {
                 return Err(if is_in_doubt { Error::Unknown } else { Error::Unreachable }(error));
             }
             if has_tried_all {

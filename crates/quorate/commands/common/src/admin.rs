@@ -155,3 +155,9 @@ pub fn text_of(body: &str, key: &str) -> String {
     let text = json.as_ref().and_then(|json| json[key].as_str());
     text.unwrap_or(body).to_string()
 }
+
+/// Whether an error says that a service is down on all nodes until an operator acts. The request may
+/// be the cause, so it must not be repeated.
+pub fn is_parked(error: &str) -> bool {
+    error.contains("the service is parked")
+}

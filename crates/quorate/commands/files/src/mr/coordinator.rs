@@ -185,11 +185,14 @@ impl Coordinator {
                             (is_reached || may_have_arrived(&error), format!("{node}: {error}"))
                     }
                 }
+                if admin::is_parked(&cause) {
+                    break;
+                }
             }
             if !is_reached {
                 return Err(unreachable(what, &cause));
             }
-            if started.elapsed() >= period {
+            if started.elapsed() >= period || admin::is_parked(&cause) {
                 let help =
                     "when `quorate status` shows a healthy cluster, check with `quorate mr list`";
                 return Err(Failure::new(Kind::Unknown, what, cause, help));

@@ -119,8 +119,9 @@ impl Target {
                 Err(error) => error,
             };
             may_have_happened |= kind == Kind::Unknown && is_change;
-            if !matches!(kind, Kind::Unknown | Kind::Unreachable) || began.elapsed() > CALL_TIMEOUT
-            {
+            let may_retry =
+                matches!(kind, Kind::Unknown | Kind::Unreachable) && !admin::is_parked(&cause);
+            if !may_retry || began.elapsed() > CALL_TIMEOUT {
                 return Err(self.failure(
                     if may_have_happened { Kind::Unknown } else { kind },
                     verb,
