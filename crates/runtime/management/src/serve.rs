@@ -135,10 +135,13 @@ pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, Se
     let data_dir = Rc::new(data_dir);
     let runtime = local_runtime("control")?;
     let run = AssertUnwindSafe(|| runtime.block_on(run(setup, &data_dir, stop)));
-    catch_unwind(run).unwrap_or_else(|payload| {
+    let ended = catch_unwind(run).unwrap_or_else(|payload| {
         restart_node("control thread", panic_message(&*payload));
         Ok(Ended::Failed)
-    })
+    });
+    // After a panic in its scheduler, a runtime panics again when it is dropped.
+    _ = catch_unwind(AssertUnwindSafe(|| drop(runtime)));
+    ended
 }
 
 async fn run(

@@ -34,7 +34,7 @@ use crate::net::Channel;
 use crate::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
 };
-use crate::supervision::restart_requested;
+use crate::supervision::{flush_backtraces, restart_requested};
 use crate::tasks::{spawn_essential, spawn_local};
 use crate::tls::Reloadable;
 
@@ -79,6 +79,8 @@ pub fn run_replica<F: ChainAdapter>(
             }
             cause = restart_requested() => Err(io::Error::other(cause)),
         };
+        // The node may kill this process as soon as it has the report.
+        flush_backtraces();
         result.inspect_err(|error| node.send(&Report::Failed(error.to_string()), Vec::new()))
     })
 }

@@ -66,17 +66,15 @@ impl RestartableThread {
     }
 }
 
-/// Reports a failure before it drops the runtime, because that waits for blocking calls.
+/// Reports a failure before it drops the runtime, because that waits for blocking calls. If the
+/// drop itself panics, such calls may still be running, so the node restarts.
 fn run_until_failure<F: Future<Output = io::Result<()>> + 'static>(
     name: &'static str,
     main: impl FnOnce() -> F + 'static,
     report: oneshot::Sender<String>,
 ) {
     let (_scope, mut failed) = ThreadScope::enter(name);
-    let runtime = match local_runtime(name) {
-        Ok(runtime) => runtime,
-        Err(error) => return drop(report.send(format!("cannot start the thread: {error}"))),
-    };
+    let mut runtime = None;
     let run = async {
         let main = async move { main().await.unwrap_or_else(|error| restart_owner(name, error)) };
         tokio::select! {
@@ -84,7 +82,10 @@ fn run_until_failure<F: Future<Output = io::Result<()>> + 'static>(
             _ = spawn_essential(name, main) => failed.try_recv().ok(),
         }
     };
-    let cause = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
+    let cause = catch_unwind(AssertUnwindSafe(|| match local_runtime(name) {
+        Ok(created) => runtime.insert(created).block_on(run),
+        Err(error) => Some(format!("cannot start the thread: {error}")),
+    }));
     match cause.unwrap_or_else(|payload| Some(panic_message(&*payload))) {
         Some(cause) => _ = report.send(cause),
         None => drop(report),

@@ -20,7 +20,7 @@ mod threads;
 pub(crate) use backoff::Backoff;
 pub(crate) use failures::Downtime;
 pub use failures::{FailureStatus, Restarts, failures};
-pub use panics::{catch_panic, install_panic_hook, panic_count, panic_message};
+pub use panics::{catch_panic, flush_backtraces, install_panic_hook, panic_count, panic_message};
 pub(crate) use restarts::ThreadScope;
 pub use restarts::{
     HISTORY_VARIABLE, continue_after_restart, history_for_next_run, restart_node, restart_owner,

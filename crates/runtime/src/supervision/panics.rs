@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::pin::pin;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use super::spawn_temporary_thread;
 use crate::sync::lock;
 
 /// Each location is logged at most once in this time, so that a client cannot flood the log.
@@ -18,6 +20,8 @@ const QUIET: Duration = Duration::from_secs(60);
 const MESSAGE_BYTES_MAX: usize = 4_096;
 
 static PANICS: AtomicU64 = AtomicU64::new(0);
+/// The threads that write backtraces to the log.
+static WRITERS: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
 static LOGGED: Mutex<Locations> = Mutex::new(Locations(BTreeMap::new()));
 
 /// Sends the process's panics to the log, with their backtraces. The hook ignores a panic in a
@@ -44,10 +48,26 @@ fn log(panic: &PanicHookInfo<'_>) {
         thread = thread.name().unwrap_or("unnamed"),
         %location,
         suppressed = (suppressed > 0).then_some(suppressed),
-        backtrace = %Backtrace::force_capture(),
         "{}; this is a bug, please report it",
         panic_message(panic.payload()),
     );
+    log_backtrace(location);
+}
+
+/// Looking up the functions' names can take half a second, so another thread does that if possible.
+fn log_backtrace(location: String) {
+    let backtrace = Arc::new(Backtrace::force_capture());
+    let write = move || tracing::error!(%location, "the backtrace of the panic:\n{backtrace}");
+    let Ok(writer) = spawn_temporary_thread("backtrace", write.clone()) else { return write() };
+    let mut writers = lock(&WRITERS);
+    writers.retain(|it| !it.is_finished());
+    writers.push(writer);
+}
+
+/// Waits until the backtraces of all panics are in the log. Call this before the process ends.
+pub fn flush_backtraces() {
+    let writers = std::mem::take(&mut *lock(&WRITERS));
+    writers.into_iter().for_each(|writer| _ = writer.join());
 }
 
 /// Describes the payload of a panic, as `catch_unwind` returns it.

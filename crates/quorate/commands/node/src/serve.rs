@@ -9,7 +9,7 @@ use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_contracts::{ClusterId, NodeId};
-use quorate_runtime::supervision::{continue_after_restart, install_panic_hook};
+use quorate_runtime::supervision::{continue_after_restart, flush_backtraces, install_panic_hook};
 use quorate_server::{
     ConfigError, DataDir, Ended, ServeConfig, ServeError, Stop, ZooCfg, absolute, raise_open_files,
 };
@@ -118,6 +118,7 @@ impl Serve {
         let (restart, is_signalled) = (Restart::prepare(), Arc::new(AtomicBool::new(false)));
         let ended =
             quorate_server::serve(&config, restart.check(source), stop(parent, &is_signalled));
+        flush_backtraces();
         let ended = ended.map_err(|error| explain(&config, error))?;
         if ended != Ended::Stopped && !is_signalled.load(Ordering::Relaxed) {
             let what = format!("restart node {}", config.node);
