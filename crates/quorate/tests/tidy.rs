@@ -14,6 +14,8 @@ mod promises;
 mod services;
 #[path = "tidy/source.rs"]
 mod source;
+#[path = "tidy/supervision.rs"]
+mod supervision;
 #[path = "tidy/workspace.rs"]
 mod workspace;
 
@@ -183,6 +185,11 @@ fn only_three_libraries_of_commands_depend_on_services() {
         .filter(|(name, krate)| is_command_line(name) && krate.uses.iter().any(is_service));
     let users: Vec<_> = users.map(|(name, _)| name.as_str()).collect();
     assert_eq!(users, ["cli-data", "cli-node", "cli-status", "quorate"]);
+}
+
+#[test]
+fn threads_and_permanent_tasks_are_supervised() {
+    report(&supervision::complaints(&Workspace::load()));
 }
 
 #[test]
