@@ -57,7 +57,9 @@ install_files() {
   local bin=$1/bin share=$1/share
   local doc=$share/doc/quorate
   mkdir -p "$bin" "$share"/{man,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-  install --strip "$quorate" "$bin/quorate"
+  # The symbols stay, so that the backtrace of a panic names its functions.
+  install "$quorate" "$bin/quorate"
+  strip --strip-debug "$bin/quorate"
   install --strip "$guest" "$bin/quorate-guest"
   "$bin/quorate" man "$share/man/man1" >/dev/null
   gzip -9n "$share"/man/man1/*.1
