@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use quorate_contracts::{StateMachine, WireWriter};
+use quorate_contracts::{LogIndex, StateMachine, WireWriter};
 
 use crate::choices::Choices;
 
@@ -25,6 +25,9 @@ pub(crate) trait Generator: Default {
 
     /// Learns from an outcome, and returns whether the command was accepted.
     fn observe(&mut self, outcome: &OutcomeOf<Self>) -> bool;
+
+    /// Learns from an event of the entry `at`.
+    fn notice(&mut self, _at: LogIndex, _: &EventOf<Self>) {}
 
     /// Draws a query and prints its answer. This covers indexes and totals that no digest includes.
     fn read(&self, _: &mut Choices<'_>, _: &Self::Machine) -> String {

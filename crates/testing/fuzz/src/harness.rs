@@ -137,6 +137,7 @@ impl<G: Generator> Run<'_, '_, G> {
         let mut events = Vec::new();
         let outcome = self.reference.apply(at, &command, &mut events);
         self.report.note(|| format!("    {outcome:?}"));
+        events.iter().for_each(|event| self.generator.notice(at, event));
         let applied = Applied { at, command, outcome, events, digest: self.reference.digest() };
         let has_effect = self.generator.observe(&applied.outcome) && applied.digest != before;
 

@@ -19,8 +19,6 @@ mod guests;
 mod harness;
 mod jobs;
 mod system;
-#[cfg(test)]
-mod tests;
 mod views;
 mod zookeeper;
 

@@ -3,11 +3,12 @@
 mod auth;
 mod requests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{LogIndex, NodeId, Term};
-use quorate_etcd::command::{Body, Caller, Command, Outcome, Probe, Tag, WriteNumber};
+use quorate_etcd::command::{Body, Caller, Command, Event, Outcome, Probe, Tag, WriteNumber};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::{EagerArchive, Store};
 use quorate_etcd::{ClientId, LeaseId, Limits, ReceiverId, Revision, Sequence};
@@ -30,6 +31,7 @@ const REQUESTS: [(&str, usize); 8] = [
 pub(crate) struct Commands {
     sequence: u64,
     term: u64,
+    last_used: BTreeMap<ClientId, LogIndex>,
     /// The id of each node's latest process. Ids are random, so no two nodes share one.
     receivers: [u64; 2],
 }
@@ -58,6 +60,14 @@ impl Generator for Commands {
 
     fn observe(&mut self, outcome: &Outcome) -> bool {
         outcome.result.is_ok()
+    }
+
+    fn notice(&mut self, at: LogIndex, event: &Event) {
+        match event {
+            Event::ClientUsed(client) => _ = self.last_used.insert(*client, at),
+            Event::Reign(term) => self.term = term.0,
+            _ => {}
+        }
     }
 
     fn read(&self, c: &mut Choices<'_>, store: &Store) -> String {
@@ -102,16 +112,15 @@ impl Commands {
             ..3 => Body::OpenClient(client(c)),
             3..5 => Body::Probe(self.probe(c)),
             5 => Body::IssueToken { user: auth::user(c), token: c.text() },
-            6 => {
-                self.term += 1;
-                Body::Reign(Term(c.near(self.term)))
-            }
+            6 => Body::Reign(Term(c.near(self.term.saturating_add(1)))),
             7..9 => Body::ExpireLease { lease: LeaseId(requests::lease(c)), reign },
-            9..12 => {
-                let last_used = LogIndex(c.byte().into());
-                Body::ExpireClient { client: client(c), last_used, reign }
+            9..11 => {
+                c.kind(&[("expire client", 1)]);
+                let client = client(c);
+                let last_used = LogIndex(c.near(self.last_used.get(&client).map_or(0, |it| it.0)));
+                Body::ExpireClient { client, last_used, reign }
             }
-            12 => Body::CollectGarbage,
+            11..13 => Body::CollectGarbage,
             13..15 => Body::FinishCompaction,
             _ => Body::SkipRevisions(c.pick(&[1, 0, 1_000_000_000, 1 << 50])),
         }

@@ -15,7 +15,8 @@ mod paths;
 use bytes::Bytes;
 use quorate_contracts::WireReader;
 use quorate_namespace::{
-    Ask, CallId, Caller, Change, ChunkId, Command, Done, Edit, Extent, Namespace, Outcome, Query,
+    Ask, CallId, Caller, Change, ChunkId, Command, Done, Edit, ErrorKind, Extent, Namespace,
+    Outcome, Query,
 };
 
 use crate::choices::Choices;
@@ -25,6 +26,11 @@ pub(crate) use batches::Batches;
 #[derive(Default)]
 pub(crate) struct Commands {
     sequence: u64,
+    last_step: Option<Bytes>,
+    /// Whether the latest command is `last_step`.
+    is_stepping: bool,
+    /// Whether `last_step` needs to be repeated.
+    is_unfinished: bool,
 }
 
 impl Generator for Commands {
@@ -42,6 +48,11 @@ impl Generator for Commands {
             ("mark", 1),
             ("skip ids", 1),
         ];
+        // An edit of many extents is sent again until it is finished, while other edits go on.
+        if let Some(step) = self.last_step.clone().filter(|_| self.is_unfinished && c.flag()) {
+            self.is_stepping = true;
+            return step;
+        }
         let command = match c.kind(&kinds) {
             "allocate" => Command::Allocate { replication: c.near(3) as u16 },
             "edit" => {
@@ -66,10 +77,18 @@ impl Generator for Commands {
             "mark" => Command::Mark { backup: c.number() },
             _ => Command::SkipIds,
         };
-        command.to_versioned()
+        self.is_stepping = matches!(command, Command::Step(_));
+        let command = command.to_versioned();
+        if self.is_stepping {
+            self.last_step = Some(command.clone());
+        }
+        command
     }
 
     fn observe(&mut self, outcome: &Outcome) -> bool {
+        if self.is_stepping {
+            self.is_unfinished = outcome.as_ref().is_err_and(|it| it.kind == ErrorKind::Unfinished);
+        }
         !matches!(outcome, Err(_) | Ok(Done::Bool(false)))
     }
 
@@ -105,7 +124,7 @@ impl Commands {
     fn edit(&mut self, c: &mut Choices<'_>, path: String, change: Change) -> Command {
         self.sequence += 1;
         let id = c.rarely(|c| CallId { client: c.number(), sequence: c.near(self.sequence) });
-        let is_step = change.handles_extents() && c.flag();
+        let is_step = change.handles_extents() && !c.one_in(4);
         let edit = Box::new(Edit { id, unix_ms: c.unix_ms(), caller: caller(c), path, change });
         if is_step { Command::Step(edit) } else { Command::Edit(edit) }
     }

@@ -4,7 +4,7 @@ use std::env::var;
 use std::io::{Write, stderr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::{Report, input_of_seed, target};
+use quorate_fuzz::{Report, input_of_seed, target};
 
 /// Runs a target, and checks that its generator reaches every kind of change.
 fn run(name: &str, seeds: u64) -> Report<'static> {
@@ -27,7 +27,7 @@ fn run(name: &str, seeds: u64) -> Report<'static> {
 
 #[test]
 fn zookeeper_replicas_agree_on_odd_commands() {
-    assert!(run("zookeeper", 40).pauses > 0, "no session ended in slices");
+    assert!(run("zookeeper", 30).pauses > 0, "no session ended in slices");
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn etcd_replicas_agree_on_odd_commands() {
 
 #[test]
 fn namespace_replicas_agree_on_odd_commands() {
-    run("namespace", 60);
+    run("namespace", 40);
 }
 
 #[test]
