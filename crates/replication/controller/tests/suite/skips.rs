@@ -3,7 +3,7 @@
 use quorate_contracts::{EntryId, GroupId, LogIndex, NodeId, Term, WireFormat};
 use quorate_controller::{Refusal, ReplicaReport, Report, Sickness, Survey, View, skips};
 use quorate_raft::Skip;
-use quorate_roster::{Change, Edit, NotChanged, RoleChange};
+use quorate_roster::{Change, Edit, NotChanged, RoleChange, Section};
 
 use crate::cluster::{Cluster, Setup, assert_outcome};
 
@@ -123,6 +123,15 @@ fn a_decided_skip_outlasts_a_late_withdrawal_but_not_a_recovery() {
     assert_outcome("again", propose(&cluster, &[3]), "has been skipped");
     cluster.id += 1;
     assert_eq!(state(&cluster), None);
+}
+
+#[test]
+fn the_record_of_level_7_keeps_its_meaning() {
+    const RECORD: &str = r#"{"group":2,"index":17,"term":3,"is_decided":true,"roster":0,"runs":{"1":1,"2":2},"expires_unix_s":1000030}"#;
+    let mut cluster = parked();
+    cluster.store(|records| vec![records.put(Section::CONTROLLER, "skip/7/2/17@3", RECORD)]);
+    assert_eq!(state(&cluster), Some(Skip::Decided));
+    assert_outcome("again", propose(&cluster, &[]), "has been skipped");
 }
 
 #[test]

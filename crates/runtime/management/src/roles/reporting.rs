@@ -8,9 +8,11 @@ use quorate_contracts::{ClusterId, GroupId, LogIndex, NodeId, WireFormat};
 use quorate_controller::{ReplicaReport, Report, RosterReport, Sickness, Survey, View};
 use quorate_roster::{Placement, Records};
 use quorate_rpc::Failure;
+use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_runtime::level::{CONTAINMENT, FIRST};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::{DiskState, GroupStatus, NodeStatus, ServiceStatuses};
+use quorate_runtime::views;
 use serde::de::IgnoredAny;
 
 use super::{Request, Roles};
@@ -144,7 +146,10 @@ impl Roles {
         let status = self.node.client.status().await?;
         let is_damaged = status.groups.iter().any(|group| group.missing.is_some())
             || status.digests().any(|(_, digests)| digests.contradicted);
-        let shortfall = status.services.all().into_iter().find_map(|service| service.shortfall());
+        // A parked service repairs nothing, so a restart would wait for it for ever.
+        let services = self.node.client.catalog.services().zip(status.services.all());
+        let mut running = services.filter(|(service, _)| !is_parked(service, &status.groups));
+        let shortfall = running.find_map(|(_, service)| service.shortfall());
         let sickness = match () {
             () if self.node.restarter.is_stopping() => Some(Sickness::Stopping),
             () if !self.syncs(&status).await? => Some(Sickness::DiskHangs),
@@ -191,6 +196,13 @@ impl Roles {
 
 pub(super) fn system_group(status: &NodeStatus) -> Option<&GroupStatus> {
     status.groups.iter().find(|group| group.id == GroupId::SYSTEM.0)
+}
+
+/// Whether a service's own group is parked, or the group that keeps the view of its chain.
+fn is_parked(service: &Descriptor, groups: &[GroupStatus]) -> bool {
+    let has_chain = matches!(service.backup, Backup::Chain(..));
+    let mut parked = groups.iter().filter(|group| group.parked_at().is_some());
+    parked.any(|group| group.service == service.name || has_chain && group.id == views::GROUP.0)
 }
 
 /// A promise counts only if the replica has made it with the newest skips.
