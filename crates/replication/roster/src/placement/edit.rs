@@ -11,7 +11,7 @@ use crate::roles::Promotion;
 /// The maximum number of nodes in the table.
 pub const NODES_MAX: usize = 2_000;
 /// The number of removed nodes to remember.
-const REMOVALS_MAX: usize = 2_000;
+pub(super) const REMOVALS_MAX: usize = 2_000;
 const SETTINGS_MAX: usize = 256;
 
 /// Why a removed node cannot register.
@@ -176,12 +176,17 @@ impl Table {
         let incarnation = self.nodes.remove(&node)?.registration.incarnation;
         self.removed.insert(node, Removal { incarnation, at });
         self.version = at;
-        if self.removed.len() > REMOVALS_MAX {
-            let (at, oldest) = self.removed.iter().map(|(id, it)| (it.at, *id)).min()?;
+        self.forget_oldest_removals();
+        Some(())
+    }
+
+    pub(super) fn forget_oldest_removals(&mut self) {
+        while self.removed.len() > REMOVALS_MAX
+            && let Some((at, oldest)) = self.removed.iter().map(|(id, it)| (it.at, *id)).min()
+        {
             self.removed.remove(&oldest);
             self.forgotten = at;
         }
-        Some(())
     }
 
     fn set(

@@ -49,9 +49,11 @@ impl Table {
             for (id, row) in self.nodes.iter().filter(|(id, _)| !changes.removed.contains_key(id)) {
                 changes.nodes.entry(*id).or_insert_with(|| row.clone());
             }
-            for (id, removal) in self.removed.iter().filter(|(_, it)| it.at > changes.forgotten) {
+            for (id, removal) in self.removed.iter().filter(|(_, it)| it.at >= changes.forgotten) {
                 changes.removed.entry(*id).or_insert(*removal);
             }
+            // The table may have forgotten only some of the nodes that one entry has removed.
+            changes.forget_oldest_removals();
         }
         Some(changes)
     }
@@ -64,6 +66,7 @@ mod tests {
     use quorate_contracts::{NodeId, Random};
 
     use super::*;
+    use crate::placement::edit::REMOVALS_MAX;
     use crate::placement::edit::tests::registration;
     use crate::{List, TableEdit};
 
@@ -89,5 +92,28 @@ mod tests {
             assert_eq!(tables[copy].updated(update.clone()).as_ref(), Some(&tables[new]));
             assert_eq!(tables[new].updated(update), None);
         }
+    }
+
+    /// One entry can remove two members, and the table then forgets one of them before the other.
+    #[test]
+    fn a_copy_forgets_the_same_removals_as_the_table() {
+        let (mut table, nobody) = (Table::default(), List::new());
+        let register = |table: &mut Table, at, id| {
+            let edit = TableEdit::RegisterWorkers([(NodeId(id), registration(id, id))].into());
+            table.apply(LogIndex(at), &nobody, edit).unwrap();
+        };
+        (1..=2).for_each(|id| register(&mut table, id, id));
+        let members = List::from([1, 2].map(|id| (NodeId(id), Default::default())));
+        table.remove_members(LogIndex(3), &members, &nobody);
+        let old = table.clone();
+        for id in 3..=REMOVALS_MAX as u64 + 1 {
+            register(&mut table, 2 * id, id);
+            table
+                .apply(LogIndex(2 * id + 1), &nobody, TableEdit::RemoveWorker(NodeId(id)))
+                .unwrap();
+        }
+        let copy = old.updated(table.since(old.version)).unwrap();
+        assert_eq!([1, 2].map(|id| table.has_removed(NodeId(id))), [false, true]);
+        assert!(copy == table);
     }
 }
