@@ -1,7 +1,7 @@
 //! Runs every target on a few seeds. `SEEDS=1000` runs more, and `SEED=7` prints the steps of one.
+#![allow(clippy::print_stderr, reason = "the output of a failed test shows the steps")]
 
 use std::env::var;
-use std::io::{Write, stderr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_fuzz::{Report, input_of_seed, target};
@@ -10,7 +10,7 @@ use quorate_fuzz::{Report, input_of_seed, target};
 fn run(name: &str, seeds: u64) -> Report<'static> {
     let target = target(name).unwrap();
     if let Ok(seed) = var("SEED") {
-        let mut print = |line| writeln!(stderr(), "{line}").unwrap();
+        let mut print = |line| eprintln!("{line}");
         let mut report = Report { trace: Some(&mut print), ..Report::default() };
         target(&input_of_seed(seed.parse().unwrap()), &mut report);
     }
