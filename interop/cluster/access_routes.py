@@ -57,6 +57,7 @@ ROUTES = {
     "/drain/{id}": [("GET", "/drain/99", "status"), ("POST", "/drain/99", "members"), ("DELETE", "/drain/99", "members")],
     "/remove/{id}": [("POST", "/remove/99", "members")],
     "/demote/{id}": [("POST", "/demote/99", "members")],
+    "/skip/{group}/{index}": [("POST", "/skip/none/99", "admin")],
     "/restart/{id}": [("POST", "/restart/99", "members")],
     "/clock/confirm/{unix_ms}": [("POST", "/clock/confirm/0", "admin")],
     "/invitations": [("GET", "/invitations", "members"), ("POST", "/invitations", "members")],
