@@ -30,7 +30,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is running but not serving clients"
-          description: "It has not caught up with a leader since it started."
+          description: "It has not caught up with a leader since it started, or a replica has failed."
+      - alert: QuorateGroupParked
+        expr: max by (job, group) (quorate_raft_parked) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "the group {{ $labels.group }} is parked: its replicas cannot apply an entry"
+          description: "Its service refuses all requests. `quorate status` names the entry. Install a corrected build, or run `quorate log skip`."
+      - alert: QuorateReplicaFailed
+        expr: (quorate_raft_outage == 1 or increase(quorate_raft_failures_total[1h]) > 0) unless quorate_raft_parked == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "the replica of {{ $labels.group }} on {{ $labels.instance }} has failed"
+          description: "It is rebuilt automatically. The node's log has the cause, which is a bug or a read error."
+      - alert: QuorateGroupStalled
+        expr: quorate_raft_stalled_seconds > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "the thread of {{ $labels.group }} on {{ $labels.instance }} has stalled"
+          description: "Another node takes over its leadership. Check the disk. After 10 to 18 minutes, the node restarts itself."
       - alert: QuorateKeyValueAlarm
         expr: quorate_kv_alarm == 1
         labels: {severity: critical}
@@ -143,6 +161,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not verified its chunks within `scrub_period_ms`"
           description: "Unset `scrub_bytes_per_second` and `scrub_pause_ms`, or look for a slow disk."
+      - alert: QuorateComponentFailed
+        expr: quorate_component_down == 1 or time() - quorate_component_last_failure_timestamp_seconds < 900
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.component }} has failed on {{ $labels.instance }}"
+          description: "It restarts by itself. `quorate status` shows the cause, and whether it is still down."
+      - alert: QuoratePanics
+        expr: increase(quorate_panics_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has hit a bug"
+          description: "The node's log has the backtrace. Please report it."
       - alert: QuorateWritesRefused
         expr: quorate_writes_refused == 1
         for: 1m
