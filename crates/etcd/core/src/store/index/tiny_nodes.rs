@@ -5,7 +5,24 @@ use quorate_contracts::Random;
 use super::tests::{PairOf, key};
 use super::{Index, Node, child_of};
 
-const KEYS: u64 = 600;
+/// Each step sets or removes a run of keys.
+struct Workload {
+    keys: u64,
+    steps: usize,
+    /// A run is shorter than 2 to the power of this.
+    run_bits: u64,
+    /// The percentage of removals in the two phases, which alternate.
+    removals: [u64; 2],
+    /// The average number of steps between bulk loads.
+    steps_per_load: u64,
+}
+
+/// The tree grows high, and shrinks again.
+const GROWTH: Workload =
+    Workload { keys: 600, steps: 400, run_bits: 8, removals: [25, 85], steps_per_load: 100 };
+/// The tree stays sparse, so new keys fill the gaps of deleted nodes shortly before a merge.
+const CHURN: Workload =
+    Workload { keys: 200, steps: 3_000, run_bits: 5, removals: [50, 75], steps_per_load: 1_000 };
 
 /// How often the tree has changed its shape, by the height of the node. Leaves have height 0.
 #[derive(Default, Debug)]
@@ -69,18 +86,18 @@ impl Changes {
     }
 }
 
-/// Runs of keys come and go, while the tree grows and shrinks by turns.
-fn run<const L: usize, const C: usize>(seed: u64, changes: &mut Changes) {
+fn run<const L: usize, const C: usize>(workload: &Workload, seed: u64, changes: &mut Changes) {
+    let &Workload { keys, steps, run_bits, removals, steps_per_load } = workload;
     let (mut pair, mut random) = (PairOf::<L, C>::default(), Random::new(seed));
-    for step in 0..400 {
-        let start = random.below(KEYS);
-        let removes = random.below(100) < [25, 85][step / 50 % 2];
-        let (length, stride) = (1 << random.below(8), random.between(1, 3) as usize);
-        for number in (start..KEYS.min(start + length)).step_by(stride) {
+    for step in 0..steps {
+        let start = random.below(keys);
+        let removes = random.below(100) < removals[step / 50 % 2];
+        let (length, stride) = (1 << random.below(run_bits), random.between(1, 3) as usize);
+        for number in (start..keys.min(start + length)).step_by(stride) {
             changes.apply(&mut pair, &key(number), (!removes).then(|| random.below(8) > 0));
         }
-        pair.compare(&key(random.below(KEYS)), &key(random.below(KEYS)));
-        if random.below(100) == 0 {
+        pair.compare(&key(random.below(keys)), &key(random.below(keys)));
+        if random.below(steps_per_load) == 0 {
             pair.index = Index::build(&pair.versions, &Vec::from_iter(pair.map.values().copied()));
         }
     }
@@ -91,9 +108,9 @@ fn run<const L: usize, const C: usize>(seed: u64, changes: &mut Changes) {
 #[test]
 fn nodes_split_and_merge_at_every_height() {
     let mut changes = Changes::default();
-    for seed in 1..=2 {
-        run::<4, 4>(seed, &mut changes);
-        run::<4, 6>(seed, &mut changes);
+    for (workload, seed) in [(&GROWTH, 1), (&GROWTH, 2), (&CHURN, 1), (&CHURN, 2)] {
+        run::<4, 4>(workload, seed, &mut changes);
+        run::<4, 6>(workload, seed, &mut changes);
     }
     for counts in [changes.splits, changes.merges, changes.deletions] {
         assert!(!counts[..4].contains(&0), "the lowest four levels must all change: {changes:?}");
