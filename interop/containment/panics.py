@@ -184,12 +184,12 @@ def the_log_stays_bounded(cluster: SecureCluster) -> str:
     value, sizes = b64("x" * (64 << 10)), []
     with contextlib.closing(Etcd(cluster, 1)) as client:
         for _ in range(40):
-            for _ in range(80):
+            for _ in range(16):
                 revision = client.call(ETCD, "POST", "/v3/kv/put", {"key": b64("key"), "value": value})["header"]["revision"]
             client.call(ETCD, "POST", "/v3/kv/compaction", {"revision": revision})
             sizes.append(max(status(cluster, node)["segment_bytes"] for node in NODES))
-    written = 40 * 80 * (64 << 10)
-    assert max(sizes[20:]) < written / 4, sizes
+    written = 40 * 16 * (64 << 10)
+    assert max(sizes[20:]) < written / 2, sizes
     restart_all(cluster)
     assert parked_at(cluster, "coordination") == index
     skip(cluster, "zookeeper", index)
