@@ -137,6 +137,9 @@ fn check_absent(survey: Survey<'_>, give_up: &BTreeSet<NodeId>) -> Result<(), Re
     }
     let absent = roster.members.keys().filter(|it| !survey.reports.contains_key(it));
     let absent: Vec<NodeId> = absent.filter(|it| !give_up.contains(it)).copied().collect();
+    if let Some(node) = absent.iter().find(|it| survey.is_up(**it)) {
+        return Err(NotYet(format!("{node} is running, but has not reported its replica")));
+    }
     if !absent.is_empty() {
         let ids: Vec<String> = absent.iter().map(|it| it.0.to_string()).collect();
         return Err(Refused(format!(

@@ -28,6 +28,11 @@ fn apply_entry(cluster: &mut Cluster) {
     *replica(cluster, 3) = ReplicaReport { applied: ENTRY.index, ..ReplicaReport::default() };
 }
 
+fn lose_report(cluster: &mut Cluster) {
+    cluster.stop(3, 0);
+    cluster.report(1).hears.insert(NodeId(3));
+}
+
 fn propose(cluster: &Cluster, give_up: &[u64]) -> Result<Change, Refusal> {
     let give_up = give_up.iter().copied().map(NodeId).collect();
     cluster.survey(|survey| skips::propose(survey, GROUP, ENTRY, &give_up))
@@ -47,7 +52,7 @@ fn state(cluster: &Cluster) -> Option<Skip> {
 #[test]
 fn a_skip_is_proposed_only_if_every_replica_is_stuck_at_the_entry_or_given_up() {
     const OTHER_TERM: Option<EntryId> = Some(EntryId::new(ENTRY.index, Term(4)));
-    let cases: [(&str, Setup, &[u64], &str); 11] = [
+    let cases: [(&str, Setup, &[u64], &str); 12] = [
         ("all are stuck", |_| {}, &[], "ok"),
         ("a worker is down", |it| it.stop(5, 0), &[], "ok"),
         ("another term", |it| replica(it, 3).stuck_at = OTHER_TERM, &[], "stuck at the entry 17@4"),
@@ -55,6 +60,7 @@ fn a_skip_is_proposed_only_if_every_replica_is_stuck_at_the_entry_or_given_up() 
         ("one is behind", |it| replica(it, 3).stuck_at = None, &[], "n3 has not failed"),
         ("an old promise", |it| replica(it, 3).has_promised = true, &[], "withdrawn"),
         ("one is absent", |it| it.stop(3, 0), &[], "--lose-writes-of 3"),
+        ("only its report is lost", lose_report, &[], "n3 is running, but"),
         ("it is given up", |it| it.stop(3, 0), &[3], "ok"),
         ("it answers", |_| {}, &[3], "n3 is running"),
         ("it is no replica", |it| it.stop(5, 0), &[5], "n5 is neither"),
