@@ -68,8 +68,12 @@ def stalled(pid: int, service: str) -> Iterator[None]:
         ptrace(PTRACE_DETACH, thread)
 
 
-def only_used_services_have_threads(cluster: SecureCluster) -> None:
-    assert [group_threads(pid) for pid in cluster.pids().values()] == [{}, {}, {}]
+def unused_services_have_no_threads(cluster: SecureCluster) -> None:
+    threads = [group_threads(pid) for pid in cluster.pids().values()]
+    assert not any(threads), threads
+
+
+def used_services_have_threads(cluster: SecureCluster) -> None:
     cluster.shell(cluster.admin, "etcdctl put first use")
     wait_until("etcd's threads", lambda: all(group_threads(pid).keys() == {"etcd"} for pid in cluster.pids().values()), PATIENCE)
     use_every_service(cluster)
@@ -123,10 +127,11 @@ def main() -> int:
     record = Record()
     cases = [("etcd", False)] if args.short else [(service, is_everywhere) for service in GROUPS for is_everywhere in (False, True)]
     with SecureCluster(args.quorate) as cluster:
-        record.case("only used services have threads", only_used_services_have_threads, cluster)
-        if record.passed and not args.short:
+        record.case("unused services have no threads", unused_services_have_no_threads, cluster)
+        record.case("used services have threads", used_services_have_threads, cluster)
+        if not args.short:
             record.case("nothing stalls, for comparison", nothing_stalls, cluster, args.seconds)
-        for service, is_everywhere in cases if record.passed else []:
+        for service, is_everywhere in cases:
             record.case(f"{service} stalls on {'all nodes' if is_everywhere else 'its leader'}", stall, cluster, service, is_everywhere, args.seconds)
     return int(record.close())
 
