@@ -3,6 +3,7 @@
 mod barrier;
 mod before_append;
 mod compaction_request;
+mod containment;
 mod forward;
 mod golden;
 mod loading;

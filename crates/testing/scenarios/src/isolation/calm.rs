@@ -168,8 +168,9 @@ impl Run {
         Ok(())
     }
 
-    /// A leader that cannot rebuild its state hands over, and gets the state of the next one.
+    /// A leader that fails hands over, unless it has just tried to.
     fn check_lone_failure(&mut self) -> Result<(), Failure> {
+        self.pass(QUIET)?;
         let Some(leader) = self.cluster.leader_of(FRAGILE) else { return Ok(()) };
         let (value, bugs) = (self.new_value(), self.bugs[&leader].clone());
         let other = NodeId(leader.0 % self.bugs.len() as u64 + 1);

@@ -20,13 +20,7 @@ impl Run {
         let Some(entry) = outage.and_then(Outage::entry) else { return Ok(()) };
         let change =
             self.decide(at, |it| skips::propose(it, FRAGILE, entry, &BTreeSet::new()).ok());
-        self.submit(at, change)?;
-        // The worst moment for a corrected build is between the reports and the decision.
-        if self.random.chance_ppm(100 * self.fix_ppm) {
-            let node = self.any_node();
-            self.install_fix(node);
-        }
-        Ok(())
+        self.submit(at, change)
     }
 
     pub(super) fn follow_skips(&mut self) -> Result<(), Failure> {
@@ -60,6 +54,11 @@ impl Run {
             at,
             RegistrarRequest::Change { ticket: Ticket(0), change },
         )?;
+        // The worst moment for a corrected build is between the reports and a decision.
+        if self.random.chance_ppm(250_000) {
+            let node = self.any_node();
+            self.install_fix(node);
+        }
         Ok(())
     }
 

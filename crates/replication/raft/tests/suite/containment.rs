@@ -1,0 +1,150 @@
+//! Tests a single voter whose state machine panics, and skips that the simulator cannot make.
+
+use std::convert::Infallible;
+use std::io::Read;
+use std::panic::resume_unwind;
+use std::time::Duration;
+
+use quorate_contracts::{
+    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Proposal, Recovered,
+    RequestId, Service, ServiceInput, ServiceOutput, StateMachine, Term, Time,
+};
+use quorate_raft::{Config, Outage, Replica, ReplicaRequest, Skip};
+
+const ME: NodeId = NodeId(1);
+/// The second command. The first entry is the leader's no-op.
+const SECOND: EntryId = EntryId::new(LogIndex(3), Term(1));
+
+/// Appends each command's letter, and panics after a `!`.
+#[derive(Default)]
+struct Letters(String);
+
+impl StateMachine for Letters {
+    type Outcome = ();
+    type Event = Infallible;
+
+    fn apply(&mut self, _: LogIndex, command: &[u8], _: &mut Vec<Infallible>) {
+        self.0.push(command[0].into());
+        if command == b"!" {
+            resume_unwind(Box::new("a bug"));
+        }
+    }
+
+    fn digest(&self) -> u64 {
+        0
+    }
+
+    fn begin_snapshot(&mut self) {}
+
+    fn snapshot_slice(&mut self, _: usize, _: &mut Vec<u8>) -> Progress {
+        Progress::Done
+    }
+
+    fn restore_slice(&mut self, _: &mut dyn Read, _: usize) -> Result<Progress, BadSnapshot> {
+        Ok(Progress::Done)
+    }
+
+    fn snapshot_bytes_estimate(&self) -> u64 {
+        0
+    }
+}
+
+/// Proposes each letter of a request.
+struct Writer;
+
+impl Service for Writer {
+    type Machine = Letters;
+    type Message = Infallible;
+    type Request = &'static str;
+    type Reply = Infallible;
+
+    fn restarted(&self, _: u64) -> Option<Self> {
+        Some(Self)
+    }
+
+    fn deadline(&self) -> Option<(Time, &'static str)> {
+        None
+    }
+
+    fn step(
+        &mut self,
+        _: Time,
+        input: ServiceInput<'_, Self>,
+        _: &Letters,
+        out: &mut Vec<ServiceOutput<Self>>,
+    ) {
+        let ServiceInput::Requested(text) = input else { return };
+        let proposal = |letter| Proposal::encode(ME, RequestId(0), |out| out.u8(letter));
+        out.extend(text.bytes().map(proposal).map(ServiceOutput::Propose));
+    }
+}
+
+struct Server {
+    replica: Replica<Writer>,
+    now: Time,
+}
+
+impl Server {
+    fn after(text: &'static str, contains_panics: bool) -> Self {
+        let config = Config { contains_panics, ..Config::new(ME, [ME]) };
+        let replica = Replica::new(config, Recovered::default(), Letters::default(), Writer, 1);
+        let mut server = Self { replica, now: Time::ZERO };
+        server.run(Input::Wake);
+        server.run(Input::Requested(ReplicaRequest::Client(text)));
+        server
+    }
+
+    /// Passes an input, and lets two seconds pass with a disk that syncs at once.
+    fn run(&mut self, input: Input<Replica<Writer>>) {
+        let mut out = Vec::new();
+        self.replica.step(self.now, input, &mut out);
+        for _ in 0..200 {
+            for output in std::mem::take(&mut out) {
+                if let Output::Persist { mark, .. } = output {
+                    self.replica.step(self.now, Input::Persisted { mark }, &mut out);
+                }
+            }
+            self.now += Duration::from_millis(10);
+            self.replica.step(self.now, Input::Wake, &mut out);
+        }
+    }
+
+    fn skip(&mut self, skip: Option<Skip>) {
+        let skips = skip.map(|skip| (SECOND, skip)).into_iter().collect();
+        self.run(Input::Requested(ReplicaRequest::Skip(skips)));
+    }
+
+    fn state(&self) -> (Option<Outage>, &str) {
+        (self.replica.outage(), &self.replica.machine().0)
+    }
+}
+
+#[test]
+fn a_single_voter_is_parked_until_the_skip_is_decided() {
+    let (mut server, parked) = (Server::after("a!b", true), (Some(Outage::Parked(SECOND)), "a"));
+    assert_eq!((server.state(), &*server.replica.failures().cause), (parked, "a bug"));
+    for (skip, has_promised) in [(Some(Skip::Proposed), true), (None, false)] {
+        server.skip(skip);
+        assert_eq!(
+            (server.state(), server.replica.has_stopped_before(SECOND)),
+            (parked, has_promised)
+        );
+    }
+    server.skip(Some(Skip::Decided));
+    assert_eq!(server.state(), (None, "ab"));
+}
+
+#[test]
+fn a_replica_that_has_applied_a_skipped_entry_stops_serving() {
+    let mut server = Server::after("abc", true);
+    server.skip(Some(Skip::Proposed));
+    assert_eq!((server.state(), server.replica.has_stopped_before(SECOND)), ((None, "abc"), false));
+    server.skip(Some(Skip::Decided));
+    assert!(server.replica.raft().is_quarantined());
+}
+
+#[test]
+#[should_panic(expected = "a bug")]
+fn without_containment_a_panic_reaches_the_driver() {
+    Server::after("!", false);
+}
