@@ -11,7 +11,7 @@ use quorate_contracts::{GroupId, NodeId, Time, WireFormat};
 use quorate_raft::Membership;
 use quorate_roster::{Change, Edit, InitialMembers};
 
-use crate::group::{Event, Hosted};
+use crate::hosted::{Event, Hosted};
 use crate::node::Node;
 
 /// The interval between announcements.

@@ -9,7 +9,7 @@ use quorate_roster::{Convergence, Roster};
 use quorate_storage::StorageEvent;
 
 use crate::deadlines::{Deadlines, Slot};
-use crate::group::{Event, Hosted};
+use crate::hosted::{Event, Hosted};
 use crate::membership_tracker::{MembershipTracker, RosterComparison};
 
 /// Hosts groups that share one log, one connection per member and one timer queue (RAFT-23). `G` is the driver's group

@@ -13,15 +13,13 @@
 //! The `snapshot_progress` module creates local snapshots. Retries are left to the service, which knows which
 //! commands are safe to propose twice.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_contracts::{
     Entry, EntryId, EntryKind, Input, LogIndex, NodeId, Output, PROPOSAL_HEADER_BYTES, Process,
     Proposal, Record, Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput,
     SnapshotInput, SnapshotOutput, StateMachine, Term, Time, When,
 };
-use quorate_digests::{Comparison, DigestMessage};
+use quorate_digests::Comparison;
 
 use crate::containment::{Failures, Recovery};
 use crate::disk_full::LeaderFull;
@@ -30,90 +28,8 @@ use crate::long_entry::LongEntry;
 use crate::parking::Parking;
 use crate::snapshot_create::SnapshotProgress;
 use crate::{
-    Body, ChangeOutcome, Condition, Config, Members, Membership, Message, Missing, Raft, Reply,
-    Request, RoleName, Skips, TransferOutcome,
+    Config, Raft, ReplicaMessage, ReplicaReply, ReplicaRequest, Reply, Request, Skips, Status,
 };
-
-/// A message between replicas.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ReplicaMessage<M> {
-    /// A Raft protocol message.
-    Raft(Message),
-    /// Proposals for the leader, in order.
-    Forward(Vec<Bytes>),
-    /// These proposals were refused and had no effect.
-    NotTaken {
-        /// The ids of the proposals.
-        ids: Vec<RequestId>,
-        /// The reason for the refusal.
-        reason: Refusal,
-    },
-    /// A message between services.
-    Service(M),
-    /// A message about the digests of the replicas' states.
-    Digest(DigestMessage),
-    /// The sender has failed, or has recovered.
-    Condition(Condition),
-    /// A replica that is in quarantine or is stuck asks the leader for its state.
-    Rebuild {
-        /// The index at which the sender was contradicted, or failed.
-        since: LogIndex,
-        /// The snapshot must cover this index.
-        at_least: LogIndex,
-    },
-}
-
-impl<M> ReplicaMessage<M> {
-    /// Whether this is an `AppendEntries` without entries.
-    pub fn is_heartbeat(&self) -> bool {
-        let Self::Raft(Message { body: Body::AppendEntries { entries, .. }, .. }) = self else {
-            return false;
-        };
-        entries.is_empty()
-    }
-}
-
-/// A request to a replica.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ReplicaRequest<R> {
-    /// A client's request to the service.
-    Client(R),
-    /// Transfer leadership, for example before a shutdown (RAFT-7). If no target is given, the most
-    /// up-to-date voter is chosen. Answered with `ReplicaReply::Transfer`.
-    Transfer(Option<NodeId>),
-    /// Change the membership, if this server is the leader (RAFT-22). Answered with `ReplicaReply::Members`.
-    ChangeMembers(Members),
-    /// Take a snapshot for a backup, regardless of the log's length. There is no reply. The
-    /// snapshot is complete when its file appears.
-    TakeSnapshot,
-    /// Tell the given servers that this server is waiting for the group to be bootstrapped. There
-    /// is no reply.
-    Announce(Vec<NodeId>),
-    /// Bootstrap the group with these members, unless it has already started. There is no reply.
-    Bootstrap(Membership),
-    /// Compare digests at this interval from now on. Every member must understand
-    /// [`ReplicaMessage::Digest`]. There is no reply.
-    CompareDigests(Duration),
-    /// Report failures to the other replicas from now on. Every member must understand
-    /// [`ReplicaMessage::Condition`]. There is no reply.
-    ReportFailures,
-    /// These are all the skips of the group. There is no reply.
-    Skip(Skips),
-    /// Code outside the replica has panicked with this message while it read the state. There is no
-    /// reply.
-    Fail(String),
-}
-
-/// A reply from a replica.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ReplicaReply<R> {
-    /// The service's reply to a client.
-    Client(R),
-    /// The result of a leadership transfer.
-    Transfer(TransferOutcome),
-    /// The result of a membership change.
-    Members(ChangeOutcome),
-}
 
 /// One member of a group: Raft, the state machine and the service.
 pub struct Replica<S: Service> {
@@ -163,37 +79,6 @@ pub struct Replica<S: Service> {
     /// A reusable buffer that collects new service outputs while earlier ones are processed.
     spare: Vec<ServiceOutput<S>>,
     pub(crate) events: Vec<<S::Machine as StateMachine>::Event>,
-}
-
-/// A replica's status.
-#[derive(Clone, Debug)]
-pub struct Status {
-    /// The current role.
-    pub role: RoleName,
-    /// The current term.
-    pub term: Term,
-    /// The leader, if known.
-    pub leader: Option<NodeId>,
-    /// The highest index known to be committed.
-    pub commit: LogIndex,
-    /// Highest index applied.
-    pub applied: LogIndex,
-    /// The last entry in the log.
-    pub last: EntryId,
-    /// The log begins after this entry.
-    pub base: EntryId,
-    /// The highest index that is durable on this server.
-    pub durable: LogIndex,
-    /// The current membership.
-    pub membership: Membership,
-    /// Whether the replica has caught up since startup and can serve clients.
-    pub serving: bool,
-    /// Whether the group is hibernating on this server (RAFT-23).
-    pub asleep: bool,
-    /// Damaged or lost entries that await repair by a leader.
-    pub missing: Option<Missing>,
-    /// Whether repair is stalled because there has been no leader for a long time.
-    pub stranded: bool,
 }
 
 impl<S: Service> Process for Replica<S> {
