@@ -29,7 +29,8 @@ TOGETHER = ["zk --clients 100", "kv --clients 100", "s3 --clients 30"]
 
 def start(generator: str, cluster: QuorateCluster, load: str, seconds: int) -> subprocess.Popen[bytes]:
     flags = f"bench {load} --cluster {cluster.data} --seconds {seconds} --warmup 1 --json"
-    return subprocess.Popen([generator, *flags.split()], stdout=subprocess.PIPE)
+    with_keys = ["sh", "-c", '. "$0" && exec "$@"', f"{cluster.data}/s3.env"]
+    return subprocess.Popen([*with_keys, generator, *flags.split()], stdout=subprocess.PIPE)
 
 
 def finish(load: subprocess.Popen[bytes], seconds: int) -> float:
@@ -52,7 +53,7 @@ def shares(options: argparse.Namespace) -> Counter[str]:
     with QuorateCluster(options.quorate) as cluster:
         loads = [start(options.quorate, cluster, load, 3 + 2 * options.seconds) for load in TOGETHER]
         time.sleep(3)
-        before = {node: cpu_ns(cluster.pid(node)) for node in cluster.ids()}
+        before = {node: cpu_ns(cluster.pid(node)) for node in cluster.ids}
         time.sleep(2 * options.seconds)
         used = [cpu_ns(cluster.pid(node)) - before[node] for node in before]
         if not all(finish(load, 3 + 2 * options.seconds) for load in loads):
