@@ -182,6 +182,9 @@ impl EtcdAdapter {
 }
 
 impl Movable<Server> for EtcdAdapter {
+    /// Each leader logs that its clock for leases begins.
+    const LOGS_WHILE_UNUSED: bool = true;
+
     fn is_used(&self, replica: &Replica<Server>) -> bool {
         let store = replica.machine();
         store.revision().0 > 1 || store.leases().len() > 0

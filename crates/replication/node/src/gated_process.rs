@@ -8,6 +8,9 @@ use quorate_contracts::{
 /// Receives the outputs of a process. Each driver has a single implementation, which serves all
 /// protocols.
 pub trait OutputSink<P: Process> {
+    /// Whether the sink itself holds a message until its write is durable.
+    const HOLDS_MESSAGES: bool = false;
+
     /// Writes a record. [`GatedProcess::persisted`] must be called once it is durable.
     fn persist(&mut self, process: &P, mark: WriteMark, record: P::Record);
 
@@ -88,12 +91,15 @@ impl<P: Process> GatedProcess<P> {
         self.step(now, Input::Persisted { mark }, sink);
     }
 
-    fn execute(&mut self, output: Output<P>, sink: &mut impl OutputSink<P>) {
+    fn execute<K: OutputSink<P>>(&mut self, output: Output<P>, sink: &mut K) {
         match output {
             Output::Persist { mark, record } => sink.persist(&self.process, mark, record),
             Output::Send { when, to, message } => {
                 sink.made(&self.process, when, &message);
-                self.pass(when, Leaving::Send(to, message), sink);
+                match K::HOLDS_MESSAGES {
+                    true => sink.send(when, to, message),
+                    false => self.pass(when, Leaving::Send(to, message), sink),
+                }
             }
             Output::Reply { when, reply } => self.pass(when, Leaving::Reply(reply), sink),
             Output::ReadLog { from, to, bytes_max } => sink.read_log(from, to, bytes_max),

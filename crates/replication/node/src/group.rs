@@ -297,6 +297,8 @@ where
     P: Probe<S, E>,
     E: Environment,
 {
+    const HOLDS_MESSAGES: bool = E::HOLDS_MESSAGES;
+
     fn persist(&mut self, replica: &Replica<S>, mark: WriteMark, record: Record) {
         self.probe.persists(replica, mark, &record, self.environment);
         self.environment.persist(self.id, mark, record);

@@ -116,6 +116,11 @@ impl<P: Post> Proxy<P> {
         self.summary = summary;
     }
 
+    /// Whether the group follows another node, as of its last summary.
+    pub fn is_follower(&self) -> bool {
+        self.summary.is_led && !self.summary.leads
+    }
+
     /// Since when the group has not handled its inputs, if that is long ago.
     pub fn stalled_since(&self) -> Option<Time> {
         let watch = self.watch.as_ref().filter(|it| it.checks >= CHECKS_MAX)?;

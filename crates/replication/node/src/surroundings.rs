@@ -12,6 +12,10 @@ use quorate_roster::Roster;
 /// The I/O operations that a node's groups can use. The `server` crate implements them with real
 /// sockets and files, and the `sim` crate simulates them.
 pub trait Environment {
+    /// Whether the driver itself holds a message until its write is durable. [`send`](Self::send) then
+    /// gets each message at once.
+    const HOLDS_MESSAGES: bool = false;
+
     /// Writes a group's record to the log. The driver must notify the group once the record is
     /// durable.
     fn persist(&mut self, group: GroupId, mark: WriteMark, record: Record);

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use quorate_contracts::{
     GroupId, LogIndex, Malformed, NodeId, Record, SnapshotOutput, When, WireFormat, WireWriter,
     WriteMark,
@@ -38,6 +39,8 @@ pub struct Feedback {
     /// The group's part of the node's status, if that was asked for.
     pub(super) report: Option<Box<NodeStatus>>,
     pub(super) malformed: Option<(NodeId, Malformed)>,
+    /// The messages that must wait for a write.
+    pub(super) held: Vec<(WriteMark, NodeId, Bytes)>,
 }
 
 /// The outputs of one round of a group.
@@ -59,8 +62,12 @@ impl Batch {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        let Feedback { summary, report, malformed } = &self.feedback;
-        self.actions.is_empty() && summary.is_none() && report.is_none() && malformed.is_none()
+        let Feedback { summary, report, malformed, held } = &self.feedback;
+        self.actions.is_empty()
+            && held.is_empty()
+            && summary.is_none()
+            && report.is_none()
+            && malformed.is_none()
     }
 
     /// Whether the batch should leave before the round's replies, so that the disks work meanwhile.
@@ -88,6 +95,9 @@ impl Batch {
 }
 
 impl Environment for Batch {
+    /// The control thread learns first that a write is durable, so it can acknowledge it sooner.
+    const HOLDS_MESSAGES: bool = true;
+
     fn persist(&mut self, _: GroupId, mark: WriteMark, record: Record) {
         self.has_work = true;
         self.actions.push(Action::Persist(mark, record));
@@ -101,7 +111,16 @@ impl Environment for Batch {
         self.actions.push(Action::Snapshot(work));
     }
 
-    fn send<M: WireFormat>(&mut self, _: GroupId, _: When, to: NodeId, message: ReplicaMessage<M>) {
+    fn send<M: WireFormat>(
+        &mut self,
+        _: GroupId,
+        when: When,
+        to: NodeId,
+        message: ReplicaMessage<M>,
+    ) {
+        if let When::Durable(mark) = when {
+            return self.feedback.held.push((mark, to, message.to_bytes()));
+        }
         let start = self.messages.len();
         WireWriter::append(&mut self.messages, |out| out.put(&message));
         self.has_work |= !message.is_heartbeat();
@@ -110,5 +129,25 @@ impl Environment for Batch {
 
     fn replied(&mut self, _: GroupId, _: When) {
         self.replies += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use quorate_raft::Condition;
+
+    use super::*;
+
+    #[test]
+    fn a_message_that_depends_on_a_write_is_not_among_those_that_leave_at_once() {
+        let mut batch = Batch::new(GroupId(1));
+        for (when, to) in [(When::Now, 2), (When::Durable(WriteMark(7)), 3)] {
+            let message = ReplicaMessage::<Infallible>::Condition(Condition::Well);
+            batch.send(GroupId(1), when, NodeId(to), message);
+        }
+        assert!(matches!(batch.actions[..], [Action::Send(NodeId(2), _)]));
+        assert!(matches!(batch.feedback.held[..], [(WriteMark(7), NodeId(3), _)]));
     }
 }

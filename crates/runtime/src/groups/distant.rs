@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, NodeId, Time};
+use quorate_contracts::{Gate, GroupId, Malformed, NodeId, Time, When};
 use quorate_node::{Event, Hosted, Proxy, Summary};
 use quorate_roster::{Convergence, Roster};
 
@@ -25,6 +25,8 @@ const STALL_STAGGER: Duration = Duration::from_secs(30);
 pub(super) struct Distant {
     proxy: Proxy<Sender>,
     node: NodeId,
+    /// The group's messages that wait for its writes.
+    gate: Gate<(NodeId, Bytes)>,
     /// The group's part of the status, as of its last report.
     report: NodeStatus,
     is_reporting: bool,
@@ -47,6 +49,7 @@ impl Distant {
         Self {
             proxy,
             node,
+            gate: Gate::default(),
             report,
             is_reporting: false,
             stall: None,
@@ -89,7 +92,16 @@ impl Hosted<Shared> for Distant {
     }
 
     fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
+        let (group, mut is_due) = (self.id(), true);
+        if let Event::Persisted(mark) = event {
+            self.gate.open(mark, |_, (to, body)| _ = shared.members.push_encoded(to, group, &body));
+            // With its acknowledgements sent, a follower can learn of this with its next input. Only
+            // a trace needs the moment.
+            is_due = !self.proxy.is_follower() || self.report.spans.is_some();
+        }
+        is_due |= self.proxy.queue().is_due;
         self.proxy.step(now, event, shared);
+        self.proxy.queue().is_due = is_due;
         self.watch_stall(now);
     }
 
@@ -158,7 +170,14 @@ impl Administered for Distant {
         self.is_reporting && self.stall.is_none()
     }
 
-    fn hear(&mut self, Feedback { summary, report, malformed }: Feedback) {
+    fn hear(&mut self, Feedback { summary, report, malformed, held }: Feedback, shared: &Shared) {
+        for (mark, to, body) in held {
+            if let Some((to, body)) = self.gate.pass(When::Durable(mark), (to, body)) {
+                shared.members.push_encoded(to, self.id(), &body);
+            }
+        }
+        // A replica that has lost its leader may wait for a write of its own.
+        self.proxy.queue().is_due |= summary.is_some();
         summary.into_iter().for_each(|summary| self.proxy.update(summary));
         if let Some(report) = report {
             (self.report, self.is_reporting) = (*report, false);

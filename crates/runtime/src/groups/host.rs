@@ -253,7 +253,7 @@ impl Host {
                 let (group, replies) = (batch.group, batch.replies);
                 let feedback = batch.execute(&mut self.shared);
                 if let Some(group) = self.node.group_mut(group) {
-                    group.hear(feedback);
+                    group.hear(feedback, &self.shared);
                 }
                 return replies;
             }

@@ -88,8 +88,9 @@ impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
     ) -> Result<Distant, Box<dyn Unmoved>> {
         let (sender, receiver) = thread::channel(&moving.bell);
         let (hand_over, arriving) = oneshot::channel::<Group<S, Arrival<F>, GroupMonitor>>();
-        let uptime = shared.uptime;
+        let (uptime, span) = (shared.uptime, tracing::Span::current());
         let started = spawn_thread(moving.thread_name, async move || {
+            let _in_node = span.entered();
             let Ok(group) = arriving.await else { return };
             thread::run(group.map_front(|arrive| arrive()), receiver, uptime).await;
         });
@@ -254,7 +255,7 @@ impl Administered for Moving {
         self.get().is_reporting()
     }
 
-    fn hear(&mut self, feedback: Feedback) {
-        self.get_mut().hear(feedback);
+    fn hear(&mut self, feedback: Feedback, shared: &Shared) {
+        self.get_mut().hear(feedback, shared);
     }
 }

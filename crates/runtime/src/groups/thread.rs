@@ -33,16 +33,19 @@ pub(super) struct Sender {
     letters: Mailbox<Letter>,
     /// The control thread's letters of this round. They wake the group once.
     pending: Vec<Letter>,
+    /// Whether any of them is worth waking it for.
+    pub(super) is_due: bool,
     handled: Arc<AtomicU64>,
 }
 
 impl Sender {
     pub(super) fn send(&mut self, letter: Letter) {
         self.pending.push(letter);
+        self.is_due = true;
     }
 
     pub(super) fn flush(&mut self) {
-        if !self.pending.is_empty() {
+        if std::mem::take(&mut self.is_due) && !self.pending.is_empty() {
             self.letters.append(&mut self.pending);
         }
     }
@@ -73,7 +76,12 @@ pub(super) struct Receiver {
 
 pub(super) fn channel(bell: &Bell) -> (Sender, Receiver) {
     let (letters, handled) = (Mailbox::new(bell.waker()), Arc::<AtomicU64>::default());
-    let sender = Sender { letters: letters.clone(), pending: Vec::new(), handled: handled.clone() };
+    let sender = Sender {
+        letters: letters.clone(),
+        pending: Vec::new(),
+        is_due: false,
+        handled: handled.clone(),
+    };
     (sender, Receiver { letters, handled, bell: bell.clone() })
 }
 
