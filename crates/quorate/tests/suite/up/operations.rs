@@ -62,7 +62,7 @@ fn node_lead_transfers_leadership_of_every_group() {
             groups.all(|group| group["leader"] == id)
         });
         let again = cluster.directory.run(&words);
-        assert!(again.stderr.contains("leads every group already"), "{again:?}");
+        assert!(again.code == 0 && again.stdout.contains("leads every group already"), "{again:?}");
     }
 }
 
