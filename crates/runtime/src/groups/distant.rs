@@ -14,6 +14,7 @@ use super::thread::{Letter, Sender};
 use super::{Administered, Shared};
 use crate::status::NodeStatus;
 use crate::supervision::restart_node;
+use crate::traces::stamp;
 
 /// A stalled group is given this many orders. Further ones are dropped, and so fail.
 const ORDERS_MAX: usize = 256;
@@ -94,10 +95,12 @@ impl Hosted<Shared> for Distant {
     fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
         let (group, mut is_due) = (self.id(), true);
         if let Event::Persisted(mark) = event {
+            if self.report.spans.is_some() {
+                self.proxy.queue().send(Letter::DurableAt(mark, stamp()));
+            }
             self.gate.open(mark, |_, (to, body)| _ = shared.members.push_encoded(to, group, &body));
-            // With its acknowledgements sent, a follower can learn of this with its next input. Only
-            // a trace needs the moment.
-            is_due = !self.proxy.is_follower() || self.report.spans.is_some();
+            // With its acknowledgements sent, a follower can learn of this with its next input.
+            is_due = !self.proxy.is_follower();
         }
         is_due |= self.proxy.queue().is_due;
         self.proxy.step(now, event, shared);

@@ -159,6 +159,13 @@ impl GroupMonitor {
         Self { id, service, tracer: tracer.map(|tracer| Box::new((tracer, 0))), ..Self::default() }
     }
 
+    /// Records when the control thread learnt that a write is durable. The group learns it later.
+    pub(super) fn durable_at(&mut self, mark: WriteMark, moment: UnixNanos) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.0.durable(mark, moment);
+        }
+    }
+
     /// Records the outcome of a membership change. Returns whether it should be logged.
     fn record_change(&mut self, outcome: &ChangeOutcome) -> bool {
         let awaited = match outcome {
@@ -232,7 +239,7 @@ impl<S: Service, E> Probe<S, E> for GroupMonitor {
 
     fn durable(&mut self, mark: WriteMark, _: &mut E) {
         if let Some(tracer) = &mut self.tracer {
-            tracer.0.durable(mark);
+            tracer.0.durable(mark, stamp());
         }
     }
 

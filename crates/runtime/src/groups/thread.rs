@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{Service, Time};
+use quorate_contracts::{Service, Time, WriteMark};
 use quorate_node::{Delivery, Event, Group, Hosted, Post, Summary};
 
 use super::batch::{Batch, GroupNews};
@@ -14,6 +14,7 @@ use super::{Bell, Inspect};
 use crate::event_loop::{Crowd, Driver, EventLoop, Mailbox, Next, WAKES_MAX};
 use crate::os::{Uptime, unix_ms};
 use crate::status::NodeStatus;
+use crate::traces::UnixNanos;
 
 /// The control thread wakes a group every second, so its own timer needs to reach no further.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -25,6 +26,8 @@ pub(super) enum Letter {
     Order(Order),
     /// Asks for the group's part of the status of the node with this id.
     Report(u64),
+    /// Tells a traced group when a write became durable.
+    DurableAt(WriteMark, UnixNanos),
     End,
 }
 
@@ -135,6 +138,7 @@ impl<S: Service, F: Inspect<S>> Driver for GroupDriver<S, F> {
                 Letter::Delivery(delivery) => self.deliver(delivery, &mut batch),
                 Letter::Order(order) => carry_out(&mut self.group, self.now, order, &mut batch),
                 Letter::Report(node) => batch.feedback.report = Some(self.report(node, &mut batch)),
+                Letter::DurableAt(mark, moment) => self.group.probe_mut().durable_at(mark, moment),
                 Letter::End => return Next::End(()),
             }
         }

@@ -175,8 +175,7 @@ impl Tracer {
     }
 
     /// Records that the log is durable up to this mark.
-    pub(crate) fn durable(&mut self, mark: WriteMark) {
-        let now = stamp();
+    pub(crate) fn durable(&mut self, mark: WriteMark, now: UnixNanos) {
         let written = self.logged.iter_mut().take_while(|progress| progress.mark <= mark);
         written.for_each(|progress| progress.durable = progress.durable.or(Some(now)));
     }
@@ -288,7 +287,7 @@ mod tests {
     fn pass(tracer: &mut Tracer, entry: &Entry) {
         let record = Record { entries: vec![entry.clone()], ..Record::default() };
         tracer.logged(WriteMark(entry.id.index.0), &record);
-        tracer.durable(WriteMark(entry.id.index.0));
+        tracer.durable(WriteMark(entry.id.index.0), stamp());
         tracer.reached(stamp(), entry.id.index, entry.id.index);
         tracer.answered();
     }
