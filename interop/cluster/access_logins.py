@@ -82,7 +82,8 @@ def a_renewal_replaces_only_the_certificate(cluster: UserCluster) -> None:
     (folder / "user.pem").write_text(json.loads(lost)["issued"]["certificate"])
     (folder / "user.key").chmod(0o640)
     cluster.shell(folder, "quorate user renew shop")
-    assert not is_announced() and (folder / "user.key").stat().st_mode & 0o777 == 0o640
+    wait_until("every node knowing the renewal", lambda: not is_announced())
+    assert (folder / "user.key").stat().st_mode & 0o777 == 0o640
     assert [(folder / it).read_text() == (before / it).read_text() for it in ("token", "s3.env", "user.pem")] == [True, True, False]
     assert etcd(cluster, Proof.of(folder), ETCD) and etcd(cluster, Proof.of(before), ETCD) and get(by_token, "/") == OK
 
