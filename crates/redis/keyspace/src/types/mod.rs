@@ -4,6 +4,7 @@ mod hash;
 mod list;
 mod nodes;
 mod packed;
+mod rank_tree;
 mod set;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;

@@ -5,7 +5,6 @@
 //! name and rank.
 
 mod indexed;
-mod rank_tree;
 
 use std::ops::Range;
 
@@ -13,7 +12,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use self::indexed::{Indexed, Link};
 use super::packed::{Items, Packed};
-use super::{either, reserve_one, shrink_if_sparse};
+use super::{either, rank_tree, reserve_one, shrink_if_sparse};
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 use crate::undo::Undoable;

@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use super::Scored;
-use super::rank_tree::{Iter, RankTree};
 use crate::store::{Images, Keyed, Table};
+use crate::types::rank_tree::{Iter, RankTree};
 use crate::undo::Undoable;
 
 const OVERHEAD: usize = 400;
