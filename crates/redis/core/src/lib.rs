@@ -33,10 +33,10 @@ mod tags;
 pub use entry::Addresses;
 pub use frames::Guards;
 pub use gateway::{Gateway, GatewayAction, GatewayConfig};
-pub use quorate_keyspace::Granted;
+pub use quorate_keyspace::{Defragmentation, Granted};
 pub use server::{
     Accounts, Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position,
-    ProcessUsage, Request, Response, SentinelAccess, SentinelConfig, Server,
+    ProcessUsage, RELIEF_PERCENT, Request, Response, SentinelAccess, SentinelConfig, Server,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};
 pub use store::{Applied, Store};

@@ -147,19 +147,25 @@ impl<'a> Context<'a> {
 
     /// Deletes the key and reports the change. Returns whether it existed.
     pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
-        let existed = self.remove(key).is_some();
+        let existed = self.remove(key);
         if existed {
             self.changed(Class::Generic, "del", key);
         }
         existed
     }
 
-    /// Removes the key and returns its entry. The caller must report the change.
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        let position = self.find(key)?;
+    /// Removes the key, and returns whether it existed. The caller must report the change.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
+        let Some(position) = self.find(key) else { return false };
+        let entry = self.remove_at(position);
+        self.keyspace.garbage.discard(entry);
+        true
+    }
+
+    fn remove_at(&mut self, position: usize) -> Entry {
         let entry = self.database().remove(position);
         self.wake_stream_readers(&entry);
-        Some(entry)
+        entry
     }
 
     /// Like [`remove`](Self::remove), for a value that moves to another key. After inserting the
@@ -167,7 +173,7 @@ impl<'a> Context<'a> {
     pub(crate) fn take(&mut self, key: &[u8]) -> Option<(Entry, Option<Loan>)> {
         let position = self.find(key)?;
         let loan = self.database().take_loan(position);
-        Some((self.remove(key)?, loan))
+        Some((self.remove_at(position), loan))
     }
 
     pub(crate) fn set_deadline(&mut self, key: &[u8], deadline_ms: Option<i64>) {
@@ -316,6 +322,7 @@ impl<'a> Context<'a> {
         };
         let old = self.database().replace(position, entry);
         self.wake_stream_readers(&old);
+        self.keyspace.garbage.discard(old);
         self.touch_at(position);
         self.announce(position, false);
         position

@@ -268,7 +268,7 @@ impl Keyspace {
         reply: &mut Reply,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        self.garbage.free(1);
+        self.reclaim_for_command();
         let start = reply.begin_command(self.bounds.reply_bytes, self.dialect);
         let mut context = Context::new(self, *caller, events);
         let result = context.dispatch(command, args, reply);
@@ -366,18 +366,6 @@ impl Keyspace {
             self.databases[db].volatile(0).map(|(at_ms, position)| (at_ms, db, position))
         };
         (0..DATABASES).filter_map(first).min()
-    }
-
-    /// Frees a bounded amount of the garbage left by FLUSHALL and FLUSHDB, and returns whether any
-    /// remains. Commands from the log also free some garbage as they run. Freeing garbage does not
-    /// change replicated state.
-    pub fn reclaim(&mut self) -> bool {
-        self.garbage.free(64)
-    }
-
-    /// Whether [`reclaim`](Self::reclaim) has work to do.
-    pub fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty()
     }
 
     pub(crate) fn used_memory(&self) -> u64 {

@@ -15,7 +15,7 @@
 //! To see how a command works, start at its table entry in `commands/`. `keyspace.rs` runs its
 //! handler, which reads through `view.rs` and writes through `context.rs`. `store/` holds the keys
 //! and `types/` the values. `undo.rs` takes back a script's changes, and `bounds.rs` limits replies
-//! and memory.
+//! and memory. `upkeep.rs` frees and moves values in the background, through `heap.rs`.
 
 mod acl;
 mod args;
@@ -27,6 +27,7 @@ mod dialect;
 mod error;
 mod eviction;
 mod glob;
+mod heap;
 mod keyspace;
 mod lua;
 mod notify;
@@ -42,6 +43,7 @@ mod subscriptions;
 mod table;
 mod types;
 mod undo;
+mod upkeep;
 mod value;
 mod view;
 mod watch;
@@ -58,4 +60,5 @@ pub use scripts::{RunningScript, ScriptEngine, ScriptLimits, ScriptOutput};
 pub use subscriptions::Subscription;
 pub use table::{commands, lookup};
 pub use undo::UndoMark;
+pub use upkeep::Defragmentation;
 pub use watch::ClientId;

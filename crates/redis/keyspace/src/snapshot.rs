@@ -24,7 +24,7 @@ use quorate_contracts::{
 use sha1::{Digest, Sha1};
 
 use crate::parts::{Frame, PART};
-use crate::store::{Database, Deadline, Entry};
+use crate::store::{Database, Deadline, Entry, Garbage};
 use crate::value::Value;
 use crate::{DATABASES, Keyspace};
 
@@ -47,6 +47,17 @@ pub(crate) struct Snapshot {
     cursor: Option<usize>,
     /// A large string that completes the last frame, and how many of its bytes have been written.
     tail: Option<(Entry, usize)>,
+    garbage: Garbage,
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        for (_, chunk) in self.chunks.drain(..) {
+            if let Chunk::Entries(entries) = chunk {
+                self.garbage.add_chunk(entries);
+            }
+        }
+    }
 }
 
 enum Chunk {
@@ -70,7 +81,14 @@ impl Snapshot {
                 deadlines.into_chunks().into_iter().map(|chunk| (db, Chunk::Deadlines(chunk))),
             );
         }
-        Self { header, chunks, written: 0, cursor: None, tail: None }
+        Self {
+            header,
+            chunks,
+            written: 0,
+            cursor: None,
+            tail: None,
+            garbage: keyspace.garbage.clone(),
+        }
     }
 
     fn write(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
@@ -123,7 +141,12 @@ impl Snapshot {
             self.written += usize::from(self.cursor.is_none());
         }
         if self.written == chunk.len() {
-            self.chunks.pop_front();
+            if let Some((_, Chunk::Entries(entries))) = self.chunks.pop_front() {
+                Rc::into_inner(entries)
+                    .into_iter()
+                    .flatten()
+                    .for_each(|it| self.garbage.discard(it));
+            }
             self.written = 0;
         }
         frame.out

@@ -77,8 +77,8 @@ impl Keyspace {
     pub fn keep_changes(&mut self) {
         let Some(undo) = self.undo.take() else { return };
         self.watches.keep_changes();
-        self.databases.iter_mut().for_each(Database::keep_changes);
-        undo.flushed.into_iter().for_each(|database| self.garbage.add(database));
+        self.databases.iter_mut().for_each(|database| database.keep_changes(&self.garbage));
+        undo.flushed.into_iter().for_each(|database| self.garbage.add_database(database));
     }
 
     /// Returns to the state at [`begin_undo`](Self::begin_undo), including that of the random
@@ -95,7 +95,7 @@ impl Keyspace {
         for mut database in changed {
             match database.undo(&mut returned) {
                 Some(home) => self.databases[home] = database,
-                None => self.garbage.add(database),
+                None => self.garbage.add_database(database),
             }
         }
         returned.into_iter().for_each(|value| value.put_back(&mut self.databases));
@@ -139,14 +139,14 @@ impl Keyspace {
 
     pub(crate) fn flush_database(&mut self, db: usize) {
         let mut old = std::mem::take(self.database_mut(db));
-        let Some(undo) = &mut self.undo else { return self.garbage.add(old) };
+        let Some(undo) = &mut self.undo else { return self.garbage.add_database(old) };
         undo.replacements += 1;
         self.databases[db].record(None);
         if old.is_original() {
             undo.flushed.push(old);
         } else {
             self.databases[db].inherit_loans(&mut old);
-            self.garbage.add(old);
+            self.garbage.add_database(old);
         }
     }
 

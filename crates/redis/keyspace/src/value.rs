@@ -2,12 +2,13 @@
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
+use crate::heap::Heap;
 use crate::parts::{Frame, Parts};
 use crate::types::{Hash, List, Set, SortedSet, Stream};
 use crate::undo::Undoable;
 
 /// Any value type other than a string.
-pub(crate) trait Collection: Clone + Default + Parts + Undoable {
+pub(crate) trait Collection: Clone + Default + Heap + Parts + Undoable {
     /// The name that OBJECT ENCODING returns.
     fn encoding(&self) -> &'static str;
 
@@ -79,6 +80,23 @@ macro_rules! values {
                 match self {
                     Self::String(_) => Err(Malformed("a string has parts")),
                     $(Self::$kind(value) => value.decode_part(input),)*
+                }
+            }
+        }
+
+        /// See [`Heap`].
+        impl Value {
+            pub(crate) fn shed(&mut self) -> bool {
+                match self {
+                    Self::String(_) => false,
+                    $(Self::$kind(value) => value.shed(),)*
+                }
+            }
+
+            pub(crate) fn relocate(&mut self, part: usize) -> bool {
+                match self {
+                    Self::String(_) => false,
+                    $(Self::$kind(value) => value.relocate(part),)*
                 }
             }
         }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use quorate_chain::Replica;
 use quorate_contracts::Time;
-use quorate_redis::{Accounts, Config, Request, Response, Server};
+use quorate_redis::{
+    Accounts, Config, Defragmentation, RELIEF_PERCENT, Request, Response, Server, Store,
+};
 use quorate_runtime::chains::{ChainAdapter, Operation};
 use quorate_runtime::level::{BOUNDED_WORK, USERS_AND_OBJECTS};
 use quorate_runtime::net::Channel;
@@ -23,12 +25,15 @@ pub(super) struct RedisAdapter {
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     has_started: bool,
     denials: Reported,
+    pass: Defragmentation,
+    /// What the server has last been told about its memory.
+    memory_percent: u64,
 }
 
 impl RedisAdapter {
     pub(super) fn new(config: Config, connections: Connections) -> Self {
-        let denials = Reported::default();
-        Self { config, connections, catching_up: BTreeMap::new(), has_started: false, denials }
+        let (catching_up, denials, pass, memory_percent) = Default::default();
+        Self { config, connections, catching_up, has_started: false, denials, pass, memory_percent }
     }
 }
 
@@ -44,7 +49,7 @@ impl ChainAdapter for RedisAdapter {
                 .values()
                 .for_each(|socket| socket.outbox.abort());
             self.catching_up.clear();
-            self.denials = Reported::default();
+            (self.denials, self.memory_percent) = Default::default();
         }
         self.connections.output.report_room(&self.connections.sockets);
         Server::new(self.config.clone(), seed)
@@ -135,6 +140,25 @@ impl ChainAdapter for RedisAdapter {
 
     fn data_bytes(replica: &Replica<Server>) -> u64 {
         replica.machine().keyspace().stats().used_memory
+    }
+
+    fn reclaim(replica: &Replica<Server>) -> bool {
+        replica.machine().keyspace().reclaim()
+    }
+
+    fn defragment(&mut self, store: &mut Store) -> bool {
+        let has_more = store.keyspace_mut().defragment(&mut self.pass);
+        if !has_more {
+            self.pass = Defragmentation::default();
+        }
+        has_more
+    }
+
+    fn set_memory_used(&mut self, percent: u64) {
+        let percent = if percent > RELIEF_PERCENT { percent } else { 0 };
+        if std::mem::replace(&mut self.memory_percent, percent) != percent {
+            self.connections.sockets.push(Request::MemoryUsed { percent });
+        }
     }
 
     fn status(&self, now: Time, replica: &Replica<Server>) -> Vec<u8> {

@@ -65,6 +65,10 @@ impl<S: Service> LeasedReplica<S> {
         &self.replica
     }
 
+    pub(crate) fn replica_mut(&mut self) -> &mut Replica<S> {
+        &mut self.replica
+    }
+
     /// Passes a configuration update to the replica before the lease holder acknowledges the
     /// update.
     fn receive(&mut self, now: Time, news: ViewUpdate, out: &mut Vec<Output<Self>>) {

@@ -179,6 +179,10 @@ impl<S: Service> Replica<S> {
         &self.machine
     }
 
+    pub(crate) fn machine_mut(&mut self) -> &mut S::Machine {
+        &mut self.machine
+    }
+
     /// The service that handles client requests for the state machine.
     pub fn service(&self) -> &S {
         &self.service

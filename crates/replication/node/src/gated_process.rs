@@ -70,7 +70,7 @@ impl<P: Process> GatedProcess<P> {
     }
 
     /// The process, for changes that have no outputs.
-    pub(crate) fn process_mut(&mut self) -> &mut P {
+    pub fn process_mut(&mut self) -> &mut P {
         &mut self.process
     }
 

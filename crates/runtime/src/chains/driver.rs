@@ -21,8 +21,9 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::certificates::Configurations;
 use super::environment::Environment;
-use super::memory::MemoryLimit;
+use super::memory::Memory;
 use super::protocol::{NodeMessage, Report, Start};
+use super::upkeep::Upkeep;
 use super::watchdog::Watchdog;
 use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
 use crate::child::Link;
@@ -135,7 +136,7 @@ async fn run<F: ChainAdapter>(
         members: Members::new(connector, SILENCE, false, random_u64()?, Traffic::default()),
         adapter: adapter(context)?,
         completions: Mailbox::new(waker.clone()),
-        memory: RefCell::new(MemoryLimit::new(start.memory_bytes)),
+        memory: RefCell::new(Memory::new(start.memory_bytes)),
         replies: 0,
         start,
     };
@@ -284,6 +285,7 @@ struct ReplicaProcess<F: ChainAdapter> {
     commands: Commands,
     receiver: mpsc::UnboundedReceiver<Command>,
     watchdog: Watchdog,
+    upkeep: Upkeep,
     level: u32,
     fatal: Vec<Operation>,
     is_stopping: bool,
@@ -306,6 +308,7 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
             commands,
             receiver,
             watchdog: Watchdog::start(standard_input()?)?,
+            upkeep: Upkeep::default(),
             level: 0,
             fatal: Vec::new(),
             is_stopping: false,
@@ -444,7 +447,8 @@ impl<F: ChainAdapter> event_loop::Driver for ReplicaProcess<F> {
     type End = io::Result<End>;
 
     fn deadline(&mut self) -> Instant {
-        Instant::now() + self.driver.deadline().since(self.now)
+        let due = self.driver.deadline();
+        Instant::now() + self.upkeep.continue_at.map_or(due, |at| at.min(due)).since(self.now)
     }
 
     fn is_busy(&mut self) -> bool {
@@ -454,6 +458,9 @@ impl<F: ChainAdapter> event_loop::Driver for ReplicaProcess<F> {
     fn round(&mut self) -> Next<Self::End> {
         self.watchdog.begin_round();
         let end = self.run_round();
+        if matches!(end, Ok(None)) {
+            self.upkeep.run(self.now, &mut self.driver);
+        }
         if self.driver.is_moving() {
             self.drain();
         }

@@ -13,7 +13,7 @@ use quorate_storage::{Completion, Identity};
 use quorate_views::{Nonce, ViewServerRequest};
 use tokio::sync::{Notify, oneshot};
 
-use super::memory::MemoryLimit;
+use super::memory::Memory;
 use super::protocol::{Report, Start};
 use super::{ChainAdapter, ChainName, Directory};
 use crate::child::Link;
@@ -33,7 +33,7 @@ pub(super) struct Environment<F> {
     pub(super) members: Members,
     pub(super) adapter: F,
     pub(super) completions: Mailbox<Completion>,
-    pub(super) memory: RefCell<MemoryLimit>,
+    pub(super) memory: RefCell<Memory>,
     /// The number of replies sent to clients in this round.
     pub(super) replies: usize,
 }
@@ -103,7 +103,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
 
     fn report(&self, now: Time, replica: &Replica<F::Service>) {
         let data_bytes = F::data_bytes(replica);
-        let memory_limit = self.memory.borrow_mut().update(now, &replica.status(), data_bytes);
+        let memory_limit = self.memory.borrow_mut().update(&replica.status(), data_bytes);
         let status = self.adapter.status(now, replica);
         self.node.offer(&Report::Status { memory_limit, status }, Vec::new());
     }

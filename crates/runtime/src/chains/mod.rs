@@ -23,7 +23,7 @@
 //! | `driver` | child | the main function and the event loop |
 //! | `environment` | child | sockets, files and a clock for `quorate_chain::Driver` |
 //! | `watchdog` | child | tells a busy process from a dead one |
-//! | `memory` | child | the memory limit |
+//! | `memory`, `upkeep` | child | the memory limit; frees garbage and defragments between rounds |
 //! | `directory` | child | the replica's directory, and the handling of damaged files |
 
 mod backups;
@@ -39,6 +39,7 @@ mod memory;
 mod protocol;
 mod proxy;
 mod supervisor;
+mod upkeep;
 mod users;
 mod watchdog;
 
@@ -136,6 +137,15 @@ pub trait ChainAdapter: 'static {
 
     /// The memory that the replica's state needs.
     fn data_bytes(replica: &Replica<Self::Service>) -> u64;
+
+    /// Frees some memory of deleted data. Returns whether there may be more.
+    fn reclaim(replica: &Replica<Self::Service>) -> bool;
+
+    /// Moves some data, so that whole pages become free. Returns whether the pass must continue.
+    fn defragment(&mut self, machine: &mut <Self::Service as Service>::Machine) -> bool;
+
+    /// Tells the service how much of its process's memory is really in use.
+    fn set_memory_used(&mut self, percent: u64);
 
     /// Encodes the replica's status for [`ChainObserver::receive`]. This is called a few times a
     /// second.

@@ -55,7 +55,7 @@ pub(crate) fn resident_bytes() -> u64 {
 }
 
 /// A process's memory, in bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MemoryUse {
     pub(crate) resident: u64,
     /// The resident memory that no file backs. It leaves out the program, which processes share.

@@ -151,12 +151,7 @@ impl Server {
     pub(super) fn schedule_expiry(&mut self, store: &Store) {
         const HORIZON_MS: i64 = 3_600_000;
         let is_head = self.chain.head == Some(self.config.node);
-        let keyspace = store.keyspace();
-        let next_ms = match is_head {
-            true if keyspace.has_garbage() => Some(0),
-            true => keyspace.next_expiry_ms(),
-            false => None,
-        };
+        let next_ms = is_head.then(|| store.keyspace().next_expiry_ms()).flatten();
         self.chain.expire_at = next_ms.map(|at_ms| {
             let delay_ms = at_ms.saturating_sub(self.unix_ms(self.now)).clamp(0, HORIZON_MS) + 1;
             let at = self.now + Duration::from_millis(delay_ms.cast_unsigned());

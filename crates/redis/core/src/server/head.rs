@@ -161,7 +161,7 @@ impl Server {
 
     fn bounded_stamp(&self, proposal: &Proposal, store: &mut Store) -> Stamp {
         let super::Limits { reply_bytes, memory_bytes, .. } = self.config.limits;
-        let bounds = Bounds { reply_bytes, memory_bytes };
+        let bounds = Bounds { reply_bytes, memory_bytes: self.pressure.ceiling(memory_bytes) };
         store.keyspace_mut().set_bounds(bounds);
         Stamp { bounds: Some(bounds), ..self.stamp(self.unix_ms(self.now), proposal, store) }
     }

@@ -224,6 +224,11 @@ pub enum Request {
         /// See [`Config::limits`].
         limits: Box<Limits>,
     },
+    /// The process's resident memory has changed.
+    MemoryUsed {
+        /// The part of the process's share.
+        percent: u64,
+    },
     /// The cluster's users have changed.
     Accounts(Box<super::Accounts>),
     /// A head died while it executed this operation, so the next head must not execute it.

@@ -21,6 +21,7 @@
 //! | `results` | turns applied batches into replies |
 //! | `chain` | this node's session, and the head's duties |
 //! | `head`, `uncommitted` | executes batches before they are logged; holds replies that depend on them |
+//! | `pressure` | lowers `maxmemory` while real memory is short |
 //! | `scripts` | long scripts, `BUSY` and `SCRIPT KILL`; read-only scripts |
 //! | `relay` | the clients of gateways |
 //! | `buffers`, `backpressure` | limit the input and output of all clients together; let large ones take turns |
@@ -48,6 +49,7 @@ mod latency;
 mod local;
 mod modes;
 mod pipeline;
+mod pressure;
 mod pubsub;
 mod relay;
 mod remote_waiters;
@@ -81,6 +83,7 @@ pub use interface::{
     Config, ConnectionId, Limits, Peer, Port, Position, ProcessUsage, Request, Response,
     SentinelAccess, SentinelConfig,
 };
+pub use pressure::RELIEF_PERCENT;
 pub use scripts::{Announcement, Message};
 pub use statistics::Counters;
 
@@ -111,6 +114,7 @@ pub struct Server {
     pipeline: pipeline::Pipeline,
     chain: chain::Chain,
     head: head::Head,
+    pressure: pressure::Pressure,
     uncommitted: uncommitted::Uncommitted,
     scripts: scripts::Scripts,
     buffers: buffers::Buffers,
@@ -158,6 +162,7 @@ impl Server {
             config,
             random,
             head: Default::default(),
+            pressure: Default::default(),
             uncommitted: Default::default(),
             buffers: Default::default(),
             backpressure: Default::default(),
@@ -255,6 +260,9 @@ impl Server {
             Request::Tune { replicas_min, limits } => {
                 self.config.replicas_min = replicas_min;
                 self.config.limits = *limits;
+            }
+            Request::MemoryUsed { percent } => {
+                self.pressure.set(percent, store.keyspace().stats().used_memory as usize);
             }
             Request::Upgrade => self.is_upgraded = true,
             Request::UpgradeDialect => self.chain.may_upgrade = true,

@@ -148,7 +148,6 @@ impl Store {
             }
             Entry::Expire => {
                 self.keyspace.expire(stamp.now_ms, EXPIRED_KEYS_MAX, events);
-                self.keyspace.reclaim();
                 Applied::Expiry
             }
             Entry::Upgrade => {

@@ -129,6 +129,11 @@ impl Keyspace {
         }
     }
 
+    /// The `maxmemory` that a client has set, if any.
+    pub fn lowered_memory_limit(&self) -> Option<u64> {
+        Some(self.settings.policy.bytes_max as u64).filter(|bytes| *bytes > 0)
+    }
+
     /// A parameter as CONFIG GET shows it. A client that has set 0 expects to read 0, although the
     /// node's ceiling on `maxmemory` still applies.
     pub(crate) fn shown_setting(&self, name: &str) -> Option<String> {

@@ -5,6 +5,7 @@ use std::ops::{Index, IndexMut};
 use std::rc::Rc;
 
 use super::Images;
+use crate::heap::{MOVED_BYTES_MAX, relocate_all, reserve_one, shrink_if_sparse};
 
 const CHUNK: usize = 256;
 
@@ -22,6 +23,16 @@ impl<T> Default for Chunks<T> {
 }
 
 impl<T: Clone> Chunks<T> {
+    /// The full chunks share their memory until they change.
+    pub(crate) fn filled(length: usize, item: T) -> Self {
+        let mut chunks = Vec::new();
+        if length >= CHUNK {
+            chunks.resize(length / CHUNK, Rc::new(vec![item.clone(); CHUNK]));
+        }
+        chunks.extend((!length.is_multiple_of(CHUNK)).then(|| vec![item; length % CHUNK].into()));
+        Self { chunks, length }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.length
     }
@@ -32,8 +43,21 @@ impl<T: Clone> Chunks<T> {
 
     pub(crate) fn push(&mut self, item: T) {
         match self.chunks.last_mut() {
-            Some(last) if last.len() < CHUNK => Rc::make_mut(last).push(item),
-            _ => self.chunks.push(Rc::new(vec![item])),
+            Some(last) if last.len() < CHUNK => {
+                let last = Rc::make_mut(last);
+                if last.len() < CHUNK / 5 * 4 {
+                    reserve_one(last);
+                } else {
+                    last.reserve_exact(CHUNK - last.len());
+                }
+                last.push(item);
+            }
+            _ => {
+                let is_large = self.chunks.len() >= 8;
+                let mut chunk = Vec::with_capacity(if is_large { CHUNK } else { 1 });
+                chunk.push(item);
+                self.chunks.push(chunk.into());
+            }
         }
         self.length += 1;
     }
@@ -43,8 +67,8 @@ impl<T: Clone> Chunks<T> {
         self.length -= 1;
         let chunk = Rc::make_mut(&mut self.chunks[self.length / CHUNK]);
         let last = chunk.remove(self.length % CHUNK);
-        if self.length < chunk.capacity() / 4 {
-            chunk.shrink_to(2 * self.length);
+        if self.length < CHUNK {
+            shrink_if_sparse(chunk);
         }
         if self.length.is_multiple_of(CHUNK) {
             self.chunks.pop();
@@ -63,6 +87,24 @@ impl<T: Clone> Chunks<T> {
         for (position, item) in images.into_sorted() {
             if position < self.length { self[position] = item } else { self.push(item) }
         }
+    }
+
+    /// Returns an item unless its chunk is shared.
+    pub(crate) fn unshared(&mut self, position: usize) -> Option<&mut T> {
+        Rc::get_mut(self.chunks.get_mut(position / CHUNK)?)?.get_mut(position % CHUNK)
+    }
+
+    /// See [`Heap::shed`](crate::heap::Heap::shed).
+    pub(crate) fn shed(&mut self) -> bool {
+        self.chunks.pop().is_some()
+    }
+
+    /// See [`Heap::relocate`](crate::heap::Heap::relocate). `bytes` is the size of an item's allocation.
+    pub(crate) fn relocate(&mut self, part: usize, bytes: impl Fn(&T) -> usize) -> bool {
+        if let Some(chunk) = self.chunks.get_mut(part).and_then(Rc::get_mut) {
+            relocate_all(chunk.iter_mut().filter(|item| bytes(item) <= MOVED_BYTES_MAX));
+        }
+        part + 1 < self.chunks.len()
     }
 
     pub(crate) fn into_chunks(self) -> Vec<Rc<Vec<T>>> {

@@ -2,8 +2,6 @@
 
 mod journal;
 
-use std::rc::Rc;
-
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use self::journal::Journal;
@@ -67,6 +65,11 @@ impl Database {
     /// Returns copy-on-write clones of the entries and the deadlines.
     pub(crate) fn freeze(&self) -> (Chunks<Entry>, Chunks<Deadline>) {
         (self.entries.items().clone(), self.deadlines.clone())
+    }
+
+    /// Returns an entry unless a snapshot shares it. The caller must not change its contents.
+    pub(crate) fn unshared(&mut self, position: usize) -> Option<&mut Entry> {
+        self.entries.unshared(position)
     }
 
     /// Adds a new key without a deadline, and returns its position.
@@ -239,29 +242,5 @@ impl WireFormat for Deadline {
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         Ok(Self { at_ms: input.u64()? as i64, position: input.u32()? as usize })
-    }
-}
-
-/// The entries of flushed databases. They are freed incrementally, because freeing millions at once
-/// would stall the replica.
-#[derive(Default)]
-pub(crate) struct Garbage(Vec<Rc<Vec<Entry>>>);
-
-impl Garbage {
-    pub(crate) fn add(&mut self, database: Database) {
-        self.0.extend(database.entries.items().clone().into_chunks());
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Frees up to `chunks` chunks, and returns whether any garbage remains.
-    pub(crate) fn free(&mut self, chunks: usize) -> bool {
-        self.0.truncate(self.0.len().saturating_sub(chunks));
-        if self.0.is_empty() {
-            self.0.shrink_to_fit();
-        }
-        !self.0.is_empty()
     }
 }

@@ -6,6 +6,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use super::Keyed;
 use crate::eviction::Usage;
+use crate::heap::MOVED_BYTES_MAX;
 use crate::number::parse_integer;
 use crate::types::Hash;
 use crate::value::{STRING_TAG, Value, ValueRef};
@@ -145,6 +146,30 @@ impl Entry {
             Data::Inline(bytes) => INLINE_OVERHEAD + bytes.len(),
             Data::Shared(shared) => SHARED_OVERHEAD + shared.0.len() + shared.1.memory(),
         }
+    }
+
+    /// Returns the value if it is a collection that nothing else shares.
+    pub(super) fn into_collection(self) -> Option<Value> {
+        let Data::Shared(shared) = self.data else { return None };
+        Rc::into_inner(shared).map(|it| it.1).filter(|value| !matches!(value, Value::String(_)))
+    }
+
+    /// See [`Heap::relocate`](crate::heap::Heap::relocate).
+    pub(crate) fn relocate_part(&mut self, part: usize) -> bool {
+        let Data::Shared(shared) = &mut self.data else { return false };
+        Rc::get_mut(shared).is_some_and(|(_, value)| value.relocate(part))
+    }
+
+    /// Moves the key, and what a small value has besides its parts. Returns the old entry.
+    pub(crate) fn relocate(&mut self) -> Option<Self> {
+        let data = match &self.data {
+            Data::Inline(bytes) if bytes.is_unique() => Data::Inline(bytes[..].into()),
+            Data::Shared(it) if Rc::strong_count(it) == 1 && self.memory() <= MOVED_BYTES_MAX => {
+                Data::shared(&it.0, it.1.clone())
+            }
+            _ => return None,
+        };
+        Some(Self::holding(std::mem::replace(&mut self.data, data)))
     }
 
     pub(crate) fn deadline_slot(&self) -> Option<usize> {

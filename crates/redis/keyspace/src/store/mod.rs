@@ -7,13 +7,15 @@
 mod chunks;
 mod database;
 mod entry;
+mod garbage;
 mod images;
 mod schedule;
 mod table;
 
 pub(crate) use chunks::Chunks;
-pub(crate) use database::{Database, Deadline, Garbage, Loan};
+pub(crate) use database::{Database, Deadline, Loan};
 pub(crate) use entry::Entry;
+pub(crate) use garbage::Garbage;
 pub(crate) use images::Images;
 pub(crate) use schedule::{SCHEDULED_BYTES, Schedule};
 pub(crate) use table::{Keyed, Table};

@@ -1,5 +1,5 @@
-//! Names with deadlines, in the order of their deadlines. A hash keeps its expiring fields in a
-//! schedule, and a database the keys of such hashes.
+//! Names with deadlines, in the order of their deadlines. A database keeps the keys of its hashes
+//! with expiring fields in a schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -10,7 +10,7 @@ pub(crate) const SCHEDULED_BYTES: usize = 112;
 type Name = Rc<[u8]>;
 
 /// A name is live up to and including the millisecond of its deadline.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct Schedule {
     by_name: BTreeMap<Name, i64>,
     by_time: BTreeSet<(i64, Name)>,
@@ -34,15 +34,6 @@ impl Schedule {
 
     pub(crate) fn first(&self) -> Option<(i64, &[u8])> {
         self.by_time.first().map(|(at_ms, name)| (*at_ms, &**name))
-    }
-
-    pub(crate) fn last_ms(&self) -> Option<i64> {
-        self.by_time.last().map(|(at_ms, _)| *at_ms)
-    }
-
-    /// The names that have expired, earliest first.
-    pub(crate) fn overdue(&self, now_ms: i64) -> impl Iterator<Item = &Name> {
-        self.by_time.iter().take_while(move |(at_ms, _)| *at_ms < now_ms).map(|(_, name)| name)
     }
 
     /// Sets or clears a deadline.

@@ -2,6 +2,7 @@
 
 use std::hash::BuildHasher;
 use std::hint::black_box;
+use std::rc::Rc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
@@ -20,16 +21,40 @@ pub(crate) trait Keyed {
 #[derive(Clone, Debug)]
 pub(crate) struct Table<T> {
     items: Chunks<T>,
-    /// The index that maps each key to its position. The number of shards is a power of two.
-    shards: Box<[HashTable<u32>]>,
+    shards: Shards,
     hasher: DefaultHashBuilder,
+}
+
+/// The index that maps each key to its position.
+#[derive(Clone, Debug)]
+enum Shards {
+    One(HashTable<u32>),
+    /// A copy of the table shares each shard until it changes.
+    Many(Vec<Rc<HashTable<u32>>>),
+}
+
+impl Shards {
+    /// The middle bits of the hash select the shard, because `HashTable` uses the high and low bits.
+    fn of(&self, hash: u64) -> &HashTable<u32> {
+        match self {
+            Self::One(shard) => shard,
+            Self::Many(shards) => &shards[(hash >> 32) as usize % SHARDS],
+        }
+    }
+
+    fn of_mut(&mut self, hash: u64) -> &mut HashTable<u32> {
+        match self {
+            Self::One(shard) => shard,
+            Self::Many(shards) => Rc::make_mut(&mut shards[(hash >> 32) as usize % SHARDS]),
+        }
+    }
 }
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
         Self {
             items: Chunks::default(),
-            shards: Box::new([HashTable::new()]),
+            shards: Shards::One(HashTable::new()),
             hasher: DefaultHashBuilder::default(),
         }
     }
@@ -41,8 +66,9 @@ impl<T: Keyed + Clone> Table<T> {
     }
 
     pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
-        let (shard, hash) = self.locate(key);
-        self.shards[shard]
+        let hash = self.hasher.hash_one(key);
+        self.shards
+            .of(hash)
             .find(hash, |at| self.items[*at as usize].key() == key)
             .map(|at| *at as usize)
     }
@@ -51,9 +77,9 @@ impl<T: Keyed + Clone> Table<T> {
     /// dependent cache misses. Running each stage for all keys before the next stage lets the
     /// misses of different keys overlap.
     pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
-        let located: Vec<_> = keys.iter().map(|key| self.locate(key)).collect();
-        let first = |(shard, hash): (usize, u64)| self.shards[shard].iter_hash(hash).next();
-        let positions: Vec<u32> = located.into_iter().filter_map(first).copied().collect();
+        let hashes: Vec<_> = keys.iter().map(|key| self.hasher.hash_one(key)).collect();
+        let first = |hash: u64| self.shards.of(hash).iter_hash(hash).next();
+        let positions: Vec<u32> = hashes.into_iter().filter_map(first).copied().collect();
         for position in positions {
             black_box(self.at(position as usize).key().last().copied());
         }
@@ -83,8 +109,8 @@ impl<T: Keyed + Clone> Table<T> {
     /// Adds an item whose key is not in the table, and returns its position.
     pub(crate) fn push(&mut self, item: T) -> usize {
         let position = self.len();
-        if position == UNSHARDED_MAX && self.shards.len() == 1 {
-            self.reindex(SHARDS);
+        if position == UNSHARDED_MAX && matches!(self.shards, Shards::One(_)) {
+            self.reindex(Shards::Many(vec![Rc::default(); SHARDS]));
         }
         self.items.push(item);
         self.index(position);
@@ -95,13 +121,13 @@ impl<T: Keyed + Clone> Table<T> {
     pub(crate) fn swap_remove(&mut self, position: usize) -> T {
         self.unindex(position);
         let last = self.len() - 1;
-        let (shard, hash) = self.locate(self.items[last].key());
-        if let Some(at) = self.shards[shard].find_mut(hash, |at| *at as usize == last) {
+        let hash = self.hasher.hash_one(self.items[last].key());
+        if let Some(at) = self.shards.of_mut(hash).find_mut(hash, |at| *at as usize == last) {
             *at = position as u32;
         }
         let item = self.items.swap_remove(position);
-        if last == UNSHARDED_MAX / 8 && self.shards.len() > 1 {
-            self.reindex(1);
+        if last == UNSHARDED_MAX / 3 && matches!(self.shards, Shards::Many(_)) {
+            self.reindex(Shards::One(HashTable::with_capacity(last)));
         }
         item
     }
@@ -121,31 +147,39 @@ impl<T: Keyed + Clone> Table<T> {
         removed.into_iter().for_each(|(_, item)| _ = self.push(item));
     }
 
-    fn reindex(&mut self, shards: usize) {
-        self.shards = vec![HashTable::new(); shards].into();
+    /// Returns an item unless a copy of the table shares it. The caller must not change its key.
+    pub(crate) fn unshared(&mut self, position: usize) -> Option<&mut T> {
+        self.items.unshared(position)
+    }
+
+    /// See [`Chunks::shed`].
+    pub(crate) fn shed(&mut self) -> bool {
+        self.items.shed()
+    }
+
+    /// See [`Chunks::relocate`].
+    pub(crate) fn relocate(&mut self, part: usize, bytes: impl Fn(&T) -> usize) -> bool {
+        self.items.relocate(part, bytes)
+    }
+
+    fn reindex(&mut self, empty: Shards) {
+        self.shards = empty;
         (0..self.len()).for_each(|position| self.index(position));
     }
 
-    /// The middle bits of the hash select the shard, because `HashTable` uses the high and low
-    /// bits.
-    fn locate(&self, key: &[u8]) -> (usize, u64) {
-        let hash = self.hasher.hash_one(key);
-        ((hash >> 32) as usize & (self.shards.len() - 1), hash)
-    }
-
     fn index(&mut self, position: usize) {
-        let (shard, hash) = self.locate(self.items[position].key());
+        let hash = self.hasher.hash_one(self.items[position].key());
         let rehash = |at: &u32| self.hasher.hash_one(self.items[*at as usize].key());
-        self.shards[shard].insert_unique(hash, position as u32, rehash);
+        self.shards.of_mut(hash).insert_unique(hash, position as u32, rehash);
     }
 
     fn unindex(&mut self, position: usize) {
-        let (shard, hash) = self.locate(self.items[position].key());
-        let shard = &mut self.shards[shard];
+        let hash = self.hasher.hash_one(self.items[position].key());
+        let shard = self.shards.of_mut(hash);
         if let Ok(found) = shard.find_entry(hash, |at| *at as usize == position) {
             found.remove();
         }
-        if shard.len() < shard.capacity() / 16 {
+        if shard.len() < shard.capacity() / 4 {
             shard.shrink_to_fit(|at| self.hasher.hash_one(self.items[*at as usize].key()));
         }
     }

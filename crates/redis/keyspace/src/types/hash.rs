@@ -1,18 +1,21 @@
 //! The hash type. A small hash is packed in insertion order, and is converted to a hash table when
 //! it exceeds the size limits.
 
+mod deadlines;
 mod expiring;
 
 use std::ops::Range;
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
+use self::deadlines::Deadlines;
 use self::expiring::{EXPIRING_OVERHEAD, Expiring};
 use super::either;
 use super::packed::Packed;
+use crate::heap::Heap;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
-use crate::store::{Images, Keyed, Schedule, Table};
+use crate::store::{Images, Keyed, Table};
 use crate::undo::Undoable;
 use crate::value::Collection;
 
@@ -144,7 +147,11 @@ impl Hash {
     /// Sets a field, and returns whether it is new. The field keeps its deadline.
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8], limits: Limits) -> bool {
         if let Form::Expiring(expiring) = &mut self.0 {
-            return expiring.plain.insert(field, value, limits);
+            let is_new = expiring.plain.insert(field, value, limits);
+            if is_new {
+                expiring.deadlines.push();
+            }
+            return is_new;
         }
         let found = self.find(field);
         let length = self.len() + usize::from(found.is_none());
@@ -176,10 +183,7 @@ impl Hash {
                 }
                 *memory -= pairs.swap_remove(position).memory();
             }
-            Form::Expiring(expiring) => {
-                expiring.deadlines.set(expiring.plain.at(position).0, None);
-                expiring.plain.remove_at(position);
-            }
+            Form::Expiring(expiring) => expiring.deadlines.remove(&mut expiring.plain, position),
         }
     }
 
@@ -194,7 +198,10 @@ impl Hash {
     fn push(&mut self, field: &[u8], value: &[u8]) {
         match &mut self.0 {
             Form::Packed(packed) => [field, value].iter().for_each(|item| packed.push(item)),
-            Form::Expiring(expiring) => expiring.plain.push(field, value),
+            Form::Expiring(expiring) => {
+                expiring.plain.push(field, value);
+                expiring.deadlines.push();
+            }
             Form::Table { pairs, memory, .. } => {
                 let position = pairs.push(Pair::new(field, value));
                 *memory += pairs.at(position).memory();
@@ -255,8 +262,7 @@ impl Undoable for Hash {
 
     fn undo(&mut self) {
         if let Form::Expiring(expiring) = &mut self.0 {
-            expiring.plain.undo();
-            expiring.deadlines.undo();
+            expiring.deadlines.undo(&mut expiring.plain);
             if expiring.is_tentative {
                 *self = std::mem::take(&mut expiring.plain);
             }
@@ -271,8 +277,26 @@ impl Undoable for Hash {
 
     fn journal_bytes(&self) -> usize {
         let Form::Table { journal: Some(journal), .. } = self.plain() else { return 0 };
-        let deadlines = self.deadlines().map_or(0, Schedule::journal_bytes);
+        let deadlines = self.deadlines().map_or(0, Deadlines::journal_bytes);
         journal.pairs.bytes() + journal.saved_bytes + deadlines
+    }
+}
+
+impl Heap for Hash {
+    fn shed(&mut self) -> bool {
+        match &mut self.0 {
+            Form::Packed(_) => false,
+            Form::Table { pairs, .. } => pairs.shed(),
+            Form::Expiring(expiring) => expiring.deadlines.shed() || expiring.plain.shed(),
+        }
+    }
+
+    fn relocate(&mut self, part: usize) -> bool {
+        match &mut self.0 {
+            Form::Packed(_) => false,
+            Form::Table { pairs, .. } => pairs.relocate(part, |pair| pair.bytes.len()),
+            Form::Expiring(expiring) => expiring.plain.relocate(part),
+        }
     }
 }
 
@@ -307,11 +331,12 @@ impl Parts for Hash {
     }
 
     fn encode_parts(&self, cursor: usize, frame: &mut Frame) -> Option<usize> {
-        frame.fill((cursor..).zip(self.range(cursor..self.len())), |out, (field, value)| {
+        let pairs = (cursor..).zip(self.range(cursor..self.len()));
+        frame.fill((cursor..).zip(pairs), |out, (position, (field, value))| {
             out.bytes(field);
             out.bytes(value);
             if let Some(deadlines) = self.deadlines() {
-                out.put(&deadlines.get(field).map(i64::cast_unsigned));
+                out.put(&deadlines.at(position).map(i64::cast_unsigned));
             }
         })
     }
@@ -324,7 +349,7 @@ impl Parts for Hash {
         };
         match input.u8()? {
             EXPIRING => {
-                let (plain, deadlines) = (plain(input.u8()?)?, Schedule::default());
+                let (plain, deadlines) = (plain(input.u8()?)?, Deadlines::new(0));
                 let expiring = Expiring { plain, deadlines, is_tentative: false };
                 Ok(Self(Form::Expiring(Box::new(expiring))))
             }

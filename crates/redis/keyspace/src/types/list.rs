@@ -7,6 +7,7 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use super::nodes::{Nodes, Weighed};
 use super::packed::Packed;
+use crate::heap::Heap;
 use crate::parts::{Frame, Parts};
 use crate::undo::Undoable;
 use crate::value::Collection;
@@ -162,6 +163,24 @@ fn find(node: &Packed, end: End, item: &[u8]) -> Option<usize> {
 impl Weighed for Packed {
     fn bytes(&self) -> usize {
         self.size()
+    }
+
+    fn absorb(&mut self, next: &Self) -> bool {
+        let fits = self.size() + next.size() <= NODE_BYTES;
+        if fits {
+            self.append(next);
+        }
+        fits
+    }
+}
+
+impl Heap for List {
+    fn shed(&mut self) -> bool {
+        self.nodes.shed()
+    }
+
+    fn relocate(&mut self, part: usize) -> bool {
+        self.nodes.relocate(part)
     }
 }
 

@@ -4,9 +4,19 @@ use std::collections::VecDeque;
 use std::ops::Deref;
 use std::rc::Rc;
 
+use crate::heap::{Heap, MOVED_BYTES_MAX};
+
+/// The nodes that are freed or moved together.
+const PART: usize = 32;
+
 /// A node that knows its size.
 pub(super) trait Weighed: Clone {
     fn bytes(&self) -> usize;
+
+    /// Appends the items of the next node if they fit, and if clients cannot see where nodes end.
+    fn absorb(&mut self, _next: &Self) -> bool {
+        false
+    }
 }
 
 /// The nodes are shared with any snapshot in progress, and with the journal.
@@ -103,6 +113,34 @@ impl<T: Weighed> Nodes<T> {
 
     pub(super) fn journal_bytes(&self) -> usize {
         self.journal.as_ref().map_or(0, |journal| journal.bytes)
+    }
+}
+
+impl<T: Weighed> Heap for Nodes<T> {
+    fn shed(&mut self) -> bool {
+        self.nodes.truncate(self.nodes.len().saturating_sub(PART));
+        !self.nodes.is_empty()
+    }
+
+    /// Also merges nodes that have lost most of their items.
+    fn relocate(&mut self, part: usize) -> bool {
+        let end = self.nodes.len().min((part + 1) * PART);
+        let (start, mut moved) = (end.min(part * PART), Vec::<Rc<T>>::new());
+        for node in self.nodes.range(start..end) {
+            if Rc::strong_count(node) > 1 || node.bytes() > MOVED_BYTES_MAX {
+                moved.push(node.clone());
+            } else if !moved.last_mut().and_then(Rc::get_mut).is_some_and(|last| last.absorb(node))
+            {
+                moved.push(Rc::new(T::clone(node)));
+            }
+        }
+        let has_more = end < self.nodes.len();
+        self.nodes.drain(start + moved.len()..end);
+        self.nodes.range_mut(start..).zip(moved).for_each(|(node, new)| *node = new);
+        if !has_more {
+            self.nodes.shrink_to(2 * self.nodes.len());
+        }
+        has_more
     }
 }
 

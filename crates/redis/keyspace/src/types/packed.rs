@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use super::shrink_if_sparse;
+use crate::heap::shrink_if_sparse;
 
 const LONG: u8 = u8::MAX;
 
@@ -60,6 +60,12 @@ impl Packed {
         self.bytes.drain(self.offset(range.start)..self.offset(range.end));
         self.length -= range.len();
         shrink_if_sparse(&mut self.bytes);
+    }
+
+    pub(super) fn append(&mut self, other: &Self) {
+        self.bytes.reserve_exact(other.size());
+        self.bytes.extend_from_slice(&other.bytes);
+        self.length += other.length;
     }
 
     pub(super) fn split_off(&mut self, index: usize) -> Self {

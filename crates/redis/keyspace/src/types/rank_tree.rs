@@ -6,6 +6,9 @@
 
 use std::mem;
 use std::ops::Range;
+use std::rc::Rc;
+
+use crate::heap::{reserve_one, shrink_if_sparse};
 
 /// The maximum number of items in a leaf, or of children in a branch. A node with less than a
 /// quarter of that is merged with a sibling.
@@ -21,7 +24,8 @@ pub(super) struct RankTree<T, const WIDTH_MAX: usize = WIDTH> {
 #[derive(Clone)]
 enum Node<T> {
     Leaf(Vec<T>),
-    Branch(Vec<Child<T>>),
+    /// A copy of the tree shares each branch until something below it changes.
+    Branch(Rc<Vec<Child<T>>>),
 }
 
 /// A non-empty subtree, along with its item count and its last item.
@@ -60,7 +64,10 @@ impl<T: Copy, const WIDTH_MAX: usize> RankTree<T, WIDTH_MAX> {
     }
 
     pub(super) fn insert(&mut self, rank: usize, item: T) {
-        self.edit(rank, 1, |items, at| items.insert(at, item));
+        self.edit(rank, 1, |items, at| {
+            reserve_one(items);
+            items.insert(at, item);
+        });
     }
 
     pub(super) fn replace(&mut self, rank: usize, item: T) {
@@ -68,7 +75,16 @@ impl<T: Copy, const WIDTH_MAX: usize> RankTree<T, WIDTH_MAX> {
     }
 
     pub(super) fn remove(&mut self, rank: usize) -> T {
-        self.edit(rank, -1, Vec::remove)
+        self.edit(rank, -1, |items, at| {
+            let item = items.remove(at);
+            shrink_if_sparse(items);
+            item
+        })
+    }
+
+    /// See [`Heap::shed`](crate::heap::Heap::shed).
+    pub(super) fn shed(&mut self) -> bool {
+        self.root.shed()
     }
 
     /// The leaf that holds `rank`, and the index within it.
@@ -94,11 +110,11 @@ impl<T: Copy, const WIDTH_MAX: usize> RankTree<T, WIDTH_MAX> {
         if self.root.width() > WIDTH_MAX {
             let mut children = vec![Child::new(mem::take(self).root)];
             rebalance::<T, WIDTH_MAX>(&mut children, 0);
-            self.root = Node::Branch(children);
+            self.root = Node::Branch(children.into());
         } else if let Node::Branch(children) = &mut self.root
             && children.len() == 1
         {
-            self.root = children.remove(0).node;
+            self.root = Rc::make_mut(children).remove(0).node;
         }
         result
     }
@@ -114,6 +130,7 @@ impl<T: Copy> Node<T> {
         match self {
             Self::Leaf(items) => change(items, rank),
             Self::Branch(children) => {
+                let children = Rc::make_mut(children);
                 let at = descend(children, &mut rank);
                 let child = &mut children[at];
                 let result = child.node.edit::<R, WIDTH_MAX>(rank, growth, change);
@@ -123,6 +140,17 @@ impl<T: Copy> Node<T> {
                 result
             }
         }
+    }
+
+    /// Frees the last of the lowest branches.
+    fn shed(&mut self) -> bool {
+        let Self::Branch(children) = self else { return false };
+        let Some(children) = Rc::get_mut(children) else { return false };
+        children.pop_if(|last| !last.node.shed());
+        if children.last().is_some_and(|last| matches!(last.node, Self::Leaf(_))) {
+            children.clear();
+        }
+        !children.is_empty()
     }
 
     fn width(&self) -> usize {
@@ -142,14 +170,18 @@ impl<T: Copy> Node<T> {
     fn split(self) -> [Self; 2] {
         match self {
             Self::Leaf(items) => halves(items).map(Self::Leaf),
-            Self::Branch(children) => halves(children).map(Self::Branch),
+            Self::Branch(children) => {
+                halves(Rc::unwrap_or_clone(children)).map(|half| Self::Branch(half.into()))
+            }
         }
     }
 
     fn join(mut self, right: Self) -> Self {
         match (&mut self, right) {
             (Self::Leaf(left), Self::Leaf(right)) => left.extend(right),
-            (Self::Branch(left), Self::Branch(right)) => left.extend(right),
+            (Self::Branch(left), Self::Branch(right)) => {
+                Rc::make_mut(left).extend(Rc::unwrap_or_clone(right))
+            }
             _ => unreachable!("siblings have the same height"),
         }
         self
@@ -278,7 +310,7 @@ mod tests {
         assert!(node.width() <= TINY);
         let mut height = 0;
         if let Node::Branch(children) = node {
-            for child in children {
+            for child in children.iter() {
                 let len = match &child.node {
                     Node::Leaf(items) => items.len(),
                     Node::Branch(children) => total_len(children),
@@ -299,6 +331,7 @@ mod tests {
         let [mut before, mut splits, mut merges] = [[0; 8]; 3];
         for step in 0..12_000 {
             let rank = random.below(model.len() as u64) as usize;
+            let copy = (step % 50 == 0).then(|| (tree.clone(), model.clone()));
             let inserts = [80, 10][step as usize / 1_500 % 2];
             match random.below(100) {
                 roll if roll < inserts || model.is_empty() => {
@@ -311,6 +344,10 @@ mod tests {
                     model[rank] = step;
                 }
                 _ => assert_eq!(tree.remove(rank), model.remove(rank)),
+            }
+            if let Some((mut tree, model)) = copy {
+                assert!(tree.range(0..model.len()).eq(model), "a copy is unchanged");
+                while tree.shed() {}
             }
             let mut after = [0; 8];
             survey(&tree.root, &mut after);

@@ -6,7 +6,8 @@ use std::ops::Range;
 
 use quorate_contracts::{Malformed, WireReader, WireWriter};
 
-use super::{Hash, either, reserve_one, shrink_if_sparse};
+use super::{Hash, either};
+use crate::heap::{Heap, reserve_one, shrink_if_sparse};
 use crate::number::parse_integer;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
@@ -148,6 +149,16 @@ impl Undoable for Set {
 
     fn journal_bytes(&self) -> usize {
         if let Self::Strings(hash) = self { hash.journal_bytes() } else { 0 }
+    }
+}
+
+impl Heap for Set {
+    fn shed(&mut self) -> bool {
+        if let Self::Strings(hash) = self { hash.shed() } else { false }
+    }
+
+    fn relocate(&mut self, part: usize) -> bool {
+        if let Self::Strings(hash) = self { hash.relocate(part) } else { false }
     }
 }
 

@@ -12,7 +12,8 @@ use quorate_contracts::{Malformed, WireReader, WireWriter};
 
 use self::indexed::{Indexed, Link};
 use super::packed::{Items, Packed};
-use super::{either, rank_tree, reserve_one, shrink_if_sparse};
+use super::{either, rank_tree};
+use crate::heap::{Heap, reserve_one, shrink_if_sparse};
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 use crate::undo::Undoable;
@@ -237,6 +238,16 @@ impl Undoable for SortedSet {
 
     fn journal_bytes(&self) -> usize {
         if let Form::Indexed(indexed) = &self.0 { indexed.journal_bytes() } else { 0 }
+    }
+}
+
+impl Heap for SortedSet {
+    fn shed(&mut self) -> bool {
+        if let Form::Indexed(indexed) = &mut self.0 { indexed.shed() } else { false }
+    }
+
+    fn relocate(&mut self, part: usize) -> bool {
+        if let Form::Indexed(indexed) = &mut self.0 { indexed.relocate(part) } else { false }
     }
 }
 

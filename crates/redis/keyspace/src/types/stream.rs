@@ -16,6 +16,7 @@ pub(crate) use self::group::{
 };
 pub(crate) use self::id::StreamId;
 pub(crate) use self::node::StreamEntry;
+use crate::heap::Heap;
 use crate::parts::{Frame, Parts};
 use crate::undo::Undoable;
 use crate::value::Collection;
@@ -148,6 +149,20 @@ impl Undoable for Stream {
 
     fn journal_bytes(&self) -> usize {
         self.entries.journal_bytes() + self.journal.as_ref().map_or(0, |it| it.groups_bytes)
+    }
+}
+
+impl Heap for Stream {
+    fn shed(&mut self) -> bool {
+        let Some(mut group) = self.groups.last_entry() else { return self.entries.shed() };
+        if !group.get_mut().shed() {
+            group.remove();
+        }
+        true
+    }
+
+    fn relocate(&mut self, part: usize) -> bool {
+        self.entries.relocate(part)
     }
 }
 

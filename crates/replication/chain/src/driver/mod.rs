@@ -149,6 +149,16 @@ impl<E: ChainEnvironment> Driver<E> {
         self.process.process().replica()
     }
 
+    /// The state machine, for work that changes nothing that is replicated, and the environment.
+    pub fn upkeep(&mut self) -> (&mut <E::Service as Service>::Machine, &mut E) {
+        (self.process.process_mut().replica_mut().machine_mut(), &mut self.sink.env)
+    }
+
+    /// Makes the next round report to the environment.
+    pub fn report_soon(&mut self) {
+        self.report_at = Time::ZERO;
+    }
+
     /// The environment.
     pub fn env(&self) -> &E {
         &self.sink.env
@@ -205,7 +215,7 @@ impl<E: ChainEnvironment> Driver<E> {
     /// See [`Config::set_writes_min`]. The next round reports to the environment.
     pub fn set_writes_min(&mut self, count: usize) {
         self.config.replica.set_writes_min(count);
-        self.report_at = Time::ZERO;
+        self.report_soon();
         self.step(Input::Requested(LeasedRequest::Replica(ChainRequest::WritesMin(count))));
     }
 

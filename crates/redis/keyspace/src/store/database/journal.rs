@@ -10,7 +10,7 @@ use std::ops::Range;
 use hashbrown::HashMap;
 
 use super::{Database, Deadline};
-use crate::store::{Entry, Images};
+use crate::store::{Entry, Garbage, Images};
 use crate::value::{Value, ValueRef};
 
 /// Strings are saved in pages of this size.
@@ -98,8 +98,9 @@ impl Database {
         }));
     }
 
-    pub(crate) fn keep_changes(&mut self) {
+    pub(crate) fn keep_changes(&mut self, garbage: &Garbage) {
         let Some(journal) = self.journal.take() else { return };
+        journal.returned.into_iter().for_each(|returned| garbage.discard(returned.entry));
         self.hashes.keep_changes();
         for (key, _) in journal.loans.iter().filter(|(_, loan)| loan.is_changed) {
             if let Some(position) = self.find(key) {

@@ -3,8 +3,8 @@
 //!
 //! An expired field stays in the hash until a log entry removes it. Readers must skip it.
 
-use super::{Form, Hash};
-use crate::store::{SCHEDULED_BYTES, Schedule};
+use super::{Deadlines, Form, Hash};
+use crate::store::SCHEDULED_BYTES;
 
 /// The memory charged for the form itself.
 pub(super) const EXPIRING_OVERHEAD: usize = 704;
@@ -13,7 +13,7 @@ pub(super) const EXPIRING_OVERHEAD: usize = 704;
 pub(super) struct Expiring {
     /// The fields and values, in one of the other forms.
     pub(super) plain: Hash,
-    pub(super) deadlines: Schedule,
+    pub(super) deadlines: Deadlines,
     /// Whether the hash has taken this form since its journal began.
     pub(super) is_tentative: bool,
 }
@@ -32,12 +32,12 @@ impl Hash {
 
     /// The deadlines, if any field has ever had one.
     #[inline]
-    pub(crate) fn deadlines(&self) -> Option<&Schedule> {
+    pub(crate) fn deadlines(&self) -> Option<&Deadlines> {
         if let Form::Expiring(expiring) = &self.0 { Some(&expiring.deadlines) } else { None }
     }
 
     pub(crate) fn deadline(&self, field: &[u8]) -> Option<i64> {
-        self.deadlines()?.get(field)
+        self.deadlines()?.at(self.find(field)?)
     }
 
     pub(crate) fn first_deadline(&self) -> Option<i64> {
@@ -48,11 +48,13 @@ impl Hash {
     pub(crate) fn set_deadline(&mut self, field: &[u8], at_ms: Option<i64>) {
         if at_ms.is_some() && self.deadlines().is_none() {
             let is_tentative = matches!(self.0, Form::Table { journal: Some(_), .. });
-            let (plain, deadlines) = (std::mem::take(self), Schedule::default());
+            let (deadlines, plain) = (Deadlines::new(self.len()), std::mem::take(self));
             self.0 = Form::Expiring(Box::new(Expiring { plain, deadlines, is_tentative }));
         }
-        if let Form::Expiring(expiring) = &mut self.0 {
-            expiring.deadlines.set(field, at_ms);
+        if let Form::Expiring(expiring) = &mut self.0
+            && let Some(position) = expiring.plain.find(field)
+        {
+            expiring.deadlines.set(&expiring.plain, position, at_ms);
         }
     }
 
@@ -63,7 +65,7 @@ impl Hash {
     /// Whether every field has expired.
     pub(crate) fn has_expired(&self, now_ms: i64) -> bool {
         let deadlines = self.deadlines().filter(|deadlines| deadlines.len() == self.len());
-        deadlines.and_then(Schedule::last_ms).is_some_and(|at_ms| at_ms < now_ms)
+        deadlines.is_some_and(|it| it.len() > 0 && it.overdue(now_ms) == it.len())
     }
 
     pub(crate) fn is_live(&self, field: &[u8], now_ms: i64) -> bool {
@@ -75,16 +77,18 @@ impl Hash {
     }
 
     pub(crate) fn iter_live(&self, now_ms: i64) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.iter().filter(move |(field, _)| self.is_live(field, now_ms))
+        let deadlines = self.deadlines().filter(|_| self.has_expired_fields(now_ms));
+        let is_live = move |at| deadlines.and_then(|it| it.at(at)).is_none_or(|it| it >= now_ms);
+        self.iter().enumerate().filter(move |(at, _)| is_live(*at)).map(|(_, pair)| pair)
     }
 
     pub(crate) fn live_len(&self, now_ms: i64) -> usize {
-        self.len() - self.deadlines().map_or(0, |deadlines| deadlines.overdue(now_ms).count())
+        self.len() - self.deadlines().map_or(0, |deadlines| deadlines.overdue(now_ms))
     }
 
     /// Removes up to `fields_max` expired fields, earliest first, and returns how many.
     pub(crate) fn remove_expired(&mut self, now_ms: i64, fields_max: usize) -> usize {
-        let next = |hash: &Self| hash.deadlines()?.overdue(now_ms).next().cloned();
-        (0..fields_max).map_while(|_| next(self).map(|field| self.remove(&field))).count()
+        let next = |hash: &Self| hash.deadlines()?.first().filter(|(at_ms, _)| *at_ms < now_ms);
+        (0..fields_max).map_while(|_| next(self).map(|(_, at)| self.remove_at(at))).count()
     }
 }

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::Scored;
+use crate::heap::Heap;
 use crate::store::{Images, Keyed, Table};
 use crate::types::rank_tree::{Iter, RankTree};
 use crate::undo::Undoable;
@@ -115,6 +116,16 @@ impl Indexed {
             journal.saved_bytes += self.members.at(position).name.len();
             self.members.at(position).clone()
         });
+    }
+}
+
+impl Heap for Indexed {
+    fn shed(&mut self) -> bool {
+        self.order.shed() || self.members.shed()
+    }
+
+    fn relocate(&mut self, part: usize) -> bool {
+        self.members.relocate(part, |member| member.name.len())
     }
 }
 

@@ -7,6 +7,7 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 use super::node::Node;
 use super::{StreamEntry, StreamId};
 use crate::Args;
+use crate::heap::Heap;
 use crate::parts::{Frame, Parts};
 use crate::settings::Limits;
 use crate::types::nodes::Nodes;
@@ -188,6 +189,16 @@ impl Entries {
 
     pub(super) fn journal_bytes(&self) -> usize {
         self.nodes.journal_bytes()
+    }
+}
+
+impl Heap for Entries {
+    fn shed(&mut self) -> bool {
+        self.nodes.shed()
+    }
+
+    fn relocate(&mut self, part: usize) -> bool {
+        self.nodes.relocate(part)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::undo::Undoable;
 pub(crate) const GROUP_BYTES: usize = 160;
 pub(crate) const CONSUMER_BYTES: usize = 128;
 pub(crate) const DELIVERY_BYTES: usize = 112;
+const SHED_AT_ONCE: usize = 256;
 
 /// Invariant: an ID is pending in the group if and only if it is pending for the consumer that last
 /// received it.
@@ -162,6 +163,19 @@ impl Group {
 
     pub(super) fn memory(&self) -> usize {
         GROUP_BYTES + self.consumers_memory + self.pending.len() * DELIVERY_BYTES
+    }
+
+    /// See [`Heap::shed`](crate::heap::Heap::shed).
+    pub(super) fn shed(&mut self) -> bool {
+        for _ in 0..SHED_AT_ONCE {
+            self.pending.pop_last();
+            if let Some(mut consumer) = self.consumers.last_entry()
+                && consumer.get_mut().pending.pop_last().is_none()
+            {
+                consumer.remove();
+            }
+        }
+        !self.consumers.is_empty()
     }
 
     /// Returns `entries_read`, or `None` if entries that the group has not read yet may have been

@@ -7,10 +7,10 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
 use super::StreamId;
 use crate::Args;
+use crate::heap::{reserve_one, shrink_if_sparse};
 use crate::settings::Limits;
 use crate::types::nodes::Weighed;
 use crate::types::packed::Packed;
-use crate::types::{reserve_one, shrink_if_sparse};
 
 /// A limit on node size that applies regardless of `stream-node-max-bytes`. It keeps deletions
 /// cheap and the offsets in [`Slot`] small.

@@ -1,0 +1,56 @@
+//! Lowers `maxmemory` while the head's process really uses nearly all of its memory. The lower limit
+//! travels in the entries, so all replicas evict or refuse alike.
+
+/// The parts of the process's memory at which the data stops growing, and may grow again.
+const HIGH_PERCENT: u64 = 90;
+/// See [`HIGH_PERCENT`].
+pub const RELIEF_PERCENT: u64 = 85;
+
+#[derive(Default)]
+pub(super) struct Pressure {
+    percent: u64,
+    /// The size of the data when the pressure began.
+    anchor: Option<usize>,
+}
+
+impl Pressure {
+    pub(super) fn set(&mut self, percent: u64, used: usize) {
+        self.percent = percent.min(100);
+        self.anchor = match percent {
+            ..=RELIEF_PERCENT => None,
+            HIGH_PERCENT.. => self.anchor.or(Some(used)),
+            _ => self.anchor,
+        };
+    }
+
+    /// An eviction frees pages only after a defragmentation, so at most a quarter of the data is
+    /// given up. Little data is not the cause, and may still grow.
+    pub(super) fn ceiling(&self, configured: usize) -> usize {
+        let Some(anchor) = self.anchor else { return configured };
+        let (over, range) = (self.percent.saturating_sub(HIGH_PERCENT), 100 - HIGH_PERCENT);
+        (anchor - anchor / 4 / range as usize * over as usize).clamp(configured / 8, configured)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ceiling_follows_the_real_memory_and_does_not_chase_evictions() {
+        let mut pressure = Pressure::default();
+        for (percent, used, ceiling) in [
+            (89, 800, 1_000),
+            (90, 800, 800),
+            (95, 800, 700),
+            (95, 700, 700),
+            (150, 700, 600),
+            (87, 600, 800),
+            (85, 600, 1_000),
+            (99, 10, 125),
+        ] {
+            pressure.set(percent, used);
+            assert_eq!(pressure.ceiling(1_000), ceiling, "{used} bytes at {percent}%");
+        }
+    }
+}
