@@ -11,7 +11,7 @@ use quorate_contracts::{GroupId, NodeId, Progress, StateMachine};
 use quorate_roster::{Member, Roster, RosterVersion};
 
 use crate::address::{check_address, reachable};
-use crate::budget::Weights;
+use crate::budget::{Sizing, Weights};
 use crate::config::MemberAddress;
 use crate::set_up::SetUp;
 use crate::status::{Sections, ServiceStatus, ServiceStatuses, WritesStatus};
@@ -27,6 +27,8 @@ pub struct Descriptor {
     pub status: fn() -> Box<dyn ServiceStatus>,
     /// How much of the node's memory, descriptors and disk the service gets.
     pub weights: Weights,
+    /// How its limit on data follows from its memory, if it borrows memory for data.
+    pub sizing: Option<Sizing>,
     /// Whether the service can run on a node without Raft state.
     pub runs_on_workers: bool,
     /// Top-level aliases for keys in the service's table, as pairs of alias and key.
@@ -63,6 +65,7 @@ impl Descriptor {
             backup,
             status: || Box::new(S::default()),
             weights: Weights::DEFAULT,
+            sizing: None,
             runs_on_workers: false,
             aliases: &[],
             secret_keys: &[],

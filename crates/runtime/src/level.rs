@@ -19,6 +19,8 @@ pub const SAFEGUARDS: u32 = 5;
 pub const CONTROLLER: u32 = 6;
 /// Replicas report that they have failed or stalled, and an entry of a Raft group can be skipped.
 pub const CONTAINMENT: u32 = 7;
+/// Services borrow the memory that others do not use.
+pub const MEMORY_POOL: u32 = 8;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]

@@ -211,6 +211,15 @@ impl Movable<Server> for EtcdAdapter {
 }
 
 impl ClientAdapter<Server> for EtcdAdapter {
+    fn observe(&self, replica: &Replica<Server>) {
+        self.parts.meters.demand.observe(replica, || {
+            let (store, limits) = (replica.machine(), replica.service().limits());
+            // The default quota is the limit on memory, although the history is on disk.
+            let history = (limits.quota_bytes == limits.data_memory_bytes).then(|| store.bytes());
+            self.is_used(replica).then(|| store.memory_bytes().max(history.unwrap_or(0)))
+        });
+    }
+
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
         let (now, mut arrivals) = (Instant::now(), self.queue.take());
         let from_node = self.parts.from_node.take().into_iter();

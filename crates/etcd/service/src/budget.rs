@@ -3,13 +3,16 @@
 use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
 use quorate_etcd::{Buffers, Limits};
-use quorate_runtime::budget::{Budgets, Meter, Share, Unit};
+use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Share, Sizing, Unit};
 
 use crate::Config;
 
 const MIB: u64 = 1 << 20;
 /// The memory that does not grow with the share: recent history, and the conversion of one snapshot.
 const FIXED_BYTES: u64 = 20 * MIB;
+/// A snapshot shares the versions, which never change. It keeps only those that are compacted meanwhile.
+pub(crate) const SIZING: Sizing =
+    Sizing { fixed_bytes: FIXED_BYTES, percent: 50, loan_percent: 75 };
 /// Each connection needs this much of the share, for its socket's buffers and its TLS session.
 const CONNECTION_BYTES: u64 = 32 << 10;
 /// The descriptors for converting snapshots, and the history that each further descriptor holds.
@@ -34,15 +37,20 @@ impl Budget {
         let part = |parts: u64| (share.memory_bytes.saturating_sub(FIXED_BYTES) / parts).max(MIB);
         // The largest request must fit, also as JSON, and so must a reply with its value.
         let one_message = 4 * config.request_bytes_max as u64;
-        let data_memory_bytes = config.data_memory_bytes.unwrap_or(part(2).max(one_message));
+        let data_memory_bytes =
+            config.data_memory_bytes.unwrap_or(SIZING.data_bytes(share).max(MIB).max(one_message));
         // History moves to disk, but may be in memory while the disk is full or a snapshot loads.
         // On disk it takes its own size, two snapshots and the log.
         let on_disk = share.disk_bytes.map_or(u64::MAX, |bytes| bytes / 4);
-        let quota_bytes = Limits::default().quota_bytes.min(data_memory_bytes).min(on_disk);
-        let quota_bytes = config.quota_bytes.unwrap_or(quota_bytes);
-        let keys_max = (data_memory_bytes / 56).clamp(200_000, Limits::default().request_keys_max);
+        let quota_bytes = config.quota_bytes.unwrap_or(data_memory_bytes.min(on_disk));
+        // A loan must not cost connections.
+        let own_bytes = config.data_memory_bytes.unwrap_or(part(2).max(one_message));
+        let history_bytes =
+            config.quota_bytes.unwrap_or(Limits::default().quota_bytes.min(own_bytes).min(on_disk));
+        let keys_max = (own_bytes.max(data_memory_bytes) / 56)
+            .clamp(200_000, Limits::default().request_keys_max);
         let (descriptors, files) =
-            (share.descriptors as u64, SNAPSHOT_FILES + quota_bytes / HISTORY_FILE_BYTES);
+            (share.descriptors as u64, SNAPSHOT_FILES + history_bytes / HISTORY_FILE_BYTES);
         let connections = descriptors - files.min(descriptors / 2);
         let connections = connections.min(share.memory_bytes / CONNECTION_BYTES).max(4);
         Self {
@@ -78,6 +86,7 @@ pub(crate) struct Meters {
     clients: Meter,
     watches: Meter,
     buffers: [(Meter, Buffers); 3],
+    pub(crate) demand: DemandGauge,
 }
 
 impl Meters {
@@ -89,6 +98,7 @@ impl Meters {
             ("event_memory", &memory.events),
         ];
         Self {
+            demand: budgets.demand(service),
             quota: meter("quota", budget.limits.quota_bytes),
             data: meter("data_memory", budget.limits.data_memory_bytes),
             clients: meter("client_id_memory", budget.limits.client_memory_bytes()),
@@ -122,7 +132,7 @@ mod tests {
     use super::*;
 
     fn share(memory_bytes: u64, descriptors: usize) -> Share {
-        Share { memory_bytes, descriptors, disk_bytes: None }
+        Share::new(memory_bytes, descriptors)
     }
 
     #[test]
@@ -138,9 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn a_large_node_has_etcds_quota_and_a_key_overrides_its_share() {
+    fn the_quota_follows_the_host_and_a_key_overrides_it() {
         let large = Budget::new(&Config::default(), share(8 << 30, 1 << 20));
-        assert_eq!(large.limits.quota_bytes, 2 << 30);
+        assert_eq!(large.limits.quota_bytes, (4 << 30) - FIXED_BYTES / 2);
+        let lent = Share { granted_bytes: 12 << 30, ..share(8 << 30, 1 << 20) };
+        assert_eq!(
+            Budget::new(&Config::default(), lent).limits.quota_bytes,
+            (7 << 30) - FIXED_BYTES / 2
+        );
         let config = Config { quota_bytes: Some(8 << 30), ..Config::default() };
         assert_eq!(Budget::new(&config, share(80_000_000, 170)).limits.quota_bytes, 8 << 30);
     }

@@ -14,7 +14,7 @@ use quorate_etcd::Buffers;
 use quorate_etcd::server::{ClientRequest, Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
 use quorate_runtime::address::reachable;
-use quorate_runtime::budget::{Share, Unit, Weights};
+use quorate_runtime::budget::{Budgets, Unit, Weights};
 use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
@@ -54,6 +54,7 @@ use crate::{Config, Status};
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 16, more_memory: 17, descriptors: 22, disk: 10 },
+    sizing: Some(crate::budget::SIZING),
     aliases: &config::ALIASES,
     member_keys: &[
         MemberKey { name: PORT, is_port: true },
@@ -198,7 +199,7 @@ fn start(
     let group_handle = GroupHandle::new(RequestQueue::with_handler(move |calls| {
         calls.into_iter().filter_map(GroupMessage::of_node).for_each(|call| for_calls.push(call));
     }));
-    let (share, open) = (node.budgets.share(DESCRIPTOR.name), Cell::new(Some(open)));
+    let (budgets, open) = (node.budgets.clone(), Cell::new(Some(open)));
     Ok(Box::new(RunningEtcd {
         bell,
         apis,
@@ -206,7 +207,7 @@ fn start(
         watcher,
         open,
         queue,
-        share,
+        budgets,
         requests_memory,
     }))
 }
@@ -248,7 +249,7 @@ struct RunningEtcd {
     /// Dropping this closes the port.
     open: Cell<Option<oneshot::Sender<()>>>,
     queue: GroupQueue<NodeMessage>,
-    share: Share,
+    budgets: Budgets,
     requests_memory: Buffers,
 }
 
@@ -265,7 +266,8 @@ impl RunningEtcd {
 impl Running for RunningEtcd {
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
-        let budget = Budget::new(config, self.share);
+        let budget = Budget::new(config, self.budgets.share(DESCRIPTOR.name));
+        self.budgets.demand(DESCRIPTOR.name).set_configured(config.data_memory_bytes);
         self.requests_memory.set_limit(budget.request_memory_bytes);
         self.queue.push(GroupMessage::Asked(ClientRequest::Tune(Box::new(config.tuning(&budget)))));
         let limits = ApiLimits::new(config, &budget);

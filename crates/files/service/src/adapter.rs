@@ -11,7 +11,7 @@ use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, 
 use quorate_namespace::{Ask, Caller};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
-use quorate_runtime::budget::Meter;
+use quorate_runtime::budget::{DemandGauge, Meter};
 use quorate_runtime::groups::{Arrival, GroupLink, Inspect, Movable};
 use quorate_runtime::level::{CONTAINMENT, ClusterLevel};
 use quorate_runtime::members::LinkEvent;
@@ -48,6 +48,7 @@ pub(super) struct MasterAdapter {
     meter: Meter,
     /// A cached reading of the group's clock, which is at most one second old.
     now: Cell<Time>,
+    demand: DemandGauge,
 }
 
 impl MasterAdapter {
@@ -74,6 +75,7 @@ impl MasterAdapter {
             is_on: config.is_on(),
             address,
             meter,
+            demand: node.budgets.demand(crate::DESCRIPTOR.name),
             now: Cell::new(Time::ZERO),
         }
     }
@@ -142,6 +144,12 @@ impl ClientAdapter<Master> for MasterAdapter {
             TurnedAway::Kept(request) => return Some(request),
         }
         None
+    }
+
+    fn observe(&self, replica: &Replica<Master>) {
+        let machine = replica.machine();
+        self.demand
+            .observe(replica, || machine.is_used().then(|| machine.namespace().memory_bytes()));
     }
 
     fn facts(&self, replica: &Replica<Master>, uptime: Duration) -> Option<Request> {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_runtime::budget::{Budgets, Meter, Share, Taken, Unit};
+use quorate_runtime::budget::{Budgets, Meter, Share, Sizing, Taken, Unit};
 use quorate_runtime::net::{ClientMemory, Limit};
 use quorate_webhdfs::Response;
 
 use crate::{Config, DESCRIPTOR};
 
+pub(crate) const SIZING: Sizing = Sizing::COPIED;
 /// A disk runs eight jobs at a time, each with a chunk file and its directory, and has a lock.
 const DESCRIPTORS_PER_DISK: u64 = 17;
 /// The data connections to and from the other members, and the listeners.
@@ -43,10 +44,9 @@ impl Limits {
         (self.connections + self.task_connections + LOCAL_TRANSFERS) as usize
     }
 
-    /// The namespace gets less than half of the share, because a snapshot in progress may copy it.
     pub(crate) fn namespace_bytes(config: &Config, share: Share) -> u64 {
         match config.namespace_bytes_max {
-            0 => share.memory_bytes / 5 * 2,
+            0 => SIZING.data_bytes(share),
             set => set,
         }
     }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     fn limits(memory_bytes: u64, descriptors: usize) -> Limits {
-        Limits::new(&Config::default(), Share { memory_bytes, descriptors, disk_bytes: None }, 2)
+        Limits::new(&Config::default(), Share::new(memory_bytes, descriptors), 2)
     }
 
     #[test]

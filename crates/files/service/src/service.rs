@@ -12,7 +12,7 @@ use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_files::Master;
 use quorate_runtime::address::reachable;
-use quorate_runtime::budget::{Meter, Share, Weights};
+use quorate_runtime::budget::{Budgets, Meter, Weights};
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
@@ -52,6 +52,7 @@ const TLS_LABEL: &str = "files_tls";
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 14, more_memory: 12, descriptors: 16, disk: 45 },
+    sizing: Some(crate::budget::SIZING),
     runs_on_workers: true,
     recovery_entry: |group, node, _| (group == GROUP).then(|| quorate_files::recovery_entry(node)),
     set_up,
@@ -162,7 +163,7 @@ fn start(
     let disks = Disks::new(config, node.data_dir, node.level.clone())?;
     let scrub_file = ScrubFile::open(node.data_dir.path(), node.level.clone(), shared.clone());
     let budget = Budget::new(config, node.budgets, disks.count());
-    let (namespace, share) = (budget.namespace.clone(), node.budgets.share(DESCRIPTOR.name));
+    let (namespace, budgets) = (budget.namespace.clone(), node.budgets.clone());
     let address = config.listen.zip(node.config.own_address());
     let address = address
         .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
@@ -216,7 +217,7 @@ fn start(
         }),
     );
     let inbox = node.inbox.clone();
-    let running = RunningFiles { shared, inbox, files, scrub_file, namespace, share };
+    let running = RunningFiles { shared, inbox, files, scrub_file, namespace, budgets };
     running.reconfigure(config);
     Ok(Box::new(running))
 }
@@ -227,13 +228,16 @@ struct RunningFiles {
     files: Option<FileSystem>,
     scrub_file: Arc<ScrubFile>,
     namespace: Meter,
-    share: Share,
+    budgets: Budgets,
 }
 
 impl Running for RunningFiles {
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
-        self.namespace.set_limit(Limits::namespace_bytes(config, self.share));
+        self.namespace
+            .set_limit(Limits::namespace_bytes(config, self.budgets.share(DESCRIPTOR.name)));
+        let configured = Some(config.namespace_bytes_max).filter(|bytes| *bytes > 0);
+        self.budgets.demand(DESCRIPTOR.name).set_configured(configured);
         self.shared.activity().scrub_period = config.tuning().scrub_period;
         self.shared.config.send_replace(config.clone());
     }

@@ -5,6 +5,7 @@ use quorate_contracts::RequestId;
 use quorate_guests::{Guests, Notice, Registrar, Rejection, Request};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
+use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::query::PendingQuery;
@@ -32,6 +33,7 @@ pub(super) struct GuestsAdapter {
     guests: Option<Guests>,
     /// During an outage, no list is passed on. The node would delete the guests that it lacks.
     is_down: bool,
+    demand: DemandGauge,
 }
 
 impl GuestsAdapter {
@@ -39,8 +41,9 @@ impl GuestsAdapter {
         queue: GroupQueue<Request>,
         link: GroupLink,
         control: mpsc::UnboundedSender<News>,
+        demand: DemandGauge,
     ) -> Self {
-        Self { queue, link, control, guests: None, is_down: false }
+        Self { queue, link, control, guests: None, is_down: false, demand }
     }
 
     fn send_guests(&mut self) {
@@ -57,6 +60,10 @@ impl GuestsAdapter {
 }
 
 impl ClientAdapter<Registrar> for GuestsAdapter {
+    fn observe(&self, replica: &Replica<Registrar>) {
+        self.demand.observe(replica, || self.is_used(replica).then_some(0));
+    }
+
     fn requests(&mut self, requests: &mut Vec<Request>) {
         requests.extend(self.queue.take());
         requests.extend(self.link.take().into_iter().filter_map(|event| match event {

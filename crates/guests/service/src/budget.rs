@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use quorate_runtime::budget::{Budgets, Meter, Taken, Unit};
+use quorate_runtime::budget::{Budgets, Meter, Share, Taken, Unit};
 
 use crate::Config;
 
@@ -36,8 +36,7 @@ pub(super) struct Budget {
 impl Budget {
     pub(super) fn new(budgets: &Budgets, service: &str, config: &Config) -> Self {
         let share = budgets.share(service);
-        let modules = (share.memory_bytes / 4).min(256 * MIB);
-        let memory = config.process_memory_bytes.unwrap_or(share.memory_bytes - modules);
+        let (memory, modules) = memory_limits(share, config);
         let descriptors = share.descriptors as u64;
         let handshakes = HANDSHAKES_MAX.min(descriptors / 4).max(1);
         let of_processes = descriptors.saturating_sub(handshakes);
@@ -45,15 +44,18 @@ impl Budget {
         Self {
             memory: meter("process_memory", Unit::Bytes, memory),
             by_process: RefCell::default(),
-            modules: meter(
-                "module_memory",
-                Unit::Bytes,
-                config.module_memory_bytes.unwrap_or(modules),
-            ),
+            modules: meter("module_memory", Unit::Bytes, modules),
             descriptors: meter("process_descriptors", Unit::Descriptors, of_processes),
             handshakes: meter("handshakes", Unit::Descriptors, handshakes),
             disk: share.disk_bytes.map(|limit| meter("disk", Unit::Bytes, limit)),
         }
+    }
+
+    /// Takes up a new grant of memory.
+    pub(super) fn set_share(&self, share: Share, config: &Config) {
+        let (memory, modules) = memory_limits(share, config);
+        self.memory.set_limit(memory);
+        self.modules.set_limit(modules);
     }
 
     /// Checks that one more process fits, and takes the descriptors for it.
@@ -90,6 +92,14 @@ impl Budget {
         change(&mut all);
         self.memory.set(all.values().sum());
     }
+}
+
+/// The memory of processes and of modules.
+fn memory_limits(share: Share, config: &Config) -> (u64, u64) {
+    let memory = share.memory_bytes.min(share.granted_bytes);
+    let modules = (memory / 4).min(256 * MIB);
+    let processes = config.process_memory_bytes.unwrap_or(memory - modules);
+    (processes, config.module_memory_bytes.unwrap_or(modules))
 }
 
 /// A process whose memory counts until this is dropped.

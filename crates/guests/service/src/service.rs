@@ -1,5 +1,6 @@
 //! Plugs the guest service into the node.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
@@ -9,7 +10,7 @@ use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
 use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
-use quorate_runtime::budget::Weights;
+use quorate_runtime::budget::{Budgets, Weights};
 use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_runtime::config::MemberAddress;
 use quorate_runtime::error::ServeError;
@@ -132,12 +133,14 @@ fn start(
     }
     let accept = |port| links::accept_edges(local_guests.clone(), port);
     let edges = listener.map(|port| spawn_essential("guests port", accept(port)));
+    let (budgets, inbox) = (node.budgets.clone(), node.inbox.clone());
+    let running = RunningGuests { edges, inbox, budgets, local_guests: local_guests.clone() };
     node.open_lane(LANE, move |member, channel| {
         if let Ok(channel) = channel.attach() {
             spawn_local(links::read_greeting(local_guests.clone(), Peer::Member(member), channel));
         }
     });
-    Ok(Box::new(RunningGuests { edges, inbox: node.inbox.clone() }))
+    Ok(Box::new(running))
 }
 
 /// Starts the registry's group. A node votes in this group even if it does not host guests, so that
@@ -153,7 +156,7 @@ fn host(
     spawn_essential("guests calls", calls::serve(local_guests.clone(), news));
     node.groups.report_locally(move |status| status.services.set(local_guests.status()));
     let parts = (Registry::default(), Registrar::new(node.node()));
-    let adapter = GuestsAdapter::new(queue, link, control);
+    let adapter = GuestsAdapter::new(queue, link, control, node.budgets.demand(DESCRIPTOR.name));
     Ok(node.groups.host_service((GROUP, None), parts, adapter, shorten_election_timeout)?)
 }
 
@@ -178,9 +181,16 @@ async fn follow_placement(mut changes: PlacementWatch, queue: GroupQueue<Request
 struct RunningGuests {
     edges: Option<JoinHandle<()>>,
     inbox: Inbox,
+    budgets: Budgets,
+    local_guests: Rc<LocalGuests>,
 }
 
 impl Running for RunningGuests {
+    fn reconfigure(&self, _: &dyn Any) {
+        let LocalGuests { budget, config, .. } = &*self.local_guests;
+        budget.set_share(self.budgets.share(DESCRIPTOR.name), config);
+    }
+
     fn close(&self) {
         self.edges.iter().for_each(JoinHandle::abort);
     }

@@ -8,7 +8,7 @@ use quorate_contracts::GroupId;
 use quorate_jobs::{Answer, Call, Event, Rejection, Reply, Request, Server};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
-use quorate_runtime::budget::Meter;
+use quorate_runtime::budget::{DemandGauge, Meter};
 use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
 use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
@@ -57,6 +57,7 @@ pub(super) struct JobsAdapter {
     callers: BTreeMap<u64, Caller>,
     calls: u64,
     state_memory: Meter,
+    demand: DemandGauge,
     room: Room,
     users: UserWatch,
     /// Whether the group has been parked during the current outage.
@@ -85,6 +86,7 @@ impl JobsAdapter {
             callers: BTreeMap::new(),
             calls: 0,
             state_memory: meters.state,
+            demand: meters.demand,
             room,
             users,
             was_parked: false,
@@ -95,6 +97,10 @@ impl JobsAdapter {
 }
 
 impl ClientAdapter<Server> for JobsAdapter {
+    fn observe(&self, replica: &Replica<Server>) {
+        self.demand.observe(replica, || self.is_used(replica).then_some(0));
+    }
+
     fn requests(&mut self, requests: &mut Vec<Request>) {
         requests.extend(self.queue.take());
         for event in self.link.take() {

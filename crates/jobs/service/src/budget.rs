@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_jobs::limits::SPEC_BYTES_MAX;
-use quorate_runtime::budget::{Budgets, Meter, Share, Unit};
+use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Share, Unit};
 use quorate_runtime::sync::{Mutex, lock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -85,6 +85,12 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
+    /// The allowance while other services have borrowed from the share.
+    pub(crate) fn lowered_to(&self, granted_bytes: u64) -> Self {
+        let memory_bytes = self.share.memory_bytes.min(granted_bytes);
+        Self { share: Share { memory_bytes, ..self.share }, ..*self }
+    }
+
     /// Tasks borrow only if no limit on their memory is configured.
     pub(crate) fn limits(&self, config: &Config) -> Limits {
         let limits = Limits::new(config, self.share);
@@ -101,12 +107,14 @@ pub(crate) struct Meters {
     pub(crate) tasks: Meter,
     pub(crate) open_files: Meter,
     pub(crate) disk: Option<Meter>,
+    pub(crate) demand: DemandGauge,
 }
 
 impl Meters {
     pub(crate) fn new(budgets: &Budgets, service: &str, limits: &Limits) -> Self {
         let meter = |name, limit| budgets.meter(service, name, Unit::Bytes, limit);
         Self {
+            demand: budgets.demand(service),
             state: meter("state_memory", limits.state_memory_bytes),
             requests: meter("request_memory", limits.request_memory_bytes),
             tasks: meter("worker_memory", limits.worker_memory_bytes),
@@ -195,7 +203,7 @@ mod tests {
 
     fn limits(memory_bytes: u64, descriptors: usize) -> Limits {
         let config = Config { slots: Some(8), ..Config::default() };
-        Limits::new(&config, Share { memory_bytes, descriptors, disk_bytes: None })
+        Limits::new(&config, Share::new(memory_bytes, descriptors))
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_admin::{Page, Web};
 use quorate_contracts::NodeId;
 use quorate_jobs::{Answer, Call, Event, Jobs, RemoteWorker, Request, Server};
-use quorate_runtime::budget::Weights;
+use quorate_runtime::budget::{Budgets, Weights};
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
@@ -128,7 +128,12 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
     };
     let for_lane = worker.clone();
     node.open_lane(LANE, move |_, channel| for_lane.send(Command::Serve(Box::new(channel))));
-    Ok(Box::new(RunningJobs { inbox: node.inbox.clone(), worker, allowance }))
+    Ok(Box::new(RunningJobs {
+        inbox: node.inbox.clone(),
+        worker,
+        allowance,
+        budgets: node.budgets.clone(),
+    }))
 }
 
 /// Starts a member's replica of the coordinator.
@@ -171,6 +176,7 @@ struct RunningJobs {
     inbox: Inbox,
     worker: Arc<WorkerThread>,
     allowance: Allowance,
+    budgets: Budgets,
 }
 
 impl RunningJobs {
@@ -190,7 +196,9 @@ impl Running for RunningJobs {
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
         self.worker.reconfigure(
-            self.allowance.limits(config),
+            self.allowance
+                .lowered_to(self.budgets.share(DESCRIPTOR.name).granted_bytes)
+                .limits(config),
             Duration::from_millis(config.worker_timeout_ms),
         );
     }

@@ -98,6 +98,7 @@ impl ServeConfig {
         let claims = CATALOG.services().zip(self.services.all()).map(|(service, config)| Claim {
             service: service.name,
             weights: service.weights,
+            sizing: service.sizing,
             is_on: config.is_enabled() && (service.runs_on_workers || !self.is_worker()),
         });
         Plan::new(&self.budget, found, &claims.collect::<Vec<_>>())

@@ -32,7 +32,7 @@ pub use quorate_redis_service::{
     run_replica as run_redis_replica,
 };
 pub use quorate_runtime::address::host_of;
-pub use quorate_runtime::budget::{MeterStatus, Plan, Unit as MeterUnit};
+pub use quorate_runtime::budget::{Capacity, MeterStatus, Plan, Unit as MeterUnit};
 pub use quorate_runtime::chains::Directory as ChainDirectory;
 pub use quorate_runtime::config::{
     AdminAccess, BudgetConfig, ConfigError, DashboardEdits, MemberAddress, ShareConfig,

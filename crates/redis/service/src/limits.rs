@@ -1,15 +1,15 @@
 //! Divides the service's share of the node among data, scripts and buffers.
 
 use quorate_redis::Limits;
-use quorate_runtime::budget::Share;
+use quorate_runtime::budget::{Share, Sizing};
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 
 use crate::Config;
 
-/// The data's part of the share. The rest is for a snapshot in progress, writes that overshoot
-/// `maxmemory`, a script and buffers.
-const DATA_PERCENT: u64 = 40;
+/// The rest of the share is for a snapshot in progress, writes that overshoot `maxmemory`, a script
+/// and buffers.
+pub(super) const SIZING: Sizing = Sizing::COPIED;
 /// The descriptors for the log, for members, and for clients that are being refused.
 const RESERVED_DESCRIPTORS: u64 = 96;
 
@@ -34,11 +34,13 @@ impl ProcessLimits {
 
     fn within(config: &Config, share: Share, open_files_max: u64) -> Self {
         let (memory, defaults) = (share.memory_bytes, Limits::default());
-        let data_bytes = config.maxmemory.unwrap_or(memory / 100 * DATA_PERCENT);
+        let data_bytes = config.maxmemory.unwrap_or(SIZING.data_bytes(share));
         let reply_bytes =
             config.max_reply_bytes.unwrap_or((memory / 10).min(defaults.reply_bytes as u64));
         // A limit that the operator has raised must not end the process when it is reached.
-        let needed = (data_bytes / DATA_PERCENT).saturating_mul(100);
+        let needed = config
+            .maxmemory
+            .map_or(share.granted_bytes, |set| (set / SIZING.percent).saturating_mul(100));
         let room = open_files_max.saturating_sub(RESERVED_DESCRIPTORS).max(1);
         Self {
             memory_bytes: memory.max(needed).max(reply_bytes.saturating_mul(5)),
@@ -76,7 +78,7 @@ impl ProcessLimits {
 mod tests {
     use super::*;
 
-    const SMALL: Share = Share { memory_bytes: 170_000_000, descriptors: 200, disk_bytes: None };
+    const SMALL: Share = Share::new(170_000_000, 200);
 
     #[test]
     fn the_default_limits_fit_the_share() {
@@ -85,6 +87,17 @@ mod tests {
         assert!(most < SMALL.memory_bytes && it.reply_bytes < it.output_bytes, "{it:?}");
         assert_eq!((it.memory_bytes, it.clients), (SMALL.memory_bytes, 200));
         assert_eq!(ProcessLimits::within(&Config::default(), SMALL, 256).descriptors(), 256);
+    }
+
+    #[test]
+    fn a_loan_raises_the_data_and_the_process_but_no_buffer() {
+        let share = Share { granted_bytes: 370_000_000, ..SMALL };
+        let [own, lent] =
+            [SMALL, share].map(|it| ProcessLimits::within(&Config::default(), it, 999));
+        assert_eq!(
+            lent,
+            ProcessLimits { memory_bytes: 370_000_000, data_bytes: 168_000_000, ..own }
+        );
     }
 
     #[test]

@@ -5,28 +5,33 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind};
+use quorate_roster::Replicas;
 use quorate_runtime::address::reachable;
+use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::budget::{Budgets, Weights};
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
+use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::Port;
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{Holding, LocalFuture, NodeService, OpenContext, Running, Start};
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
+use quorate_runtime::tasks::spawn_essential;
 use quorate_runtime::tls::ClientTls;
 use quorate_runtime::users::GrantKind;
 use tokio::sync::watch;
 
 use super::gateway::{GatewayHandle, GatewaySetup};
-use super::limits::ProcessLimits;
+use super::limits::{ProcessLimits, SIZING};
 use super::replica::{PORTS, Settings};
 use super::status::{Observer, meters};
 use crate::{Config, Status};
@@ -39,6 +44,7 @@ const BACKUP_LANE: Lane = Lane(9);
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 34, more_memory: 26, descriptors: 24, disk: 20 },
+    sizing: Some(SIZING),
     runs_on_workers: true,
     set_up,
     ..Descriptor::new::<Status>("redis", Backup::Chain(CHAIN.group, restore))
@@ -127,6 +133,10 @@ impl NodeService for Config {
                 tls: config.tls.zip(tls),
             };
             let chain = Chain::start(node, setup, observer)?;
+            if !node.is_worker() {
+                let (placement, demand) = (node.placement.clone(), node.budgets.demand(CHAIN.name));
+                spawn_essential("Redis' floor", report_while_unused(placement, demand));
+            }
             let (gateway, budgets) =
                 (GatewayHandle::start(node, &chain, gateway), node.budgets.clone());
             Ok(Box::new(RunningRedis { chain, gateway, settings, budgets, limits }))
@@ -173,6 +183,21 @@ impl NodeService for Config {
 
     fn tls(&self) -> Option<(&'static str, &ClientTls)> {
         Some(("redis_tls", self.tls.as_ref()?))
+    }
+}
+
+/// Until its first client connects, the chain has no head that could give up its memory.
+async fn report_while_unused(placement: PlacementWatch, demand: DemandGauge) {
+    loop {
+        let table = placement.borrow().table.clone();
+        if let Some(Replicas::Chain { nodes, .. }) =
+            table.groups.get(&CHAIN.group).map(|it| &it.replicas)
+            && !nodes.is_empty()
+        {
+            return demand.set(demand.get().data_bytes, false);
+        }
+        demand.set(None, !table.nodes.is_empty());
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
@@ -224,6 +249,7 @@ impl Running for RunningRedis {
         let Some(config) = table.downcast_ref::<Config>() else { return };
         let limits = ProcessLimits::new(config, self.budgets.share(CHAIN.name));
         meters(&self.budgets, &limits);
+        self.budgets.demand(CHAIN.name).set_configured(config.maxmemory);
         self.chain.set_limits(config.chain_limits(&Settings { limits, ..self.settings.clone() }));
         self.limits.send_replace(limits);
     }

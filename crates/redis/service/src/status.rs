@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use quorate_chain::Replica;
 use quorate_contracts::Time;
 use quorate_redis::Server;
-use quorate_runtime::budget::{Budgets, Meter, Unit};
+use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Unit};
 use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus, RowStatus};
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus, ServiceStatus};
 use quorate_runtime::users::Refusals;
@@ -85,6 +85,10 @@ pub struct Status {
 /// Statistics that appear only in the metrics.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Details {
+    /// Whether the replica is a head that serves.
+    leads: bool,
+    /// The `maxmemory` of `CONFIG SET`.
+    lowered_bytes: Option<u64>,
     blocked_clients: u64,
     slow_log_len: u64,
     connections_received: u64,
@@ -140,6 +144,8 @@ impl Report {
         };
         let calls = replica.service().calls().map(|(name, count, us)| (name.into(), count, us));
         let details = Details {
+            lowered_bytes: keyspace.lowered_memory_limit(),
+            leads: chain.head && status.state == State::Serving,
             blocked_clients: counters.blocked_clients as u64,
             slow_log_len: counters.slow_log_len as u64,
             connections_received: counters.connections_received,
@@ -188,6 +194,7 @@ pub(super) struct Observer {
     min_replicas: Cell<usize>,
     last: RefCell<Option<Status>>,
     data: Meter,
+    demand: DemandGauge,
     clients: Meter,
     input: Meter,
     output: Meter,
@@ -211,6 +218,7 @@ impl Observer {
             min_replicas: Cell::default(),
             last: RefCell::default(),
             data,
+            demand: budgets.demand(CHAIN.name),
             clients,
             input,
             output,
@@ -222,6 +230,8 @@ impl Observer {
     fn feed_meters(&self, status: &Status) {
         let ([clients, output], details) = (self.earlier_refusals.get(), &status.details);
         self.data.set(status.memory_bytes);
+        self.demand.set_lowered(details.lowered_bytes);
+        self.demand.set(Some(status.memory_bytes).filter(|bytes| *bytes > 0), details.leads);
         self.clients.set(status.connections as u64);
         self.clients.set_refusals(clients + details.connections_rejected);
         self.input.set(details.buffered_bytes);

@@ -26,6 +26,7 @@
 //! | `addresses` | a node's change of address or names |
 //! | `rotation` | when the former certificate authority can be retired |
 //! | `levels` | when the cluster takes up a new build's formats |
+//! | `lending` | how much of the pool of memory each service gets |
 //! | `skips` | whether a Raft group may skip an entry that no replica can apply |
 //! | `hosts` | the administrator that each voter keeps for its host |
 //! | `stored` | nothing: it reads and writes records |
@@ -36,6 +37,7 @@ pub mod draining;
 pub mod guard;
 pub mod hosts;
 pub mod joining;
+pub mod lending;
 pub mod levels;
 pub mod operation;
 mod replacer;

@@ -360,6 +360,7 @@ where
             Event::Persisted(mark) => return self.persisted(now, mark, environment),
             Event::Second { unix_ms, uptime } => {
                 self.input(now, Input::WallClock { unix_ms }, environment);
+                self.front.observe(self.replica.process());
                 if self.outage.is_some() {
                     return;
                 }
@@ -413,6 +414,7 @@ where
 
     fn flush(&mut self) {
         self.front.flush();
+        self.front.observe(self.replica.process());
         self.probe.flushed();
     }
 

@@ -73,6 +73,9 @@ pub trait ClientAdapter<S: Service> {
         None
     }
 
+    /// Lets the adapter read the replica's counters, after each round and once a second. It must not panic.
+    fn observe(&self, _replica: &Replica<S>) {}
+
     /// Called when a new roster has taken effect in the groups.
     fn members(&mut self, _roster: &Roster) {}
 

@@ -36,6 +36,8 @@ impl Section {
     pub const BACKUPS: Self = Self(5);
     /// The cluster's level, and the operation that is under way.
     pub const CONTROLLER: Self = Self(6);
+    /// The memory that each service has claimed.
+    pub const MEMORY: Self = Self(7);
     /// The authority's private keys.
     pub const KEYS: Self = Self(128);
     /// The tokens with which nodes join.

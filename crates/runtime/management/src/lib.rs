@@ -12,7 +12,7 @@
 //! | `enrolment` | invitations, joining, and the renewal of certificates |
 //! | `offline`, `parts` | create and repair the data directory of a stopped node; notice a log or a mount that is gone |
 //! | `roles`, `addresses` | carries out what the controller decides; a node's address and names |
-//! | `settings` | the settings that are set once for the whole cluster |
+//! | `settings`, `lending` | the settings that are set once for the whole cluster; the pool of memory |
 //! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; stores and changes users and settings |
 //! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; learns its level; stores the entries that its groups skip |
 //! | `calls`, `authority` | calls between members; the cluster's certificate authority |
@@ -21,6 +21,7 @@ pub mod addresses;
 pub mod authority;
 pub mod calls;
 pub mod enrolment;
+mod lending;
 pub mod level;
 pub mod offline;
 mod parts;

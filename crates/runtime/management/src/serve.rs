@@ -45,6 +45,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
 use crate::enrolment::Enrolment;
+use crate::lending::Lending;
 use crate::parts;
 use crate::records::{self, Keeper};
 use crate::roles::{self, RestartCheck, Restarter, Roles};
@@ -164,9 +165,15 @@ async fn run(
         );
     }
     let (records, placement) = (opened.records.0.clone(), opened.known.watch());
+    let grants = opened.budgets.watch_grants();
     let (mut host, services, switch) = start(setup, data_dir, opened, &waker)?;
     host.ports = client_ports(setup);
-    setup.cluster_settings.follow(&records, placement, services.clone(), host.settings.clone());
+    setup.cluster_settings.follow(
+        &records,
+        (placement, grants),
+        services.clone(),
+        host.settings.clone(),
+    );
     notify_service_manager("READY=1");
     let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
     let stop = async {
@@ -231,6 +238,7 @@ struct Opened<'a> {
     services: Vec<(&'static str, Start)>,
     certificates: Certificates,
     budgets: Budgets,
+    lending: Lending,
     restarter: Rc<Restarter>,
     known: KnownMembers,
     records: (ClusterRecords, Requests),
@@ -258,6 +266,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     let (file, changes) = (data_dir.records(), known.watch_records());
     keep_running("stored records", move || records::keep_stored(file.clone(), changes.clone()));
     let records = ClusterRecords::new(known.watch_records());
+    let lending = Lending::start(&budgets, &records.0, known.watch(), own.worker);
     let users = UserWatch::new(config, records.0.clone());
     let mut node = OpenContext {
         config,
@@ -288,6 +297,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
         services,
         certificates,
         budgets,
+        lending,
         known,
         records,
         users,
@@ -329,6 +339,7 @@ fn start(
     let recording = parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone());
     spawn_essential("data directory record", recording);
     report_failures(level.clone(), inbox.clone());
+    spawn_essential("claims of memory", opened.lending.claim(level.clone()));
     let membership = MembershipHandle::new(inbox.clone(), catalog)
         .with_own_address(opened.own, client.clone().into_ask_address());
     let connector = Connector::new(data_dir, opened.auth.clone());

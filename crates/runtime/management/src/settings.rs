@@ -14,6 +14,7 @@ use quorate_contracts::NodeId;
 use quorate_controller::joining::Shape;
 use quorate_controller::stored::SETTINGS as RECORD;
 use quorate_roster::Placement;
+use quorate_runtime::budget::Granted;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::members::PlacementWatch;
@@ -109,19 +110,20 @@ pub(crate) async fn adopt_first(
 }
 
 impl Settings {
-    /// Gives the services their tables, at once and after each change, and keeps `status` true.
+    /// Gives the services their tables, at once and after each change of the settings or the
+    /// grants of memory, and keeps `status` true.
     pub(crate) fn follow(
         &self,
         records: &ClusterRecords,
-        mut placement: PlacementWatch,
+        (mut placement, mut grants): (PlacementWatch, watch::Receiver<BTreeMap<String, Granted>>),
         services: Services,
         status: watch::Sender<SettingsStatus>,
     ) {
         let (update, mut records, mut known) = (self.update.clone(), records.watch(), None);
-        let mut take_up = move |records: &Records, placement: &Placement| {
+        let mut take_up = move |records: &Records, placement: &Placement, has_new_grants: bool| {
             let voters = placement.roster.members.values().filter(|member| member.votes);
             let facts = Facts::new(records, voters.count() == 1);
-            if known.as_ref() == Some(&facts) {
+            if known.as_ref() == Some(&facts) && !has_new_grants {
                 return;
             }
             let update = update(known.insert(facts));
@@ -130,15 +132,17 @@ impl Settings {
             }
             status.send_replace(update.status);
         };
-        take_up(&records.borrow().clone(), &placement.borrow().clone());
+        grants.mark_unchanged();
+        take_up(&records.borrow().clone(), &placement.borrow().clone(), false);
         spawn_essential("cluster settings", async move {
             loop {
-                tokio::select! {
-                    Ok(()) = records.changed() => {}
-                    Ok(()) = placement.changed() => {}
+                let has_new_grants = tokio::select! {
+                    Ok(()) = records.changed() => false,
+                    Ok(()) = placement.changed() => false,
+                    Ok(()) = grants.changed() => true,
                     else => return,
-                }
-                take_up(&records.borrow().clone(), &placement.borrow().clone());
+                };
+                take_up(&records.borrow().clone(), &placement.borrow().clone(), has_new_grants);
             }
         });
     }

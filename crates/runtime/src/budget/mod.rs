@@ -5,29 +5,36 @@
 //! | --- | --- |
 //! | `resources` | reads the limits of the host, the cgroup and the process |
 //! | `plan` | divides them into a reserve and the services' shares |
+//! | `demand` | what a service holds, and how much of the pool that takes |
 //! | `meter` | counts what is used of a limit |
 //! | `buffers` | fits the log's buffers into the reserve |
 //! | `trimming` | decides when to return freed memory |
 
 mod buffers;
+mod demand;
 mod meter;
 mod plan;
 mod resources;
 mod trimming;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
 
 use crate::os::{open_files, release_free_memory, resident_bytes};
 use crate::sync::{Mutex, lock};
 use crate::tasks::spawn_blocking;
 
 pub use buffers::Buffers;
+pub use demand::{Demand, DemandGauge, Sizing};
 use meter::Pool;
 pub use meter::{Meter, MeterStatus, Taken, Unit};
 pub use plan::{Claim, Plan, Share, Weights};
 pub use resources::{MemorySource, Resources};
-pub(crate) use trimming::Trimming;
+use trimming::Trimming;
 
 /// The name under which the node's own meters appear, in place of a service's.
 pub const NODE: &str = "node";
@@ -46,6 +53,27 @@ pub enum OwnPort {
     Members,
 }
 
+/// A service's part of the pool of memory, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Granted {
+    /// What it has.
+    pub bytes: u64,
+    /// What it could have if no other service grew.
+    pub most: u64,
+}
+
+/// How much data a service can hold, as reported in `/status`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Capacity {
+    /// The service.
+    pub service: String,
+    /// The size of its data on this node.
+    pub used_bytes: u64,
+    /// How much more fits if no other service grows.
+    pub free_bytes: u64,
+}
+
 /// The services' shares, and all meters. Clones share the meters.
 #[derive(Clone)]
 pub struct Budgets(Arc<Registry>);
@@ -54,13 +82,17 @@ struct Registry {
     plan: Plan,
     pool: Arc<Pool>,
     meters: Mutex<Vec<Meter>>,
+    grants: watch::Sender<BTreeMap<String, Granted>>,
+    demands: Mutex<BTreeMap<String, DemandGauge>>,
+    demand_changed: Arc<Notify>,
 }
 
 impl Budgets {
     /// Starts without any meter.
     pub fn new(plan: Plan) -> Self {
         let pool = Arc::new(Pool::new(plan.common_descriptors));
-        Self(Arc::new(Registry { plan, pool, meters: Mutex::default() }))
+        let (meters, grants, demands, demand_changed) = Default::default();
+        Self(Arc::new(Registry { plan, pool, meters, grants, demands, demand_changed }))
     }
 
     /// How the node's resources are divided.
@@ -71,7 +103,48 @@ impl Budgets {
     /// What a service may use, including its child processes. A service that is off on this node
     /// still gets a share, because it may hold a replica of its data.
     pub fn share(&self, service: &str) -> Share {
-        self.0.plan.share(service)
+        Share { granted_bytes: self.granted(service).bytes, ..self.0.plan.share(service) }
+    }
+
+    fn granted(&self, service: &str) -> Granted {
+        let bytes = self.0.plan.share(service).memory_bytes;
+        self.0.grants.borrow().get(service).copied().unwrap_or(Granted { bytes, most: bytes })
+    }
+
+    /// Changes the services' grants. They must then be reconfigured.
+    pub fn set_grants(&self, new: BTreeMap<String, Granted>) {
+        self.0.grants.send_if_modified(|grants| {
+            let old = std::mem::replace(grants, new);
+            old.values().map(|it| it.bytes).ne(grants.values().map(|it| it.bytes))
+        });
+    }
+
+    /// Reports changes of the grants.
+    pub fn watch_grants(&self) -> watch::Receiver<BTreeMap<String, Granted>> {
+        self.0.grants.subscribe()
+    }
+
+    /// Where a service reports its need for memory.
+    pub fn demand(&self, service: &str) -> DemandGauge {
+        let new = || DemandGauge::new(self.0.demand_changed.clone());
+        lock(&self.0.demands).entry(service.to_owned()).or_insert_with(new).clone()
+    }
+
+    /// Waits until any demand has changed noticeably. Only one task may wait.
+    pub async fn demand_changed(&self) {
+        self.0.demand_changed.notified().await;
+    }
+
+    /// The capacity of each service that stores data.
+    pub fn capacities(&self) -> Vec<Capacity> {
+        let capacity = |(service, _): (&str, Share)| {
+            let most = self.0.plan.data_bytes(service, self.granted(service).most)?;
+            let Demand { data_bytes, configured_bytes, .. } = self.demand(service).get();
+            let used_bytes = data_bytes.unwrap_or(0);
+            let free_bytes = configured_bytes.unwrap_or(most).saturating_sub(used_bytes);
+            Some(Capacity { service: service.to_owned(), used_bytes, free_bytes })
+        };
+        self.0.plan.shares().filter_map(capacity).collect()
     }
 
     /// Returns a meter that appears in the status, the metrics and the dashboard. Asking for the
@@ -136,7 +209,8 @@ mod tests {
     use crate::config::BudgetConfig;
 
     fn budgets(descriptors: usize) -> Budgets {
-        let claim = |service| Claim { service, weights: Weights::DEFAULT, is_on: true };
+        let claim =
+            |service| Claim { service, weights: Weights::DEFAULT, sizing: None, is_on: true };
         let resources = Resources { descriptors, ..plan::tests::small_host() };
         Budgets::new(Plan::new(&BudgetConfig::default(), resources, &[claim("a"), claim("b")]))
     }

@@ -1,6 +1,7 @@
 //! Divides what a node has into a reserve and the services' shares.
 
-use super::{MemorySource, Resources};
+use super::demand::part;
+use super::{MemorySource, Resources, Sizing};
 use crate::config::{BudgetConfig, ShareConfig};
 
 /// The memory that is divided by `Weights::memory`. The rest is divided by `Weights::more_memory`.
@@ -8,6 +9,8 @@ const FIRST_MEMORY_BYTES: u64 = 1 << 30;
 const RESERVE_MEMORY_PERCENT: u64 = 15;
 /// What an idle node needs.
 const RESERVE_MEMORY_BYTES_MIN: u64 = 32 << 20;
+/// A service's floor is a quarter of its share, but enough to start a task or a guest.
+const FLOOR_BYTES_MIN: u64 = 32_000_000;
 /// The descriptors that are divided by weight. Any service may use those beyond.
 const DIVIDED_DESCRIPTORS: u64 = 4_096;
 /// What an idle node of a cluster of five needs, with a few administrators.
@@ -39,6 +42,8 @@ pub struct Claim {
     pub service: &'static str,
     /// Its weights.
     pub weights: Weights,
+    /// How its limit on data follows from its memory, if it borrows for data.
+    pub sizing: Option<Sizing>,
     /// Whether it is enabled on this node. If not, it takes nothing from the others.
     pub is_on: bool,
 }
@@ -48,6 +53,8 @@ pub struct Claim {
 pub struct Share {
     /// The memory for everything that it holds, including snapshots in progress and buffers.
     pub memory_bytes: u64,
+    /// That memory, with what the service has borrowed or lent. Only its data follows this.
+    pub granted_bytes: u64,
     /// Connections and open files. Count them with meters of `Unit::Descriptors`, because a large
     /// share includes descriptors that other services may take first.
     pub descriptors: usize,
@@ -56,6 +63,11 @@ pub struct Share {
 }
 
 impl Share {
+    /// A share without loans, and without a limit on the disk.
+    pub const fn new(memory_bytes: u64, descriptors: usize) -> Self {
+        Self { memory_bytes, granted_bytes: memory_bytes, descriptors, disk_bytes: None }
+    }
+
     /// The size to which a small share limits the kernel's send buffer for each client. A cgroup
     /// counts those buffers, and clients that do not read fill them.
     pub fn send_buffer_bytes(&self) -> Option<usize> {
@@ -75,6 +87,7 @@ pub struct Plan {
     /// The descriptors that any service without a configured number may use.
     pub(super) common_descriptors: usize,
     shares: Vec<Allotted>,
+    config: BudgetConfig,
 }
 
 #[derive(Clone, Debug)]
@@ -105,6 +118,7 @@ impl Plan {
             let set = config.share(claim.service);
             let share = Share {
                 memory_bytes: memories[at],
+                granted_bytes: memories[at],
                 descriptors: set.descriptors.unwrap_or(own[at] + common) as usize,
                 disk_bytes: disks.as_ref().map(|disks| disks[at]).or(set.disk_bytes),
             };
@@ -112,14 +126,11 @@ impl Plan {
         };
         Self {
             resources,
-            reserve: Share {
-                memory_bytes: reserve_memory,
-                descriptors: reserve_descriptors as usize,
-                disk_bytes: None,
-            },
+            reserve: Share::new(reserve_memory, reserve_descriptors as usize),
             common_descriptors: common as usize,
             shares: claims.iter().enumerate().map(allot).collect(),
             warnings: division.warnings,
+            config: config.clone(),
         }
     }
 
@@ -131,6 +142,39 @@ impl Plan {
     /// A service's share. Any other name gets the reserve.
     pub fn share(&self, service: &str) -> Share {
         self.allotted(service).map_or(self.reserve, |it| it.share)
+    }
+
+    /// The plan of a node with the same configuration, but with other memory and services.
+    pub fn for_node(&self, memory_bytes: u64, is_on: impl Fn(&str) -> bool) -> Self {
+        let config = BudgetConfig { memory_bytes: Some(memory_bytes), ..self.config.clone() };
+        let claim = |it: &Allotted| Claim { is_on: is_on(it.claim.service), ..it.claim };
+        Self::new(&config, self.resources, &Vec::from_iter(self.shares.iter().map(claim)))
+    }
+
+    /// The memory that a service never lends. A configured share is neither lent nor exceeded.
+    pub fn floor(&self, service: &str) -> u64 {
+        let share = self.share(service).memory_bytes;
+        let floor = (share / 4).max(FLOOR_BYTES_MIN).min(share);
+        self.config.share(service).memory_bytes.unwrap_or(floor)
+    }
+
+    /// The memory that a service can have while all others are at their floors.
+    pub fn most(&self, service: &str) -> u64 {
+        let others = self.shares().filter(|(other, _)| *other != service);
+        let lent: u64 = others.map(|(other, it)| it.memory_bytes - self.floor(other)).sum();
+        let borrows =
+            self.sizing(service).is_some() && self.config.share(service).memory_bytes.is_none();
+        self.share(service).memory_bytes + if borrows { lent } else { 0 }
+    }
+
+    /// See [`Claim::sizing`].
+    pub fn sizing(&self, service: &str) -> Option<Sizing> {
+        self.allotted(service)?.claim.sizing
+    }
+
+    /// The limit on a service's data with this grant, if it has one.
+    pub fn data_bytes(&self, service: &str, granted_bytes: u64) -> Option<u64> {
+        Some(self.sizing(service)?.data_bytes(Share { granted_bytes, ..self.share(service) }))
     }
 
     /// The descriptors of the reserve that are left for connections to the node's own ports.
@@ -231,10 +275,6 @@ impl Division<'_> {
     }
 }
 
-fn part(whole: u64, weight: u64, weights: u64) -> u64 {
-    (u128::from(whole) * u128::from(weight) / u128::from(weights.max(1))) as u64
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
@@ -255,7 +295,7 @@ pub(super) mod tests {
         let claim = |service, weight, is_on| {
             let weights =
                 Weights { memory: weight, more_memory: 1, descriptors: weight, disk: weight };
-            Claim { service, weights, is_on }
+            Claim { service, weights, sizing: Some(Sizing::COPIED), is_on }
         };
         let claims = [claim("a", 3, true), claim("b", 1, true), claim("off", 1, false)];
         Plan::new(&toml::from_str(config).unwrap(), found, &claims)
@@ -292,6 +332,15 @@ pub(super) mod tests {
         let plan = plan(config, small_host());
         assert_eq!(memory_mb(&plan)[..2], [100, 240]);
         assert_eq!((plan.share("a").disk_bytes, plan.warnings.len()), (Some(3_000), 0));
+    }
+
+    #[test]
+    fn a_service_can_borrow_down_to_the_floors_but_no_configured_share() {
+        let bounds = |plan: &Plan| ["a", "b"].map(|it| [plan.floor(it) / MB, plan.most(it) / MB]);
+        assert_eq!(bounds(&plan("", small_host())), [[79, 393], [32, 345]]);
+        let fixed = plan("a.memory_bytes = 100_000_000", small_host());
+        assert_eq!(bounds(&fixed), [[100, 100], [81, 325]]);
+        assert_eq!(bounds(&fixed.for_node(1_000 * MB, |it| it != "off"))[1], [187, 750]);
     }
 
     #[test]

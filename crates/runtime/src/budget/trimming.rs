@@ -6,7 +6,7 @@ const DECREASE_BYTES_MIN: u64 = 8 << 20;
 
 /// Follows the bytes that the services hold.
 #[derive(Default)]
-pub(crate) struct Trimming {
+pub(super) struct Trimming {
     /// The most since memory was last returned.
     peak: u64,
     last: u64,
@@ -16,7 +16,7 @@ pub(crate) struct Trimming {
 
 impl Trimming {
     /// Takes a sample, and says whether to return memory now.
-    pub(crate) fn is_due(&mut self, used: u64) -> bool {
+    pub(super) fn is_due(&mut self, used: u64) -> bool {
         let is_falling = used + DECREASE_BYTES_MIN <= std::mem::replace(&mut self.last, used);
         self.peak = self.peak.max(used);
         if !is_falling && self.peak - used >= DECREASE_BYTES_MIN.max(self.peak / 4) {

@@ -388,7 +388,7 @@ impl Host {
         self.shared.storage.iter().for_each(|storage| report_log(storage, &mut status));
         self.peers.report(&mut status);
         self.node.groups().for_each(|group| group.report(&mut status));
-        status.budgets = self.budgets.status();
+        (status.budgets, status.capacities) = (self.budgets.status(), self.budgets.capacities());
         status.writes = self.catalog.writes(&status.services, status.is_worker());
         for writes in &mut status.writes {
             let group = status.groups.iter().find(|group| group.service == writes.service);

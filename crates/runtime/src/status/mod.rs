@@ -18,7 +18,7 @@ use quorate_views::{Role, View};
 use serde::{Deserialize, Serialize};
 
 use crate::address::reachable;
-use crate::budget::MeterStatus;
+use crate::budget::{Capacity, MeterStatus};
 use crate::config::MemberAddress;
 use crate::members::MemberTraffic;
 use crate::supervision::FailureStatus;
@@ -36,7 +36,7 @@ pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
-pub const BUILD_LEVEL: u32 = 7;
+pub const BUILD_LEVEL: u32 = 8;
 
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -146,6 +146,8 @@ pub struct NodeStatus<S = Sections> {
     pub spans: Option<SpanCounts>,
     /// Each limit, and how much of it is used.
     pub budgets: Vec<MeterStatus>,
+    /// How much more data of each service fits into memory.
+    pub capacities: Vec<Capacity>,
     /// Whether each service accepts writes.
     pub writes: Vec<WritesStatus>,
     /// The status of the node's services.

@@ -10,6 +10,7 @@ use quorate_contracts::{DiskSpace, NodeId, RequestId};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersion};
+use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::disk::DiskGauge;
 use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{Arrival, Bell, GroupQueue, Inspect, Movable};
@@ -65,6 +66,7 @@ pub(super) struct Parts {
     pub(super) membership: Remote<MembershipHandle>,
     pub(super) disk: DiskGauge,
     pub(super) meters: Meters,
+    pub(super) demand: DemandGauge,
     /// Whether read-only clients may connect before this node has caught up. The service decides
     /// which to admit.
     pub(super) accepts_early: bool,
@@ -280,6 +282,11 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
 
     fn members(&mut self, roster: &Roster) {
         self.ask(ClientRequest::Ensemble { config: ensemble(roster) });
+    }
+
+    fn observe(&self, replica: &Replica<Server>) {
+        let data_bytes = || self.is_used(replica).then(|| replica.machine().memory_bytes());
+        self.parts.demand.observe(replica, data_bytes);
     }
 
     fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {

@@ -1,10 +1,11 @@
 //! Divides the service's share of the node into limits, and reports their use.
 
-use quorate_runtime::budget::{Budgets, Meter, Share, Unit};
+use quorate_runtime::budget::{Budgets, Meter, Share, Sizing, Unit};
 use quorate_zk::limits::{Limit, LimitUse, Limits};
 
 use crate::{Config, DESCRIPTOR};
 
+pub(crate) const SIZING: Sizing = Sizing::COPIED;
 /// The memory of a session, and of the leader's timer for it.
 const SESSION_BYTES: u64 = 512;
 /// What a connection may use without asking: a read buffer, small replies and a few watches.
@@ -20,13 +21,12 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// The data gets less than half of the share, because a snapshot in progress may copy it.
     pub(crate) fn new(config: &Config, share: Share) -> Self {
         let memory = share.memory_bytes;
         let or = |set: u64, derived: u64| if set == 0 { derived.max(1) } else { set };
         let descriptors = share.descriptors as u64;
         let limits = Limits {
-            data_bytes: or(config.data_bytes_max, memory / 5 * 2),
+            data_bytes: or(config.data_bytes_max, SIZING.data_bytes(share)),
             sessions: or(config.sessions_max, memory / 16 / SESSION_BYTES),
             ephemerals_per_session: config.ephemerals_per_session_max,
             work_ms: config.request_work_ms_max,
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn limits_follow_the_share_unless_they_are_set() {
-        let share = Share { memory_bytes: 70_000_000, descriptors: 240, disk_bytes: None };
+        let share = Share::new(70_000_000, 240);
         let Budget { limits, request_bytes, connections } = Budget::new(&Config::default(), share);
         let memory = limits.data_bytes + limits.watch_bytes + limits.reply_bytes + request_bytes;
         assert!(memory + limits.sessions * SESSION_BYTES <= share.memory_bytes);

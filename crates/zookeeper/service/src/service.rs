@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
-use quorate_runtime::budget::{Share, Unit, Weights};
+use quorate_runtime::budget::{Budgets, Unit, Weights};
 use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
@@ -49,6 +49,7 @@ use crate::{Config, Status};
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
     weights: Weights { memory: 14, more_memory: 17, descriptors: 30, disk: 5 },
+    sizing: Some(crate::budget::SIZING),
     aliases: &config::ALIASES,
     secret_keys: &["sasl_passwords", "super_digest"],
     member_keys: &[
@@ -204,6 +205,7 @@ fn start(
         membership: Remote::new(Rc::new(node.membership.clone())),
         disk: node.disk.clone(),
         meters: Meters::new(node.budgets, &budget.limits),
+        demand: node.budgets.demand(DESCRIPTOR.name),
         accepts_early: config.read_only_mode,
     };
     let server = Server::new(config.server(node.config, node.catalog, budget)?);
@@ -217,7 +219,7 @@ fn start(
         watcher,
         listening,
         node: node.config.clone(),
-        share: node.budgets.share(DESCRIPTOR.name),
+        budgets: node.budgets.clone(),
         packet_bytes_max,
     }))
 }
@@ -232,7 +234,7 @@ struct RunningZooKeeper {
     /// Applies edits from the dashboard.
     dashboard_client: DashboardClient,
     node: NodeConfig,
-    share: Share,
+    budgets: Budgets,
     packet_bytes_max: Arc<AtomicUsize>,
 }
 
@@ -252,7 +254,10 @@ impl Running for RunningZooKeeper {
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
         self.packet_bytes_max.store(config.packet_bytes_max, Relaxed);
-        let tuning = config.tuning(&self.node, &Budget::new(config, self.share));
+        let configured = Some(config.data_bytes_max).filter(|bytes| *bytes > 0);
+        self.budgets.demand(DESCRIPTOR.name).set_configured(configured);
+        let tuning =
+            config.tuning(&self.node, &Budget::new(config, self.budgets.share(DESCRIPTOR.name)));
         self.queue.push(NodeMessage::Request(ClientRequest::Tune(Box::new(tuning))));
     }
 

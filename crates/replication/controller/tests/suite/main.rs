@@ -2,6 +2,7 @@
 
 mod cluster;
 mod joining;
+mod lending;
 mod operations;
 mod records;
 mod replacing;

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io::{self, BufRead, Read, Seek, Write};
 
+use quorate_controller::lending::Claims;
 use quorate_runtime::records::{Records, Section};
 use rustix::fs::{MemfdFlags, memfd_create};
 
@@ -11,9 +12,11 @@ use super::stored::{decode, encode};
 
 const MAGIC: &[u8; 8] = b"QRTRECS1";
 
-/// Returns a backup's first part, or `None` if the cluster has no users or settings.
+/// Returns a backup's first part, or `None` if the cluster has no users, settings or loans of
+/// memory. Without its loan, a restored cache would evict keys.
 pub fn for_backup(records: &Records) -> io::Result<Option<File>> {
-    let kept = [Section::USERS, Section::SETTINGS];
+    let mut kept = vec![Section::USERS, Section::SETTINGS];
+    kept.extend(Claims::read(records).has_loans().then_some(Section::MEMORY));
     if kept.iter().all(|section| records.list(*section).next().is_none()) {
         return Ok(None);
     }

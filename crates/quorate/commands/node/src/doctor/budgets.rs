@@ -1,8 +1,9 @@
 //! Reports what the node has, and each service's share. If the node is not running, the limits of
 //! the current process count.
 
+use quorate_cli::cluster::ask_status;
 use quorate_cli::terminal::bytes;
-use quorate_server::{Plan, ServeConfig};
+use quorate_server::{Plan, ServeConfig, ServicesStatus};
 
 use super::{Findings, running};
 
@@ -10,7 +11,18 @@ use super::{Findings, running};
 const MEMORY_BYTES_FEW: u64 = 500_000_000;
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {
-    describe(&config.plan(running(config)), config.budget.nodes_per_host.unwrap_or(1))
+    let (pid, nodes_per_host) = (running(config), config.budget.nodes_per_host.unwrap_or(1));
+    let mut found = describe(&config.plan(pid), nodes_per_host);
+    let admin = pid.and(config.own_address()).map(|own| own.admin);
+    if let Some(Ok(status)) = admin.map(ask_status::<ServicesStatus>) {
+        let free =
+            status.capacities.iter().map(|it| format!("{} {}", it.service, bytes(it.free_bytes)));
+        let free = Vec::from_iter(free).join(", ");
+        if !free.is_empty() {
+            found.ok(format!("memory is left for any one of: {free}"));
+        }
+    }
+    found
 }
 
 fn describe(plan: &Plan, nodes_per_host: u64) -> Findings {
@@ -36,6 +48,12 @@ fn describe(plan: &Plan, nodes_per_host: u64) -> Findings {
         .map(|(name, it)| format!("{name} {} and {}", bytes(it.memory_bytes), it.descriptors))
         .collect();
     found.ok(format!("memory and descriptors: {}", shares.join(", ")));
+    let alone =
+        |(name, _)| Some(format!("{name} {}", bytes(plan.data_bytes(name, plan.most(name))?)));
+    let alone = Vec::from_iter(plan.shares().filter_map(alone));
+    if !alone.is_empty() {
+        found.ok(format!("a service that is used alone holds: {}", alone.join(", ")));
+    }
     for warning in &plan.warnings {
         found.warn(warning, "lower it; see docs/running/budgets.md");
     }

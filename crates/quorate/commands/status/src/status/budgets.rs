@@ -50,6 +50,21 @@ pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
     (!meters.is_empty()).then(|| table.text(colours))
 }
 
+/// How much more data of each service fits, on the member that has the least room.
+pub(super) fn room(rows: &[Row]) -> Option<String> {
+    let mut free: Vec<(&str, u64)> = Vec::new();
+    for capacity in members(rows).filter(|node| !node.is_worker()).flat_map(|it| &it.capacities) {
+        match free.iter_mut().find(|(service, _)| *service == capacity.service) {
+            Some((_, least)) => *least = capacity.free_bytes.min(*least),
+            None => free.push((&capacity.service, capacity.free_bytes)),
+        }
+    }
+    let name = |service| if service == "files" { "file metadata" } else { service };
+    let parts =
+        Vec::from_iter(free.iter().map(|(it, free)| format!("{} {}", name(*it), bytes(*free))));
+    (!parts.is_empty()).then(|| format!("Memory left for any one of: {}", parts.join(", ")))
+}
+
 /// One line for each service and cause of failing writes, with the nodes that report it.
 pub(super) fn failing_writes(rows: &[Row]) -> Vec<String> {
     let mut causes: BTreeMap<_, Vec<u64>> = BTreeMap::new();
@@ -66,7 +81,7 @@ pub(super) fn failing_writes(rows: &[Row]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_server::{GroupStatus, WritesStatus};
+    use quorate_server::{Capacity, GroupStatus, WritesStatus};
 
     use super::*;
     use crate::status::{is_redundant, tables};
@@ -101,6 +116,24 @@ mod tests {
         assert!(shown(false).contains("90 M") && !shown(false).contains("output"));
         assert!(shown(true).contains("output"));
         assert_eq!(table(&[Row::default()], true, false), None);
+    }
+
+    #[test]
+    fn the_room_of_a_service_is_the_least_of_any_member() {
+        let rows = [(1, 5), (2, 3)].map(|(id, mib)| {
+            let capacity =
+                |it: &str| Capacity { service: it.into(), used_bytes: 0, free_bytes: mib << 20 };
+            let capacities = vec![capacity("redis"), capacity("files")];
+            Row {
+                status: Some(NodeStatus { id, capacities, ..NodeStatus::default() }),
+                ..Row::default()
+            }
+        });
+        assert_eq!(
+            room(&rows).unwrap(),
+            "Memory left for any one of: redis 3.0 M, file metadata 3.0 M"
+        );
+        assert_eq!(room(&[row(1, None)]), None);
     }
 
     #[test]

@@ -36,7 +36,10 @@ pub(super) fn in_detail(rows: &[Row], all: All, colours: bool) -> String {
         text += &format!("\n\n{groups}");
     }
     let workers = workers::text(rows, all.workers, colours);
-    for summary in [workers, chain::summary(rows), files::summary(rows)].into_iter().flatten() {
+    for summary in [workers, chain::summary(rows), files::summary(rows), budgets::room(rows)]
+        .into_iter()
+        .flatten()
+    {
         text += &format!("\n\n{summary}");
     }
     text.extend(super::guests::table(rows, colours).map(|guests| format!("\n\n{guests}")));
