@@ -18,6 +18,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -34,7 +35,7 @@ from etcd_kill import Gateway, b64
 from job_cluster import JobNodes
 from kazoo_basics import close, connect
 
-__all__ = ["DESCRIPTORS", "FLOODS", "MEMORY_BYTES", "MIB", "CappedNodes", "Flood", "Record", "flood", "idle_connections", "run", "wait_until"]
+__all__ = ["DESCRIPTORS", "FLOODS", "MEMORY_BYTES", "MIB", "CappedNodes", "Flood", "Record", "flood", "idle_connections", "process_tree", "run", "wait_until"]
 
 MIB = 1 << 20
 MEMORY_BYTES, DESCRIPTORS = 500_000_000, 1024
@@ -46,19 +47,20 @@ DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 class CappedNodes(JobNodes):
     """Three nodes with ZooKeeper, etcd, Redis, files and jobs. `cgroup` is a directory in which we may create memory cgroups."""
 
-    def __init__(self, binary: str, cgroup: Path | None = None, descriptors: int = DESCRIPTORS) -> None:
+    def __init__(self, binary: str, cgroup: Path | None = None, descriptors: int = DESCRIPTORS, memory_bytes: int = MEMORY_BYTES) -> None:
         super().__init__(binary, slots=[1, 1, 1])
+        self.memory_bytes, self.redis_keys = memory_bytes, ""
         # The logs keep their default sizes, because those decide how much memory they need.
         self.keys, self.files = "", "reserve_bytes = 268435456\ntrash_ms = 0"
         self.cgroups = {i: cgroup / f"quorate-flood-{os.getpid()}-{i}" for i in self.ids} if cgroup else {}
-        self.wraps = {i: ["prlimit", f"--data={MEMORY_BYTES}", f"--nofile={descriptors}", "--core=0"] for i in self.ids}
+        self.wraps = {i: ["prlimit", f"--data={memory_bytes}", f"--nofile={descriptors}", "--core=0"] for i in self.ids}
 
     def __enter__(self) -> Self:
         super().__enter__()
         for i, group in self.cgroups.items():
             group.mkdir()
             limit = group / "memory.max" if (group / "memory.max").exists() else group / "memory.limit_in_bytes"
-            limit.write_text(str(MEMORY_BYTES))
+            limit.write_text(str(self.memory_bytes))
             self.wraps[i] = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs"), *self.wraps[i]]
         return self
 
@@ -71,7 +73,7 @@ class CappedNodes(JobNodes):
     def write_config(self, i: int, members: list[int], join: bool = False) -> None:
         super().write_config(i, members, join)
         with open(self.config(i), "a") as config:
-            config.write(f'\n[redis]\nlisten = "{self.redis_address(i)}"\n')
+            config.write(f'\n[redis]\nlisten = "{self.redis_address(i)}"\n{self.redis_keys}\n')
 
     def redis_address(self, i: int) -> str:
         return str(self.address(REDIS_BASE, i))
@@ -214,9 +216,9 @@ def process_tree(root: int) -> dict[int, int]:
 
 
 class Watchers:
-    """Runs the bystanders of all services but one on every node, and samples the nodes' memory."""
+    """Runs the bystanders of the services that are not flooded on every node, and samples the nodes' memory."""
 
-    def __init__(self, nodes: CappedNodes, flooded: str) -> None:
+    def __init__(self, nodes: CappedNodes, flooded: set[str]) -> None:
         self.nodes, self.flooded, self.stack, self.stop = nodes, flooded, ExitStack(), threading.Event()
         self.errors: list[str] = []
         self.seconds: list[float] = []
@@ -224,7 +226,7 @@ class Watchers:
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
-            clients = [(service, i) for service in BYSTANDERS if service != self.flooded for i in self.nodes.ids]
+            clients = [(service, i) for service in BYSTANDERS if service not in self.flooded for i in self.nodes.ids]
             steps = {f"{service} on n{i}": self.timed(stack.enter_context(BYSTANDERS[service](self.nodes, i))) for service, i in clients}
             for name, step in {**steps, "sampling memory": self.sample}.items():
                 thread = threading.Thread(target=self.repeat, args=(name, step), daemon=True)
@@ -281,23 +283,25 @@ def flood(service: str, limit: str, names: str, short: bool = False) -> Callable
     return lambda function: FLOODS.append(Flood(service, limit, names, short, function))
 
 
-def run(nodes: CappedNodes, flood: Flood) -> tuple[str, str]:
-    """Runs a flood and checks the cluster. Returns the refusal, and the effect on the others."""
+def run(nodes: CappedNodes, floods: list[Flood]) -> tuple[list[str], str]:
+    """Runs floods at the same time and checks the cluster. Returns their refusals, and the effect on the others."""
+    flooded = {flood.service for flood in floods}
     roles, processes = nodes.roles(), [pid for i in nodes.ids for pid in process_tree(nodes.pid(i))]
     try:
-        with Watchers(nodes, flood.service) as watchers, ExitStack() as clean_up:
-            refusal = flood.function(nodes, clean_up)
+        with Watchers(nodes, flooded) as watchers, ExitStack() as clean_up, ThreadPoolExecutor() as threads:
+            refusals = list(threads.map(lambda flood: flood.function(nodes, clean_up), floods))
             # The bystanders must also be served while the limit stays reached.
             time.sleep(1)
     finally:
         ended = [pid for pid in processes if not alive(pid)]
         assert not ended, f"processes {ended} exited\n" + "".join(nodes.log(i)[-1500:] for i in nodes.ids)
-    assert re.search(flood.names, refusal), f"the refusal does not name {flood.names!r}: {refusal!r}"
+    for flood, refusal in zip(floods, refusals, strict=True):
+        assert re.search(flood.names, refusal), f"the refusal does not name {flood.names!r}: {refusal!r}"
     assert not watchers.errors, f"bystanders saw {len(watchers.errors)} errors: {watchers.errors[:5]}"
     assert watchers.peak_bytes <= MEMORY_BYTES, f"a node and its children used {watchers.peak_bytes} bytes"
-    if flood.service in BYSTANDERS:
-        wait_served(nodes, flood.service)
+    for service in flooded & BYSTANDERS.keys():
+        wait_served(nodes, service)
     # The group of jobs is listed only after its first job.
     changes = {name: (roles[name], now) for name, now in nodes.roles().items() if roles.get(name, now) != now}
     assert not changes, f"leaders or views changed: {changes}"
-    return refusal, f"{len(watchers.seconds)} rounds, no error, slowest {max(watchers.seconds):.2f} s; peak {watchers.peak_bytes // 10**6} MB"
+    return refusals, f"{len(watchers.seconds)} rounds, no error, slowest {max(watchers.seconds):.2f} s; peak {watchers.peak_bytes // 10**6} MB"

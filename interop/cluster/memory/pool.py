@@ -1,0 +1,108 @@
+"""A cache in a cluster with users borrows the memory of the unused services, keeps it through a restart, and returns it.
+
+    pool.py --quorate target/release/quorate
+"""
+
+import argparse
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "harness"))
+import namespaces
+from cluster import Record, wait_until
+from secure_cluster import ADMIN, HOST, REDIS, Proof, SecureCluster
+
+MB = 1_000_000
+MEMORY_BYTES = 400 * MB
+VALUE = bytes(100_000)
+
+
+class Site(SecureCluster):
+    def __init__(self, binary: str) -> None:
+        super().__init__(binary)
+        (self.dir.parent / f"{self.dir.name}.toml").write_text(f"[budget]\nmemory_bytes = {MEMORY_BYTES}\n")
+        self.options = ("--config", f"{self.dir}.toml")
+        self.at_first: dict[str, int] = {}
+
+    def status(self, node: int = 1) -> Any:
+        return json.loads(self.request(Proof.of(self.admin), ADMIN + node - 1, "GET", "/status")[1])
+
+    def limits(self) -> dict[str, int]:
+        """The limit on each service's data."""
+        return {it["service"]: it["limit"] for it in self.status()["budgets"] if it["name"] in ("data", "data_memory", "namespace")}
+
+    def free(self, service: str) -> int:
+        return int(next(it["free_bytes"] for it in self.status()["capacities"] if it["service"] == service))
+
+    def redis(self) -> Any:
+        client = redis.Redis(HOST, REDIS, username="admin", password=Proof.of(self.admin).token, ssl=True,
+                             ssl_ca_certs=str(self.admin / "ca.pem"), socket_timeout=60, retry=Retry(ConstantBackoff(0.2), 100))
+
+        def takes_writes() -> bool:
+            try:
+                return bool(client.set("probe", 1))
+            except redis.ResponseError:
+                return False
+
+        wait_until("Redis taking writes", takes_writes, 90)
+        return client
+
+
+def borrows(site: Site) -> str:
+    site.at_first = site.limits()
+    wait_until("the unused services giving up their memory", lambda: site.free("redis") > MEMORY_BYTES // 4, 60)
+    assert "Memory left for any one of: " in site.quorate("status")
+    client, promised = site.redis(), site.free("redis")
+    client.config_set("maxmemory-policy", "allkeys-lru")
+    for number in range(promised // len(VALUE) * 9 // 10):
+        client.set(number, VALUE)
+        if number % 100 == 0:
+            wait_until("room to grow", lambda: site.limits()["redis"] > (number + 101) * len(VALUE) or site.free("redis") < 15 * MB, 60)  # noqa: B023
+    assert client.info()["evicted_keys"] == 0
+    for number in range(2_000, 2_300):
+        client.set(number, VALUE)
+    assert client.info()["evicted_keys"] > 0
+    limits = site.limits()
+    assert all(limits[it] < site.at_first[it] for it in ("zookeeper", "etcd", "files")), limits
+    return f"{site.at_first['redis'] // MB} MB at first, then {limits['redis'] // MB} MB"
+
+
+def neighbours_start_and_evict_nothing(site: Site) -> None:
+    client = site.redis()
+    keys = client.dbsize()
+    site.shell(site.admin, "head -c 500000 /dev/zero | tr '\\0' x >value; for key in 1 2 3 4; do etcdctl put $key <value; quorate fs put value /$key; done")
+    assert site.redis().dbsize() == keys
+
+
+def a_restart_keeps_the_loan(site: Site) -> None:
+    keys = site.redis().dbsize()
+    site.stop_all()
+    site.start_all()
+    assert site.redis().dbsize() == keys
+
+
+def returns(site: Site) -> None:
+    site.redis().flushall()
+    wait_until("the shares of the start", lambda: site.limits() == site.at_first, 60)
+    wait_until("the memory being returned", lambda: all(site.status(it)["redis"]["resident_bytes"] < 70 * MB for it in (1, 2, 3)), 60)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--quorate", required=True, metavar="BINARY")
+    binary, record = parser.parse_args().quorate, Record()
+    namespaces.enter()
+    with Site(binary) as site:
+        for case in (borrows, neighbours_start_and_evict_nothing, a_restart_keeps_the_loan, returns):
+            record.case(case.__name__.replace("_", " "), case, site)
+    return int(record.close())
+
+
+if __name__ == "__main__":
+    sys.exit(main())
