@@ -1,6 +1,7 @@
 //! The replicated state. A command runs on it either as a local read or as part of a log entry.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use quorate_contracts::Random;
 
@@ -162,6 +163,8 @@ pub struct Keyspace {
     local_random: RefCell<Random>,
     pub(crate) counters: Counters,
     pub(crate) garbage: Garbage,
+    /// The bytes of the commands that have run while a digest shared this counter.
+    pub(crate) command_bytes: Rc<Cell<usize>>,
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) is_restoring: bool,
     pub(crate) undo: Option<Undo>,
@@ -184,6 +187,7 @@ impl Default for Keyspace {
             local_random: Random::new(1).into(),
             counters: Counters::default(),
             garbage: Garbage::default(),
+            command_bytes: Rc::default(),
             snapshot: None,
             is_restoring: false,
             undo: None,
@@ -269,6 +273,9 @@ impl Keyspace {
         events: &mut Vec<Event>,
     ) -> Outcome {
         self.reclaim_for_command();
+        if Rc::strong_count(&self.command_bytes) > 1 {
+            self.command_bytes.update(|sum| args.iter().fold(sum, |sum, arg| sum + arg.len()));
+        }
         let start = reply.begin_command(self.bounds.reply_bytes, self.dialect);
         let mut context = Context::new(self, *caller, events);
         let result = context.dispatch(command, args, reply);

@@ -265,12 +265,20 @@ impl Keyspace {
 
     /// Starts to compute the digest of the current state, about 64 KiB per call. It shares chunks
     /// with the keyspace as a snapshot does.
+    ///
+    /// A call also covers twice the bytes that were written since the last one. That slows heavy
+    /// writers down, and the old values that the digest holds stay below a third of the data.
     pub fn begin_digest(&self) -> PendingDigest {
         let (mut snapshot, mut hash, mut slice) = (Snapshot::of(self), Sha1::new(), Vec::new());
+        let (written, mut seen) = (self.command_bytes.clone(), self.command_bytes.get());
         Box::new(move || {
-            let progress = snapshot.write(FRAME_BYTES, &mut slice);
-            hash.update(slice.drain(..));
-            (progress == Progress::Done).then(|| {
+            let owed = 2 * (written.get() - std::mem::replace(&mut seen, written.get()));
+            let is_done = (0..=owed / FRAME_BYTES).any(|_| {
+                let progress = snapshot.write(FRAME_BYTES, &mut slice);
+                hash.update(slice.drain(..));
+                progress == Progress::Done
+            });
+            is_done.then(|| {
                 hash.finalize_reset().iter().fold(0, |digest, byte| digest << 8 | u64::from(*byte))
             })
         })

@@ -90,6 +90,26 @@ fn a_large_key_costs_what_its_change_costs() {
 }
 
 #[test]
+fn a_digest_keeps_pace_with_writers() {
+    let (mut session, set) = (Session::new(), format!("SET key:# {}", "x".repeat(1_000)));
+    let held = growth(|| run(&mut session, &set, 0, 0..8_000));
+    let (mut digest, mut extra) = (session.keyspace.begin_digest(), 0);
+    // The digest begins with the first key, so it holds the last ones longest.
+    for last in (0..8_000).step_by(400).rev() {
+        let mut is_done = false;
+        extra += growth(|| {
+            run(&mut session, &set, 0, last..last + 400);
+            is_done = digest().is_some();
+        });
+        assert!(extra < held * 2 / 5, "{extra} bytes beside {held}");
+        if is_done {
+            return;
+        }
+    }
+    panic!("the digest has not ended");
+}
+
+#[test]
 fn writers_cannot_outrun_the_garbage() {
     let mut session = Session::new();
     run(&mut session, "SADD @ member:#", 0, 0..5_000);
