@@ -49,6 +49,7 @@ pub struct RealDisk {
 pub(crate) const SECTOR_BYTES: u64 = 4 << 10;
 /// How long a thread waits before it repeats an operation after a shortage.
 const SHORTAGE_DELAY: Duration = Duration::from_millis(10);
+const READ_ATTEMPTS: usize = 3;
 /// The number of open files at which a thread closes those that it can open again.
 const OPEN_FILES_MAX: usize = 6;
 
@@ -200,8 +201,17 @@ fn read(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     let left = file.metadata()?.len().saturating_sub(offset);
     let length = length.min(usize::try_from(left).unwrap_or(usize::MAX));
     let mut bytes = vec![0; length];
-    file.read_exact_at(&mut bytes, offset)?;
+    repeat_read(|| file.read_exact_at(&mut bytes, offset))?;
     Ok(bytes)
+}
+
+/// A read of the log that fails stops the node. Unlike a sync, it can safely be tried again.
+fn repeat_read(mut read: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    for _ in 1..READ_ATTEMPTS {
+        let Err(error) = read() else { return Ok(()) };
+        tracing::warn!(%error, "a read has failed, and is tried again; check the disk");
+    }
+    read()
 }
 
 /// The state of one I/O thread, including its open files.
@@ -409,5 +419,13 @@ mod tests {
             assert_eq!(read.unwrap(), content);
         }
         fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_read_fails_only_if_every_attempt_does() {
+        for (failures, is_read) in [(0, true), (2, true), (3, false)] {
+            let mut results = (0..failures).map(|_| Err(io::Error::other("bad sector")));
+            assert_eq!(repeat_read(|| results.next().unwrap_or(Ok(()))).is_ok(), is_read);
+        }
     }
 }
