@@ -117,7 +117,7 @@ def the_process_is_known_and_limited(hosts: LocalHosts) -> None:
 
 def kills_disturb_no_other_service(hosts: LocalHosts, kills: int) -> str:
     load, leaders, pauses = Load(hosts), hosts.leaders(), list[float]()
-    with Watchers(hosts.nodes, "redis") as watchers:
+    with Watchers(hosts.nodes, {"redis"}) as watchers:
         for _ in range(kills):
             load.settle()
             time.sleep(PRESENT_S)
