@@ -19,16 +19,21 @@ from cluster import Record, wait_until
 from secure_cluster import ADMIN, HOST, REDIS, Proof, SecureCluster
 
 MB = 1_000_000
-MEMORY_BYTES = 400 * MB
+MEMORY_BYTES = 600 * MB
 VALUE = bytes(100_000)
 
 
 class Site(SecureCluster):
     def __init__(self, binary: str) -> None:
         super().__init__(binary)
-        (self.dir.parent / f"{self.dir.name}.toml").write_text(f"[budget]\nmemory_bytes = {MEMORY_BYTES}\n")
-        self.options = ("--config", f"{self.dir}.toml")
         self.at_first: dict[str, int] = {}
+
+    def shrink(self) -> None:
+        self.stop_all()
+        for file in self.dir.glob("n*/quorate.toml"):
+            text = file.read_text()
+            file.write_text((text if "[budget]" in text else text + "\n[budget]\n").replace("[budget]", f"[budget]\nmemory_bytes = {MEMORY_BYTES}"))
+        self.start_all()
 
     def status(self, node: int = 1) -> Any:
         return json.loads(self.request(Proof.of(self.admin), ADMIN + node - 1, "GET", "/status")[1])
@@ -55,8 +60,9 @@ class Site(SecureCluster):
 
 
 def borrows(site: Site) -> str:
+    site.shrink()
+    wait_until("the claims of the larger hosts ending", lambda: site.free("redis") > MEMORY_BYTES // 4 > 4 * site.limits()["zookeeper"], 60)
     site.at_first = site.limits()
-    wait_until("the unused services giving up their memory", lambda: site.free("redis") > MEMORY_BYTES // 4, 60)
     assert "Memory left for any one of: " in site.quorate("status")
     client, promised = site.redis(), site.free("redis")
     client.config_set("maxmemory-policy", "allkeys-lru")
