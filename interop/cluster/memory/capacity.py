@@ -108,7 +108,7 @@ def main() -> int:
     parser.add_argument("--quorate", required=True, metavar="BINARY")
     parser.add_argument("--megabytes", type=int, default=1_000, help="each node's memory")
     parser.add_argument("--cgroup", type=Path, metavar="DIR", help="create a cgroup for each node in this one")
-    parser.add_argument("services", nargs="*", choices=list(STORES))
+    parser.add_argument("services", nargs="*", help=", ".join(STORES))
     arguments, record = parser.parse_args(), Record()
     for service in arguments.services or STORES:
         record.case(f"{service} on {arguments.megabytes} MB", fill, arguments.quorate, arguments.cgroup, arguments.megabytes * MB, service)

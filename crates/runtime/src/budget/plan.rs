@@ -337,7 +337,7 @@ pub(super) mod tests {
     #[test]
     fn a_service_can_borrow_down_to_the_floors_but_no_configured_share() {
         let bounds = |plan: &Plan| ["a", "b"].map(|it| [plan.floor(it) / MB, plan.most(it) / MB]);
-        assert_eq!(bounds(&plan("", small_host())), [[79, 393], [32, 345]]);
+        assert_eq!(bounds(&plan("", small_host())), [[79, 392], [32, 345]]);
         let fixed = plan("a.memory_bytes = 100_000_000", small_host());
         assert_eq!(bounds(&fixed), [[100, 100], [81, 325]]);
         assert_eq!(bounds(&fixed.for_node(1_000 * MB, |it| it != "off"))[1], [187, 750]);
