@@ -112,7 +112,13 @@ class Creates(Load):
         self.watcher = connect(self.cluster.hosts, 8.0)
         self.watcher.add_listener(self.on_state)
         self.watcher.DataWatch(self.root + "/0", lambda data, stat: self.seen.append(int(data or b"-1")))
-        self.watcher.ChildrenWatch(self.root + "/0", lambda names: self.children.append(len(names)))
+        watch = self.watcher.ChildrenWatch(self.root + "/0", lambda names: self.children.append(len(names)))
+
+        def watch_again(state):
+            # kazoo forgets to, if the connection drops between a reply and its callback.
+            if state == KazooState.CONNECTED:
+                self.watcher.handler.spawn(watch._get_children)
+        self.watcher.add_listener(watch_again)
 
     def work(self, i, client):
         n = len(self.acknowledged[i])
