@@ -1,8 +1,12 @@
 """Addresses and names change."""
 
+import socket
+import ssl
 import subprocess
+from functools import partial
 from pathlib import Path
 
+from cluster import wait_until
 from year import Year
 
 NEW_SUBNET = "10.0.1"
@@ -38,6 +42,15 @@ def renumber_site(year: Year) -> None:
         year.workstation.type(f"quorate status --cluster {user}")
 
 
+def has_name(address: str, folder: Path) -> bool:
+    context = ssl.create_default_context(cafile=folder / "ca.pem")
+    try:
+        with socket.create_connection((address, 8080), 10) as link, context.wrap_socket(link, server_hostname=NAME):
+            return True
+    except ssl.SSLCertVerificationError:
+        return False
+
+
 def add_name(year: Year) -> None:
     """The name leads to each voter in turn, as a load balancer's does."""
     cluster = year.cluster
@@ -58,6 +71,7 @@ def add_name(year: Year) -> None:
     cluster.wait_until_healthy()
     for host in cluster.voters.values():
         names.write_text(f"{host.address} {NAME}\n")
+        wait_until("the new certificate", partial(has_name, host.address, year.writers[0].folder), 15, 0.5)
         for writer in year.writers:
             assert not writer.missing(NAME, writer.acknowledged[-3:])
     year.note(f"every client reads from every voter under the name {NAME}")
