@@ -78,6 +78,14 @@ impl<S: Service> Replica<S> {
             Condition::Well => _ = self.parking.failed.remove(&from),
             _ => _ = self.parking.failed.insert(from, (condition, now + VALID_FOR)),
         }
+        // The sender has passed this replica's entry, so that may have failed twice by chance.
+        if let (Condition::Stuck(later), Some(recovery)) = (condition, &mut self.recovery)
+            && let Some(own) = recovery.stuck_at()
+            && own.index < later.index
+            && !self.skips.contains_key(&own)
+        {
+            recovery.is_stuck = false;
+        }
     }
 
     /// Whether a majority is stuck at `entry`, and no replica that is well leads.

@@ -231,10 +231,11 @@ impl Scripted for Run {
 mod tests {
     use super::*;
 
-    /// Runs a few seeds. Use `quorate sim isolation` to run thousands.
+    /// Runs a few seeds. Use `quorate sim isolation` to run thousands. With seed 966, one replica
+    /// fails twice at a sound entry while the others are parked.
     #[test]
     fn a_group_panics_stalls_and_parks_alone() {
-        for seed in 1..=12 {
+        for seed in (1..=12).chain([966]) {
             run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
         }
     }
