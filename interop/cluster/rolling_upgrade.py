@@ -122,10 +122,10 @@ class MixedCluster(GuestCluster):
     def request_lead(self, i: int) -> bool:
         """Asks for every group to be handed to this node. Returns true if the node leads them all already."""
         try:
-            self.ask_once(i, "POST", f"/lead/{i}")
+            return "leads every group" in self.ask_once(i, "POST", f"/lead/{i}")
         except urllib.error.HTTPError as refusal:
+            # Older builds refuse if there is nothing to do.
             return b"leads every group" in refusal.read()
-        return False
 
     def give_roles_to(self, build: str) -> int:
         """Makes one node of this build the chain's head, the leader of every group and the guest's primary."""
