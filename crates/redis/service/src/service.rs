@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind};
-use quorate_roster::Replicas;
+use quorate_roster::{Replicas, Role};
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::budget::{Budgets, Weights};
@@ -135,7 +135,10 @@ impl NodeService for Config {
             let chain = Chain::start(node, setup, observer)?;
             if !node.is_worker() {
                 let (placement, demand) = (node.placement.clone(), node.budgets.demand(CHAIN.name));
-                spawn_essential("Redis' floor", report_while_unused(placement, demand));
+                spawn_essential(
+                    "Redis' floor",
+                    report_while_unused(node.node(), placement, demand),
+                );
             }
             let (gateway, budgets) =
                 (GatewayHandle::start(node, &chain, gateway), node.budgets.clone());
@@ -186,17 +189,23 @@ impl NodeService for Config {
     }
 }
 
-/// Until its first client connects, the chain has no head that could give up its memory.
-async fn report_while_unused(placement: PlacementWatch, demand: DemandGauge) {
+/// Until its first client connects, the chain has no head that could give up its memory. One
+/// voter speaks for it, since voters with different settings would overwrite each other forever.
+async fn report_while_unused(own: NodeId, placement: PlacementWatch, demand: DemandGauge) {
     loop {
-        let table = placement.borrow().table.clone();
+        let cluster = placement.borrow().clone();
+        let table = &cluster.table;
         if let Some(Replicas::Chain { nodes, .. }) =
             table.groups.get(&CHAIN.group).map(|it| &it.replicas)
             && !nodes.is_empty()
         {
             return demand.set(demand.get().data_bytes, false);
         }
-        demand.set(None, !table.nodes.is_empty());
+        let first = table.nodes.iter().find(|(node, row)| {
+            cluster.role(**node) == Some(Role::Voter)
+                && row.registration.services.contains(CHAIN.name)
+        });
+        demand.set(None, first.is_some_and(|(node, _)| *node == own));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
