@@ -170,8 +170,9 @@ impl Restore {
         let nodes: Vec<_> = ids.iter().copied().map(NodeId).zip(self.to.clone()).collect();
         let mut write = || {
             let mut new = Bootstrap::begin(ClusterId(cluster), &nodes)?;
-            if first.records.list(Section::SETTINGS).next().is_some() {
-                new.add_records(&first.records.filtered(|it| it == Section::SETTINGS))?;
+            let kept = [Section::SETTINGS, Section::MEMORY];
+            if kept.iter().any(|section| first.records.list(*section).next().is_some()) {
+                new.add_records(&first.records.filtered(|section| kept.contains(&section)))?;
             }
             first.write(&mut new).and_then(|()| new.seal())
         };
