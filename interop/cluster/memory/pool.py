@@ -24,10 +24,6 @@ VALUE = bytes(100_000)
 
 
 class Site(SecureCluster):
-    def __init__(self, binary: str) -> None:
-        super().__init__(binary)
-        self.at_first: dict[str, int] = {}
-
     def shrink(self) -> None:
         self.stop_all()
         for file in self.dir.glob("n*/quorate.toml"):
@@ -41,6 +37,10 @@ class Site(SecureCluster):
     def limits(self) -> dict[str, int]:
         """The limit on each service's data."""
         return {it["service"]: it["limit"] for it in self.status()["budgets"] if it["name"] in ("data", "data_memory", "namespace")}
+
+    def has_plain_shares(self) -> bool:
+        """Whether no service has borrowed or lent much."""
+        return all(MEMORY_BYTES // 20 < limit < MEMORY_BYTES // 7 for limit in self.limits().values())
 
     def free(self, service: str) -> int:
         return int(next(it["free_bytes"] for it in self.status()["capacities"] if it["service"] == service))
@@ -61,8 +61,7 @@ class Site(SecureCluster):
 
 def borrows(site: Site) -> str:
     site.shrink()
-    wait_until("the claims of the larger hosts ending", lambda: site.free("redis") > MEMORY_BYTES // 4 > 4 * site.limits()["zookeeper"], 60)
-    site.at_first = site.limits()
+    wait_until("the claims of the larger hosts ending", lambda: site.has_plain_shares() and site.free("redis") > MEMORY_BYTES // 4, 60)
     assert "Memory left for any one of: " in site.quorate("status")
     client, promised = site.redis(), site.free("redis")
     client.config_set("maxmemory-policy", "allkeys-lru")
@@ -71,12 +70,11 @@ def borrows(site: Site) -> str:
         if number % 100 == 0:
             wait_until("room to grow", lambda: site.limits()["redis"] > (number + 101) * len(VALUE) or site.free("redis") < 15 * MB, 60)  # noqa: B023
     assert client.info()["evicted_keys"] == 0
-    for number in range(2_000, 2_300):
+    for number in range(2_000, 2_400):
         client.set(number, VALUE)
     assert client.info()["evicted_keys"] > 0
-    limits = site.limits()
-    assert all(limits[it] < site.at_first[it] for it in ("zookeeper", "etcd", "files")), limits
-    return f"{site.at_first['redis'] // MB} MB at first, then {limits['redis'] // MB} MB"
+    wait_until("the others being at their floors", lambda: all(site.limits()[it] < MEMORY_BYTES // 40 for it in ("zookeeper", "etcd", "files")), 60)
+    return f"the cache has {site.limits()['redis'] // MB} MB"
 
 
 def neighbours_start_and_evict_nothing(site: Site) -> None:
@@ -95,7 +93,7 @@ def a_restart_keeps_the_loan(site: Site) -> None:
 
 def returns(site: Site) -> None:
     site.redis().flushall()
-    wait_until("the shares of the start", lambda: site.limits() == site.at_first, 60)
+    wait_until("the shares of the start", site.has_plain_shares, 60)
     wait_until("the memory being returned", lambda: all(site.status(it)["redis"]["resident_bytes"] < 70 * MB for it in (1, 2, 3)), 60)
 
 
