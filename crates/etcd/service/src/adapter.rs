@@ -213,7 +213,8 @@ impl Movable<Server> for EtcdAdapter {
 impl ClientAdapter<Server> for EtcdAdapter {
     fn observe(&self, replica: &Replica<Server>) {
         self.parts.meters.demand.observe(replica, || {
-            let (store, limits) = (replica.machine(), replica.service().limits());
+            let store = replica.machine();
+            let limits = replica.service().limits();
             // The default quota is the limit on memory, although the history is on disk.
             let history = (limits.quota_bytes == limits.data_memory_bytes).then(|| store.bytes());
             self.is_used(replica).then(|| store.memory_bytes().max(history.unwrap_or(0)))

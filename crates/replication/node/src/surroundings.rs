@@ -56,8 +56,8 @@ pub trait ClientAdapter<S: Service> {
 
     /// Called when an outage of the replica begins, changes or ends. The service may have been
     /// replaced by one that knows no clients. When an outage begins, the adapter must therefore fail
-    /// the requests that wait for a reply, whose outcome is unknown. The state is meaningless until
-    /// the outage ends.
+    /// all pending requests with an unknown outcome. It must not read the state machine until the
+    /// outage ends.
     fn set_outage(&mut self, _outage: Option<Outage>) {}
 
     /// Gets each request during an outage, before the service has seen it. The adapter refuses those

@@ -173,7 +173,11 @@ impl Administered for Distant {
         self.is_reporting && self.stall.is_none()
     }
 
-    fn hear(&mut self, Feedback { summary, report, malformed, held }: Feedback, shared: &Shared) {
+    fn handle_feedback(
+        &mut self,
+        Feedback { summary, report, malformed, held }: Feedback,
+        shared: &Shared,
+    ) {
         for (mark, to, body) in held {
             if let Some((to, body)) = self.gate.pass(When::Durable(mark), (to, body)) {
                 shared.members.push_encoded(to, self.id(), &body);

@@ -112,7 +112,7 @@ pub trait Administered: Hosted<Shared> {
     }
 
     /// Takes what the group's thread says about it.
-    fn hear(&mut self, _feedback: Feedback, _: &Shared) {}
+    fn handle_feedback(&mut self, _feedback: Feedback, _: &Shared) {}
 }
 
 /// Extends a group's client adapter with monitoring queries.

@@ -91,7 +91,7 @@ impl Driver for Host {
         let (arrived, received, completed) = (inbox.take(), events.take(), completions.take());
         let news = news.take();
         self.now = self.shared.uptime.read();
-        let replies = news.into_iter().map(|news| self.hear(news)).sum();
+        let replies = news.into_iter().map(|news| self.handle_news(news)).sum();
         self.crowd.count(replies);
         if self.second_at <= self.now {
             self.second();
@@ -246,14 +246,14 @@ impl Host {
     }
 
     /// Takes the outputs of a group on another thread. Returns the number of its replies.
-    fn hear(&mut self, news: GroupNews) -> usize {
+    fn handle_news(&mut self, news: GroupNews) -> usize {
         match news {
             GroupNews::Rung(group) => self.step(group, Event::Requests),
             GroupNews::Round(batch) => {
                 let (group, replies) = (batch.group, batch.replies);
                 let feedback = batch.execute(&mut self.shared);
                 if let Some(group) = self.node.group_mut(group) {
-                    group.hear(feedback, &self.shared);
+                    group.handle_feedback(feedback, &self.shared);
                 }
                 return replies;
             }

@@ -255,7 +255,7 @@ impl Administered for Moving {
         self.get().is_reporting()
     }
 
-    fn hear(&mut self, feedback: Feedback, shared: &Shared) {
-        self.get_mut().hear(feedback, shared);
+    fn handle_feedback(&mut self, feedback: Feedback, shared: &Shared) {
+        self.get_mut().handle_feedback(feedback, shared);
     }
 }

@@ -1,4 +1,4 @@
-//! Tests a single voter whose state machine panics, and skips that the simulator cannot make.
+//! Tests panics on a single voter, and the cases of skipping an entry that the simulator does not reach.
 
 use std::convert::Infallible;
 use std::io::Read;

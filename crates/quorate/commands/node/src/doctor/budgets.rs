@@ -11,7 +11,8 @@ use super::{Findings, running};
 const MEMORY_BYTES_FEW: u64 = 500_000_000;
 
 pub(super) fn examine(config: &ServeConfig) -> Findings {
-    let (pid, nodes_per_host) = (running(config), config.budget.nodes_per_host.unwrap_or(1));
+    let pid = running(config);
+    let nodes_per_host = config.budget.nodes_per_host.unwrap_or(1);
     let mut found = describe(&config.plan(pid), nodes_per_host);
     let admin = pid.and(config.own_address()).map(|own| own.admin);
     if let Some(Ok(status)) = admin.map(ask_status::<ServicesStatus>) {
