@@ -38,7 +38,7 @@ fn write_group(group: &Group, out: &mut Output) {
     write_id(group.last_delivered_id, out);
     out.length(group.entries_read.unwrap_or(UNKNOWN) as u64);
     out.count(group.pending().len());
-    for (id, delivery) in group.pending() {
+    for (id, delivery) in group.pending().iter() {
         out.bytes(&id_to_bytes(*id));
         out.time_ms(delivery.at_ms);
         out.length(delivery.count as u64);
@@ -48,7 +48,7 @@ fn write_group(group: &Group, out: &mut Output) {
         out.string(name);
         out.time_ms(consumer.seen_ms);
         out.count(consumer.pending.len());
-        consumer.pending.iter().for_each(|id| out.bytes(&id_to_bytes(*id)));
+        consumer.pending.iter().for_each(|(id, ())| out.bytes(&id_to_bytes(*id)));
     }
 }
 

@@ -3,6 +3,7 @@
 mod entries;
 mod group;
 mod id;
+mod id_map;
 mod node;
 
 use std::collections::BTreeMap;

@@ -42,9 +42,8 @@ pub(super) fn xautoclaim(context: &mut Context, args: Args, reply: &mut Reply) -
     }
     claim.check_room(context, args, 0)?;
     let found = update_group(context, args[1], args[2], |entries, group| {
-        let pending_from = |group: &Group, first: StreamId| {
-            group.pending().range(first..).next().map(|(&id, _)| id)
-        };
+        let pending_from =
+            |group: &Group, first: StreamId| group.pending().since(first).next().map(|(&id, _)| id);
         let (mut cursor, mut taken) = (pending_from(group, first), Claimed::default());
         for _ in 0..count.saturating_mul(SCAN_FACTOR) {
             let Some(id) = cursor.filter(|_| taken.claimed.len() + taken.deleted.len() < count)
@@ -135,7 +134,7 @@ impl<'a> Claim<'a> {
         let Some(entry) = entries.get(id) else {
             return taken.deleted.extend(group.acknowledge(id).then_some(id));
         };
-        let count = match group.pending().get(&id) {
+        let count = match group.pending().get(id) {
             Some(delivery) if elapsed_ms(delivery.at_ms, self.now_ms) >= self.idle_min_ms => {
                 delivery.count
             }

@@ -20,7 +20,7 @@ pub(super) fn xpending(view: View, args: Args, reply: &mut Reply) -> Result {
         None => summarize_pending(group, reply),
         Some(filter) => match filter.consumer {
             Some(consumer) => filter.list(group.pending_of(consumer, filter.first), now_ms, reply),
-            None => filter.list(group.pending().range(filter.first..), now_ms, reply),
+            None => filter.list(group.pending().since(filter.first), now_ms, reply),
         },
     }
     Ok(())
@@ -30,7 +30,7 @@ fn summarize_pending(group: &Group, reply: &mut Reply) {
     let pending = group.pending();
     reply.array(4);
     reply.count(pending.len());
-    for end in [pending.first_key_value(), pending.last_key_value()] {
+    for end in [pending.iter().next(), pending.iter().next_back()] {
         reply.bulk_or_null(end.map(|(id, _)| id.text()).as_deref());
     }
     if pending.is_empty() {

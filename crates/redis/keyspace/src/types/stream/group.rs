@@ -1,18 +1,18 @@
 //! A consumer group: its position in the stream, its consumers, and the entries that await an acknowledgement.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
+use super::id_map::IdMap;
 use super::{Entries, StreamId};
 use crate::undo::Undoable;
 
 pub(crate) const GROUP_BYTES: usize = 160;
 pub(crate) const CONSUMER_BYTES: usize = 128;
 pub(crate) const DELIVERY_BYTES: usize = 112;
-const SHED_AT_ONCE: usize = 256;
 
 /// Invariant: an ID is pending in the group if and only if it is pending for the consumer that last
 /// received it.
@@ -21,7 +21,7 @@ pub(crate) struct Group {
     pub(crate) last_delivered_id: StreamId,
     /// The number of entries ever added with IDs up to `last_delivered_id`, if known.
     pub(crate) entries_read: Option<i64>,
-    pending: BTreeMap<StreamId, Delivery>,
+    pending: IdMap<Delivery>,
     consumers: BTreeMap<Rc<[u8]>, Consumer>,
     consumers_memory: usize,
     journal: Option<Box<Journal>>,
@@ -68,7 +68,7 @@ pub(crate) struct Consumer {
     pub(crate) seen_ms: i64,
     /// When the consumer last received a new or a claimed entry.
     pub(crate) active_ms: Option<i64>,
-    pub(crate) pending: BTreeSet<StreamId>,
+    pub(crate) pending: IdMap<()>,
 }
 
 impl Group {
@@ -77,7 +77,7 @@ impl Group {
     }
 
     /// The pending entries list (PEL).
-    pub(crate) fn pending(&self) -> &BTreeMap<StreamId, Delivery> {
+    pub(crate) fn pending(&self) -> &IdMap<Delivery> {
         &self.pending
     }
 
@@ -91,8 +91,8 @@ impl Group {
             .consumers
             .get(consumer)
             .into_iter()
-            .flat_map(move |consumer| consumer.pending.range(first..));
-        ids.filter_map(|id| self.pending.get_key_value(id))
+            .flat_map(move |consumer| consumer.pending.since(first));
+        ids.filter_map(|(id, ())| Some((id, self.pending.get(*id)?)))
     }
 
     /// The consumers, keyed by name.
@@ -131,7 +131,7 @@ impl Group {
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let (name, consumer) = self.consumers.remove_entry(name)?;
         self.consumers_memory -= CONSUMER_BYTES + name.len();
-        consumer.pending.iter().for_each(|id| _ = self.remove_pending(*id));
+        consumer.pending.iter().for_each(|(id, ())| _ = self.remove_pending(*id));
         if let Some(journal) = &mut self.journal {
             save_removed(&mut journal.consumers, name, (consumer.seen_ms, consumer.active_ms));
         }
@@ -142,8 +142,8 @@ impl Group {
     pub(crate) fn deliver(&mut self, id: StreamId, consumer: &[u8], at_ms: i64, count: i64) {
         self.acknowledge(id);
         let (name, consumer) = self.consumer_or_new(consumer);
-        consumer.pending.insert(id);
-        self.pending.insert(id, Delivery { consumer: name, at_ms, count });
+        consumer.pending.add(id, ());
+        self.pending.add(id, Delivery { consumer: name, at_ms, count });
         if let Some(journal) = &mut self.journal {
             save_added(&mut journal.pending, id);
         }
@@ -152,7 +152,7 @@ impl Group {
     /// Acknowledges an entry, and returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, id: StreamId) -> bool {
         let consumer = self.remove_pending(id).and_then(|name| self.consumers.get_mut(&name));
-        consumer.is_some_and(|consumer| consumer.pending.remove(&id))
+        consumer.is_some_and(|consumer| consumer.pending.remove(id).is_some())
     }
 
     /// The memory that the group grows by if `consumer` receives this many new entries.
@@ -167,15 +167,13 @@ impl Group {
 
     /// See [`Heap::shed`](crate::heap::Heap::shed).
     pub(super) fn shed(&mut self) -> bool {
-        for _ in 0..SHED_AT_ONCE {
-            self.pending.pop_last();
-            if let Some(mut consumer) = self.consumers.last_entry()
-                && consumer.get_mut().pending.pop_last().is_none()
-            {
-                consumer.remove();
-            }
+        self.pending.shed();
+        if let Some(mut consumer) = self.consumers.last_entry()
+            && !consumer.get_mut().pending.shed()
+        {
+            consumer.remove();
         }
-        !self.consumers.is_empty()
+        !self.consumers.is_empty() || !self.pending.is_empty()
     }
 
     /// Returns `entries_read`, or `None` if entries that the group has not read yet may have been
@@ -187,7 +185,7 @@ impl Group {
 
     /// Removes an entry from the group's list only, and returns the name of its consumer.
     fn remove_pending(&mut self, id: StreamId) -> Option<Rc<[u8]>> {
-        let delivery = self.pending.remove(&id)?;
+        let delivery = self.pending.remove(id)?;
         if let Some(journal) = &mut self.journal {
             save_removed(&mut journal.pending, id, delivery.clone());
         }
