@@ -189,8 +189,9 @@ impl NodeService for Config {
     }
 }
 
-/// Until its first client connects, the chain has no head that could give up its memory. One
-/// voter speaks for it, since voters with different settings would overwrite each other forever.
+/// Until its first client connects, the chain has no head that could give up its memory. Any
+/// voter makes its first claim. Only one changes that, since voters with different settings would
+/// overwrite each other forever.
 async fn report_while_unused(own: NodeId, placement: PlacementWatch, demand: DemandGauge) {
     loop {
         let cluster = placement.borrow().clone();
@@ -199,13 +200,16 @@ async fn report_while_unused(own: NodeId, placement: PlacementWatch, demand: Dem
             table.groups.get(&CHAIN.group).map(|it| &it.replicas)
             && !nodes.is_empty()
         {
+            demand.set_stands_in(false);
             return demand.set(demand.get().data_bytes, false);
         }
-        let first = table.nodes.iter().find(|(node, row)| {
+        let rows = table.nodes.iter().filter(|(node, row)| {
             cluster.role(**node) == Some(Role::Voter)
                 && row.registration.services.contains(CHAIN.name)
         });
-        demand.set(None, first.is_some_and(|(node, _)| *node == own));
+        let voters: Vec<NodeId> = rows.map(|(node, _)| *node).collect();
+        demand.set(None, voters.first() == Some(&own));
+        demand.set_stands_in(voters.contains(&own));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }

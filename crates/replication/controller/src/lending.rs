@@ -80,6 +80,11 @@ impl Claims {
         stored::put(records, Section::MEMORY, RECORD, self)
     }
 
+    /// Whether the service has made a claim.
+    pub fn contains(&self, service: &str) -> bool {
+        self.0.contains_key(service)
+    }
+
     /// Whether any service has claimed more than its share.
     pub fn has_loans(&self) -> bool {
         self.0.values().any(|claim| claim.borrows)

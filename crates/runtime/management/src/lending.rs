@@ -105,7 +105,7 @@ impl Lending {
                 excess_since.insert(service.clone(), since);
             }
             let may_fall = excess_since.get(service).is_some_and(|it| it.elapsed() >= EXCESS_FOR);
-            if demand.leads {
+            if demand.leads || demand.stands_in && !claims.contains(service) {
                 pool.claim(&mut claims, service, wish, may_fall);
             }
         }
@@ -162,5 +162,45 @@ fn wish(own: &Plan, service: &str, share: u64, demand: Demand) -> Wish {
     match demand.configured_bytes.map(|limit| sizing.grant_for(limit, share)) {
         Some(promised) => Wish { bytes: bytes.max(share).min(promised), promised, is_used },
         None => Wish { bytes, promised: 0, is_used },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_runtime::budget::{Claim, MemorySource, Resources, Sizing, Weights};
+    use quorate_runtime::config::BudgetConfig;
+    use tokio::sync::watch;
+
+    use super::*;
+
+    fn lending() -> Lending {
+        let resources = Resources {
+            memory_bytes: 1 << 30,
+            memory_source: MemorySource::Cgroup,
+            descriptors: 1_024,
+            disk_bytes: None,
+        };
+        let sizing = Some(Sizing::PACED);
+        let claim = |service| Claim { service, weights: Weights::DEFAULT, sizing, is_on: true };
+        let plan = Plan::new(&BudgetConfig::default(), resources, &["cache", "other"].map(claim));
+        Lending {
+            budgets: Budgets::new(plan),
+            records: ClusterRecords::fixed(Records::default()),
+            placement: watch::channel(Placement::default()).1,
+            is_worker: false,
+        }
+    }
+
+    #[test]
+    fn a_voter_that_stands_in_makes_only_the_first_claim() {
+        let lending = lending();
+        let adapt = |claims| lending.adapt(claims, &mut BTreeMap::new());
+        assert_eq!(adapt(Claims::default()), None);
+        let demand = lending.budgets.demand("cache");
+        demand.set_stands_in(true);
+        let claims = adapt(Claims::default()).expect("a first claim");
+        assert!(claims.contains("cache") && !claims.contains("other"));
+        demand.set_configured(Some(100 << 20));
+        assert_eq!(adapt(claims), None);
     }
 }

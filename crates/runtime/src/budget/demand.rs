@@ -29,6 +29,8 @@ pub struct Sizing {
 impl Sizing {
     /// For data that a snapshot in progress may copy.
     pub const COPIED: Self = Self { fixed_bytes: 0, percent: 40, loan_percent: 50 };
+    /// For data whose writers wait when a snapshot runs short of memory.
+    pub const PACED: Self = Self { loan_percent: 70, ..Self::COPIED };
 
     /// The limit on data.
     pub fn data_bytes(self, Share { memory_bytes: share, granted_bytes, .. }: Share) -> u64 {
@@ -70,6 +72,8 @@ pub struct Demand {
     pub data_bytes: Option<u64>,
     /// Whether this node leads the service, and so claims its memory.
     pub leads: bool,
+    /// Whether this node makes the service's first claim, because the service has no leader yet.
+    pub stands_in: bool,
     /// The limit on data, if an operator has set one.
     pub configured_bytes: Option<u64>,
 }
@@ -122,6 +126,11 @@ impl DemandGauge {
             Some(_) => self.change(|state| state.demand.leads = false),
             None => self.set(data_bytes(), replica.raft().is_leader() && replica.is_serving()),
         }
+    }
+
+    /// See [`Demand::stands_in`].
+    pub fn set_stands_in(&self, stands_in: bool) {
+        self.change(|state| state.demand.stands_in = stands_in);
     }
 
     /// Reports a limit that a client has set. It cannot exceed the configured one.
