@@ -217,6 +217,10 @@ impl StateMachine for State {
         self.namespace.snapshot_slice(bytes, out)
     }
 
+    fn cancel_snapshot(&mut self) {
+        self.namespace.cancel_snapshot();
+    }
+
     fn restore_slice(
         &mut self,
         reader: &mut dyn Read,

@@ -125,6 +125,10 @@ impl StateMachine for Namespace {
         Progress::Done
     }
 
+    fn cancel_snapshot(&mut self) {
+        self.saving = Default::default();
+    }
+
     fn restore_slice(
         &mut self,
         reader: &mut dyn Read,

@@ -1,8 +1,8 @@
 //! Keeps the memory that values really hold close to what is counted for them. Nothing here changes
 //! replicated state.
 
-/// Larger allocations are not moved. The whole pages around them can be returned to the system.
-pub(crate) const MOVED_BYTES_MAX: usize = 16 << 10;
+pub(crate) use quorate_contracts::MOVED_BYTES_MAX;
+
 /// A vector may always have this much spare capacity.
 const SPARE_BYTES: usize = 32;
 

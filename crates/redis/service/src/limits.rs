@@ -9,7 +9,7 @@ use crate::Config;
 
 /// The rest of the share is for a snapshot in progress, writes that overshoot `maxmemory`, a script
 /// and buffers.
-pub(super) const SIZING: Sizing = Sizing::COPIED;
+pub(super) const SIZING: Sizing = Sizing::PACED;
 /// The descriptors for the log, for members, and for clients that are being refused.
 const RESERVED_DESCRIPTORS: u64 = 96;
 
@@ -96,7 +96,7 @@ mod tests {
             [SMALL, share].map(|it| ProcessLimits::within(&Config::default(), it, 999));
         assert_eq!(
             lent,
-            ProcessLimits { memory_bytes: 370_000_000, data_bytes: 168_000_000, ..own }
+            ProcessLimits { memory_bytes: 370_000_000, data_bytes: 208_000_000, ..own }
         );
     }
 

@@ -21,12 +21,15 @@ impl<S: Service> Replica<S> {
         self.service.postpone_timeouts(now);
     }
 
-    /// Stops reporting progress while a long read lets too many entries wait in memory. The chain
-    /// then commits nothing, and the head's own limit holds the writers back.
+    /// Stops reporting progress while a long read lets too many entries wait in memory, or a snapshot
+    /// needs time. The chain then commits nothing, and the head's own limit holds the writers back.
     pub(crate) fn limit_backlog(&mut self) {
         let is_full =
             self.in_flight_bytes > self.config.in_flight_bytes_max && self.service.is_reading();
-        self.reported_max =
-            if is_full { self.reported_max.min(self.log.durable()) } else { LogIndex(u64::MAX) };
+        let is_held = self.pacing.holds_until.is_some() && !self.executes_first();
+        self.reported_max = match is_full || is_held {
+            true => self.reported_max.min(self.log.durable()),
+            false => LogIndex(u64::MAX),
+        };
     }
 }

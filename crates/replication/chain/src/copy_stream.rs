@@ -55,7 +55,24 @@ pub(crate) struct Position {
 impl CopyStream {
     /// Whether the state machine's snapshot is in use.
     pub(crate) fn is_frozen(&self) -> bool {
-        matches!(self, Self::Sending(position) if position.progress == Progress::More)
+        self.frozen().is_some()
+    }
+
+    /// How much the newcomer has confirmed, while the state machine's snapshot is in use.
+    pub(crate) fn frozen_at(&self) -> Option<u64> {
+        self.frozen().map(|position| position.offset)
+    }
+
+    /// When the newcomer last confirmed a piece, while the state machine's snapshot is in use.
+    pub(crate) fn advanced_at(&self) -> Option<Time> {
+        self.frozen().map(|position| position.window.advanced_at())
+    }
+
+    fn frozen(&self) -> Option<&Position> {
+        match self {
+            Self::Sending(position) if position.progress == Progress::More => Some(position),
+            _ => None,
+        }
     }
 }
 
@@ -167,7 +184,7 @@ impl<S: Service> Replica<S> {
             && self.is_state_committed()
             && let Some(to) = self.newcomer()
         {
-            self.machine.begin_snapshot();
+            self.freeze();
             let position = Position::new(now, self.applied, self.config.retry_interval);
             self.copy_stream = CopyStream::Sending(Box::new(position));
             self.send_pieces(now, to, out);

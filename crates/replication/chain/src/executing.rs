@@ -63,6 +63,7 @@ impl<S: Service> Replica<S> {
             && self.executed.index == self.log.last().index
             && self.executions.paused.is_none()
             && !self.service.is_reading()
+            && self.pacing.holds_until.is_none()
             && (self.is_state_committed() || !self.wants_committed_state())
     }
 

@@ -17,6 +17,7 @@
 //! | `proposing` | forwards proposals to the head, which orders them | 2004, section 3 |
 //! | `executing` | executes proposals at the head before they are logged | 2004, section 3 |
 //! | `busy` | keeps a busy replica in the chain | |
+//! | `pacing` | slows writers down while a snapshot is short of memory | |
 //! | `replication` | forwards, acknowledges and commits entries | 2004, section 3; CRAQ 2.1 |
 //! | `link` | tracks the successor's progress | 2004: `Sent` |
 //! | `reading` | clean and dirty reads, version queries, bounded staleness | CRAQ 2.3 and 2.4 |
@@ -64,6 +65,7 @@ mod link;
 mod log;
 mod message;
 mod outline;
+mod pacing;
 mod placement;
 mod plan;
 mod proposing;

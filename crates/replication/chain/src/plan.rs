@@ -137,7 +137,9 @@ impl<S: Service> Replica<S> {
         match (link.is_unresponsive(now, self.config.successor_timeout), link.joins) {
             (true, false) => Some(Reason::Unresponsive(member)),
             (true, true) => Some(Reason::NewcomerUnresponsive(member)),
-            (false, true) if self.is_newcomer_too_slow() => Some(Reason::NewcomerTooSlow(member)),
+            (false, true) if self.is_newcomer_too_slow() || self.is_copy_stuck(now) => {
+                Some(Reason::NewcomerTooSlow(member))
+            }
             (false, _) => None,
         }
     }

@@ -17,6 +17,7 @@ use crate::dirty::Dirty;
 use crate::executing::Executions;
 use crate::link::Link;
 use crate::log::Log;
+use crate::pacing::Pacing;
 use crate::plan::Answer;
 use crate::proposing::{changes, proposal};
 use crate::reading::Reads;
@@ -65,6 +66,7 @@ pub struct Replica<S: Service> {
     pub(crate) digests: Comparison,
     pub(crate) files: Files<S::Machine>,
     pub(crate) copy_stream: CopyStream,
+    pub(crate) pacing: Pacing,
     pub(crate) joins: Joins,
     pub(crate) room: DiskSpace,
     pub(crate) disk_failed: bool,
@@ -94,7 +96,8 @@ impl<S: Service> Process for Replica<S> {
         let tick = self.tick_at.map(|at| (at, "something is not answered"));
         let gap = self.predecessor.ask_at.map(|at| (at, "entries are missing"));
         let digests = self.digests.deadline().map(|at| (at, "compare digests"));
-        [batch, service, tick, gap, digests].into_iter().flatten().min()
+        let pace = self.pacing.holds_until.map(|at| (at, "writes wait for a snapshot"));
+        [batch, service, tick, gap, digests, pace].into_iter().flatten().min()
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
@@ -162,6 +165,7 @@ impl<S: Service> Replica<S> {
             digests: Comparison::new(config.node),
             files,
             copy_stream: CopyStream::default(),
+            pacing: Pacing::default(),
             joins: Joins::default(),
             room: DiskSpace::default(),
             disk_failed: false,
@@ -345,6 +349,7 @@ impl<S: Service> Replica<S> {
     /// head leaves the new entries to the next step. Its acknowledgement then goes out first, so
     /// that all replicas apply the entries in parallel.
     fn settle(&mut self, now: Time, known_commit: LogIndex, out: &mut Vec<Output<Self>>) {
+        self.keep_pace(now);
         loop {
             self.handle_outputs(now, out);
             self.limit_backlog();

@@ -29,6 +29,8 @@ pub(crate) struct Files<M> {
     paused_until: Option<Time>,
     /// The last entry and the progress of the snapshot that is being written, if any.
     taking: Option<(EntryId, Progress)>,
+    /// The length of that snapshot so far.
+    written: u64,
     loading: Loading<M>,
     /// While the log is being replayed, the next entries from the disk.
     replay: Option<Vec<Entry>>,
@@ -52,6 +54,7 @@ impl<M> Files<M> {
             wanted: false,
             paused_until: None,
             taking: None,
+            written: 0,
             loading: newest.map_or(Loading::No, |_| Loading::Wanted),
             replay: None,
             receiving: false,
@@ -81,6 +84,11 @@ impl<M> Files<M> {
 
     pub(crate) fn is_taking(&self) -> bool {
         self.taking.is_some()
+    }
+
+    /// The length of the snapshot so far, while the state machine keeps old values for it.
+    pub(crate) fn frozen_at(&self) -> Option<u64> {
+        matches!(self.taking, Some((_, Progress::More))).then_some(self.written)
     }
 
     pub(crate) fn newest(&self) -> Option<EntryId> {
@@ -141,7 +149,7 @@ impl<S: Service> Replica<S> {
         }
         self.files.wanted = false;
         self.files.taking = Some((self.applied, Progress::More));
-        self.machine.begin_snapshot();
+        self.freeze();
         let meta = SnapshotMeta { last: self.applied, ..SnapshotMeta::default() };
         out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
         self.write_slice(0, out);
@@ -164,6 +172,7 @@ impl<S: Service> Replica<S> {
         if *progress == Progress::Done {
             return out.push(Output::Snapshot(SnapshotOutput::Finish));
         }
+        self.files.written = offset;
         let mut bytes = Vec::new();
         *progress = self.machine.snapshot_slice(self.config.piece_bytes, &mut bytes);
         out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes: bytes.into() }));

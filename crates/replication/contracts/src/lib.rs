@@ -19,6 +19,7 @@ mod ids;
 mod items;
 mod log;
 mod machine;
+mod memory;
 mod process;
 mod random;
 mod retry;
@@ -38,6 +39,7 @@ pub use log::{
     Term, WriteMark,
 };
 pub use machine::{BadSnapshot, NoState, PendingDigest, Progress, StateMachine};
+pub use memory::{Defragmentation, MOVED_BYTES_MAX, Memory, SnapshotPace};
 pub use process::{Input, Output, Process, SnapshotInput, SnapshotOutput, When};
 pub use random::Random;
 pub use retry::{ProposalQueue, RetryTimer};

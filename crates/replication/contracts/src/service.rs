@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 
 use crate::{
-    EntryId, LogIndex, NodeId, RequestId, StateMachine, Term, Time, WireFormat, WireWriter,
+    EntryId, LogIndex, Memory, NodeId, RequestId, StateMachine, Term, Time, WireFormat, WireWriter,
 };
 
 /// The part of a server that connects clients to a replicated state machine.
@@ -108,6 +108,12 @@ pub trait Service: Sized {
     /// much work. A short entry can be expensive, so sizes do not tell.
     fn postpones_applying(&self, _now: Time) -> Option<Time> {
         None
+    }
+
+    /// The memory of the machine. A Raft replica keeps within its limit while it takes or loads a
+    /// snapshot.
+    fn memory(&self, _machine: &Self::Machine) -> Memory {
+        Memory::UNLIMITED
     }
 
     /// Returns the next time at which the service must be woken, along with the reason.

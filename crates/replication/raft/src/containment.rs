@@ -148,9 +148,7 @@ impl<S: Service> Replica<S> {
     /// Discards the state and the service, and schedules the rebuild.
     #[cold]
     pub(crate) fn fail(&mut self, now: Time, entry: Option<EntryId>, panic: Box<dyn Any + Send>) {
-        let is_contained = self.raft.config.contains_panics;
-        let service = is_contained.then(|| self.service.restarted(self.raft.random.next_u64()));
-        let Some(service) = service.flatten() else { resume_unwind(panic) };
+        let Some(service) = self.restarted_service() else { resume_unwind(panic) };
         let before = self.recovery.take();
         let pause = self.count_failure(now, before.is_some(), panic_message(&*panic));
         let reached = entry.map_or(self.applied.index, |entry| entry.index);
@@ -165,6 +163,31 @@ impl<S: Service> Replica<S> {
             attempts: before.map_or(1, |it| it.attempts + 1),
         });
         self.discard(now, service);
+    }
+
+    /// Discards a healthy state, because a snapshot that replaces it needs the memory. The service
+    /// has an outage until that is loaded.
+    pub(crate) fn make_room(&mut self, now: Time) {
+        let Some(service) = self.restarted_service() else { return };
+        self.recovery.get_or_insert(Recovery {
+            begins_at: None,
+            resumes_after: self.applied.index,
+            failed_at: None,
+            is_stuck: false,
+            attempts: 0,
+        });
+        self.discard(now, service);
+    }
+
+    /// Whether the outage is no failure, and ends when a snapshot has been loaded.
+    pub fn has_made_room(&self) -> bool {
+        self.recovery.as_ref().is_some_and(|it| it.attempts == 0)
+    }
+
+    /// A new service, if the service and the driver support an outage.
+    fn restarted_service(&mut self) -> Option<S> {
+        let is_supported = self.raft.config.contains_panics;
+        is_supported.then(|| self.service.restarted(self.raft.random.next_u64()))?
     }
 
     /// Returns the pause before the rebuild.

@@ -1,10 +1,10 @@
 //! Loads a snapshot at startup or after receiving one from the leader. The state is read in slices, so a large snapshot
-//! does not block other work. The old state stays in place until the last slice has been read.
+//! does not block other work. The old state serves until the last slice has been read, if the memory holds both.
 
 use std::io::Read;
 
 use quorate_contracts::{
-    Output, Progress, Service, SnapshotMeta, SnapshotOutput, StateMachine, Time,
+    EntryId, Memory, Output, Progress, Service, SnapshotMeta, SnapshotOutput, StateMachine, Time,
 };
 
 use crate::Replica;
@@ -90,9 +90,19 @@ impl<S: Service> Replica<S> {
     ) {
         // Ignore a superseded snapshot. Its replacement has been requested separately.
         if matches!(self.loading, Loading::Asked) && meta.last.index >= self.raft.base().index {
+            if !self.has_room_for_both_states() {
+                self.make_room(now);
+            }
             let machine = self.machine.blank();
             self.loading = Loading::Reading(Reading { meta, reader, machine }.into());
             self.read_slice(now);
         }
+    }
+
+    /// Small items take up to twice as much in memory as in a snapshot.
+    fn has_room_for_both_states(&self) -> bool {
+        let Memory { used_bytes, limit_bytes } = self.service.memory(&self.machine);
+        let new_bytes = 2 * self.snapshot_progress.last_bytes();
+        self.applied == EntryId::ZERO || used_bytes + new_bytes <= limit_bytes
     }
 }

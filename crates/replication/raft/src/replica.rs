@@ -257,6 +257,11 @@ impl<S: Service> Replica<S> {
         self.is_between_entries() && self.recovery.as_ref().is_none_or(|it| it.may_apply(next))
     }
 
+    /// The time until which the next entry should wait.
+    fn postpones_applying(&mut self, now: Time) -> Option<Time> {
+        self.service.postpones_applying(now).or_else(|| self.waits_for_snapshot(now))
+    }
+
     /// Whether at least one entry has been applied, and the state can be saved.
     pub(crate) fn has_state(&self) -> bool {
         self.is_between_entries() && self.applied != EntryId::ZERO
@@ -531,7 +536,7 @@ impl<S: Service> Replica<S> {
         }
         let mut budget = self.raft.config.limits.apply_bytes;
         while self.applied.index < self.raft.commit() && self.may_apply() {
-            let postponed = self.service.postpones_applying(now);
+            let postponed = self.postpones_applying(now);
             if budget == 0 || postponed.is_some() {
                 self.more_to_apply = true;
                 self.go_on_at = postponed.unwrap_or(now.next());
@@ -627,7 +632,7 @@ impl<S: Service> Replica<S> {
             };
             let count = entries.iter().take_while(current).count();
             for entry in &entries[..count] {
-                if self.may_apply() && self.service.postpones_applying(now).is_none() {
+                if self.may_apply() && self.postpones_applying(now).is_none() {
                     self.apply(now, entry);
                 }
             }

@@ -1,9 +1,10 @@
 //! Takes a snapshot of the local state, one slice at a time. At most one disk write is in flight.
+//! While memory is short, entries are applied only as fast as the snapshot advances.
 
 use bytes::Bytes;
 use quorate_contracts::{
-    LogIndex, Output, Progress, Service, SnapshotInput, SnapshotMeta, SnapshotOutput, StateMachine,
-    Time, WireFormat,
+    LogIndex, Output, Progress, Service, SnapshotInput, SnapshotMeta, SnapshotOutput, SnapshotPace,
+    StateMachine, Time, WireFormat,
 };
 
 use crate::{Limits, Replica};
@@ -23,6 +24,8 @@ pub(crate) struct SnapshotProgress {
     wanted: bool,
     /// Whether the state of the snapshot in progress has been discarded.
     is_abandoned: bool,
+    /// The pace of the last snapshot that has begun.
+    pace: Option<SnapshotPace>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +43,21 @@ enum Stage {
 impl SnapshotProgress {
     pub(crate) fn new(last_bytes: u64) -> Self {
         let (log_bytes, log_entries, wanted, is_abandoned) = Default::default();
-        Self { stage: Stage::Idle, log_bytes, log_entries, last_bytes, wanted, is_abandoned }
+        let stage = Stage::Idle;
+        Self { stage, log_bytes, log_entries, last_bytes, wanted, is_abandoned, pace: None }
+    }
+
+    /// The size of the newest snapshot.
+    pub(crate) fn last_bytes(&self) -> u64 {
+        self.last_bytes
+    }
+
+    /// The length of the snapshot so far, while the state machine keeps old values for it.
+    fn written(&self) -> Option<u64> {
+        match self.stage {
+            Stage::Slice { offset: end } | Stage::Writing { end, done: false } => Some(end),
+            Stage::Idle | Stage::Writing { done: true, .. } | Stage::Finishing => None,
+        }
     }
 
     /// Counts an applied entry.
@@ -114,7 +131,26 @@ impl<S: Service> Replica<S> {
             out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
             (self.snapshot_progress.log_bytes, self.snapshot_progress.log_entries) = (0, 0);
             self.snapshot_progress.stage = Stage::Slice { offset: 0 };
+            let memory = self.service.memory(&self.machine);
+            let pace = SnapshotPace::begin(memory, self.machine.snapshot_bytes_estimate());
+            self.snapshot_progress.pace = Some(pace);
         }
+    }
+
+    /// If the next entry must wait for the snapshot in progress, returns until when at most.
+    #[inline]
+    pub(crate) fn waits_for_snapshot(&mut self, now: Time) -> Option<Time> {
+        let written = self.snapshot_progress.written()?;
+        let memory = self.service.memory(&self.machine);
+        self.snapshot_progress.pace.as_mut()?.holds_until(now, memory, written)
+    }
+
+    /// Gives up the snapshot in progress, and frees the old values that it keeps.
+    fn abandon_snapshot(&mut self) {
+        if self.snapshot_progress.written().is_some() {
+            self.machine.cancel_snapshot();
+        }
+        self.snapshot_progress.stage = Stage::Idle;
     }
 
     /// Whether a transfer postpones the next snapshot. It does unless the disk needs the space.
@@ -149,7 +185,7 @@ impl<S: Service> Replica<S> {
         }
         if self.raft.is_receiving_snapshot() {
             // Abandon the local snapshot, because the one from the leader has replaced it.
-            self.snapshot_progress.stage = Stage::Idle;
+            self.abandon_snapshot();
         }
         if let Stage::Slice { offset } = self.snapshot_progress.stage {
             let mut bytes = Vec::new();
@@ -185,7 +221,7 @@ impl<S: Service> Replica<S> {
             // Try again when the next regular snapshot is due, because disk space may have been
             // freed by then.
             (SnapshotInput::Cancelled { .. }, _) => {
-                self.snapshot_progress.stage = Stage::Idle;
+                self.abandon_snapshot();
                 self.raft.compaction_requested = LogIndex::ZERO;
                 self.raft.compaction_urgent = LogIndex::ZERO;
             }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use quorate_chain::Status;
-use quorate_contracts::{LogIndex, Time};
+use quorate_contracts::{self as contracts, LogIndex, Time};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::os::{MemoryUse, release_free_memory};
@@ -20,6 +20,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// From this part of the share on, compaction takes no long pauses.
 const TIGHT_PERCENT: u64 = 75;
+/// The part of the share that a snapshot may fill. Above it, the head would begin to evict keys.
+const SNAPSHOT_PERCENT: u64 = 88;
 
 pub(super) struct Memory {
     share: u64,
@@ -55,6 +57,12 @@ impl Memory {
         let resident = self.used.anonymous.saturating_sub(EMPTY_BYTES);
         let mapped = self.inherited.current.map_or(0, |most| self.used.mapped * 100 / most.max(1));
         if self.limit.is_some() { mapped.max(resident * 100 / self.share.max(1)) } else { 0 }
+    }
+
+    /// What is resident, and how far a snapshot may raise that.
+    pub(super) fn for_snapshots(&self) -> contracts::Memory {
+        let limit_bytes = self.share / 100 * SNAPSHOT_PERCENT + EMPTY_BYTES;
+        contracts::Memory { used_bytes: self.used.anonymous, limit_bytes }
     }
 
     /// Measures the process, adapts the limit to it, and returns the limit.

@@ -50,9 +50,12 @@ impl Upkeep {
         memory.update(&status, data_bytes);
         self.is_defragmenting |= !has_garbage && memory.compact(now, data_bytes);
         env.adapter.set_memory_used(memory.percent_used());
+        let step_bytes = memory.share() / 64;
+        let for_snapshots = memory.for_snapshots();
+        driver.set_memory(for_snapshots);
         // The node must borrow memory before the data reaches its limit.
         self.reported_bytes = self.reported_bytes.min(data_bytes);
-        if data_bytes > self.reported_bytes + memory.share() / 64 {
+        if data_bytes > self.reported_bytes + step_bytes {
             self.reported_bytes = data_bytes;
             driver.report_soon();
         }

@@ -129,6 +129,11 @@ pub(crate) fn log_outage<S: Service>(group: &dyn std::fmt::Display, replica: &Re
     match replica.outage() {
         None => tracing::info!(%group, "the replica is rebuilt, and serves again"),
         Some(_) if replica.raft().is_quarantined() => {}
+        Some(_) if replica.has_made_room() => tracing::info!(
+            %group,
+            "the replica serves no clients while it loads the leader's snapshot, because the \
+             memory does not hold two states"
+        ),
         Some(Outage::Rebuilding) => tracing::error!(
             %group, cause,
             "the replica has failed: its state is discarded and rebuilt, and it continues to vote"

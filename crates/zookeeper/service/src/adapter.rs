@@ -285,7 +285,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
     }
 
     fn observe(&self, replica: &Replica<Server>) {
-        let data_bytes = || self.is_used(replica).then(|| replica.machine().memory_bytes());
+        let data_bytes = || self.is_used(replica).then(|| replica.machine().occupied_bytes());
         self.parts.demand.observe(replica, data_bytes);
     }
 

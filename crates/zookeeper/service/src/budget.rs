@@ -5,7 +5,7 @@ use quorate_zk::limits::{Limit, LimitUse, Limits};
 
 use crate::{Config, DESCRIPTOR};
 
-pub(crate) const SIZING: Sizing = Sizing::COPIED;
+pub(crate) const SIZING: Sizing = Sizing::PACED;
 /// The memory of a session, and of the leader's timer for it.
 const SESSION_BYTES: u64 = 512;
 /// What a connection may use without asking: a read buffer, small replies and a few watches.

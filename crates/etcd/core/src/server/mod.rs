@@ -43,7 +43,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{
-    NodeId, Proposal, Random, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
+    Memory, NodeId, Proposal, Random, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
 };
 
 pub use call::{
@@ -307,6 +307,11 @@ impl Service for Server {
             }
             _ => proposal,
         }
+    }
+
+    fn memory(&self, store: &Store) -> Memory {
+        let used_bytes = store.memory_bytes() + store.snapshot_memory_bytes();
+        Memory::with_headroom(used_bytes, self.config.limits.data_memory_bytes)
     }
 
     fn postpones_applying(&self, now: Time) -> Option<Time> {

@@ -77,6 +77,11 @@ impl Store {
         kept + self.deletion_bytes() + leases + self.auth.encoded_bytes() * AUTH_EXPANSION
     }
 
+    /// The memory of the compacted versions that a snapshot in progress keeps.
+    pub fn snapshot_memory_bytes(&self) -> u64 {
+        self.mvcc.versions.snapshot_memory_bytes()
+    }
+
     /// The part of [`memory_bytes`](Self::memory_bytes) that is reserved for deletions.
     pub fn deletion_bytes(&self) -> u64 {
         self.mvcc.live.keys * DELETION_BYTES + self.mvcc.live.key_bytes

@@ -280,6 +280,7 @@ impl StateMachine for Store {
         };
         let written = self.mvcc.history_len();
         self.mvcc.collect_garbage(GARBAGE_PER_COMMAND);
+        self.mvcc.versions.defragment();
         let versions = written.abs_diff(history) + written - self.mvcc.history_len();
         self.last_work = self.last_work.max(versions as u64 * cost::WRITE_WORK);
         if self.mvcc.current > before {
@@ -321,6 +322,10 @@ impl StateMachine for Store {
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         self.next_slice(bytes, out)
+    }
+
+    fn cancel_snapshot(&mut self) {
+        self.mvcc.versions.cancel_snapshot();
     }
 
     /// Restores the next slice of a snapshot. After the last slice, the whole index and history are

@@ -11,12 +11,13 @@
 //! `index` maps keys to versions, and `mvcc` decides when to free a version.
 
 mod archiving;
+mod defragmenting;
 
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_contracts::Progress;
+use quorate_contracts::{Defragmentation, Progress};
 
 use super::archive::{Location, Pages};
 use super::version::{Encoded, Position, Version, decode, encode, position};
@@ -72,6 +73,7 @@ pub(crate) struct Versions {
     snapshotting: Option<Snapshotting>,
     pub(super) pages: Pages,
     queue: archiving::Queue,
+    defragmentation: Defragmentation,
 }
 
 /// A snapshot being taken.
@@ -84,10 +86,20 @@ struct Snapshotting {
     /// The original content of each slot that has changed since the snapshot started. `None` marks
     /// a slot that was free.
     aside: BTreeMap<u32, Option<Content>>,
+    /// The memory of `aside`.
+    aside_bytes: u64,
 }
 
 /// A slot's encoded version and key length.
 type Content = (Data, u32);
+
+/// The memory that a slot's old content takes while a snapshot keeps it.
+fn aside_bytes(old: &Option<Content>) -> u64 {
+    match old {
+        Some((Data::Memory(data), _)) => 64 + data.len() as u64,
+        _ => 64,
+    }
+}
 
 impl VersionId {
     pub(crate) fn is_tombstone(self) -> bool {
@@ -379,13 +391,20 @@ impl Versions {
 /// A snapshot stores the versions in slot order.
 impl Versions {
     pub(crate) fn begin_snapshot(&mut self) {
+        self.cancel_snapshot();
         let end = self.slots();
-        let abandoned =
-            self.snapshotting.replace(Snapshotting { cursor: 0, end, aside: BTreeMap::new() });
-        abandoned
-            .into_iter()
-            .flat_map(|old| old.aside.into_values())
-            .for_each(|content| self.release(content));
+        let aside = BTreeMap::new();
+        self.snapshotting = Some(Snapshotting { cursor: 0, end, aside, aside_bytes: 0 });
+    }
+
+    pub(crate) fn cancel_snapshot(&mut self) {
+        let Some(abandoned) = self.snapshotting.take() else { return };
+        abandoned.aside.into_values().for_each(|content| self.release(content));
+    }
+
+    /// The memory of the freed versions that a snapshot in progress keeps.
+    pub(super) fn snapshot_memory_bytes(&self) -> u64 {
+        self.snapshotting.as_ref().map_or(0, |it| it.aside_bytes)
     }
 
     /// Saves a slot's old content the first time the slot changes during a snapshot.
@@ -394,6 +413,7 @@ impl Versions {
             && (snapshotting.cursor..snapshotting.end).contains(&slot)
             && let Entry::Vacant(entry) = snapshotting.aside.entry(slot)
         {
+            snapshotting.aside_bytes += aside_bytes(&old);
             entry.insert(old);
         } else {
             self.release(old);
@@ -419,7 +439,9 @@ impl Versions {
             snapshotting.cursor += 1;
             // Free slots also count against the budget, so that the work per slice stays bounded.
             written += 8;
-            match snapshotting.aside.remove(&slot) {
+            let saved = snapshotting.aside.remove(&slot);
+            snapshotting.aside_bytes -= saved.as_ref().map_or(0, aside_bytes);
+            match saved {
                 Some(None) => {}
                 Some(Some((data, key_bytes))) => {
                     let bytes = self.load(&data);

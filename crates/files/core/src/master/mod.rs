@@ -19,7 +19,9 @@ mod work;
 
 use std::convert::Infallible;
 
-use quorate_contracts::{NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time};
+use quorate_contracts::{
+    Memory, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time,
+};
 use quorate_namespace::Command;
 
 use crate::config::Config;
@@ -226,6 +228,10 @@ impl Service for Master {
             limit: self.limit,
             ..Self::new(self.node, self.config.clone(), first)
         })
+    }
+
+    fn memory(&self, state: &State) -> Memory {
+        Memory::with_headroom(state.namespace().memory_bytes(), self.limit.unwrap_or(u64::MAX))
     }
 
     fn before_append(&self, _: Time, proposal: Proposal, _: Option<&[u8]>, _: &State) -> Proposal {

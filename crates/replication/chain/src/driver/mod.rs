@@ -15,8 +15,8 @@ use std::io;
 use std::time::Duration;
 
 use quorate_contracts::{
-    GroupId, Input, LogIndex, NodeId, Process, Record, Service, SnapshotInput, SnapshotOutput,
-    Time, When, WriteMark,
+    GroupId, Input, LogIndex, Memory, NodeId, Process, Record, Service, SnapshotInput,
+    SnapshotOutput, Time, When, WriteMark,
 };
 use quorate_digests::Alarm;
 use quorate_node::{GatedProcess, OutputSink};
@@ -152,6 +152,11 @@ impl<E: ChainEnvironment> Driver<E> {
     /// The state machine, for work that changes nothing that is replicated, and the environment.
     pub fn upkeep(&mut self) -> (&mut <E::Service as Service>::Machine, &mut E) {
         (self.process.process_mut().replica_mut().machine_mut(), &mut self.sink.env)
+    }
+
+    /// Tells the replica how much memory its process uses, and may use.
+    pub fn set_memory(&mut self, memory: Memory) {
+        self.process.process_mut().replica_mut().set_memory(memory);
     }
 
     /// Makes the next round report to the environment.

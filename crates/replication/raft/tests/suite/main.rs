@@ -7,4 +7,5 @@ mod containment;
 mod forward;
 mod golden;
 mod loading;
+mod memory;
 mod own_disk;

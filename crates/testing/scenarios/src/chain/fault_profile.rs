@@ -65,7 +65,7 @@ pub(super) struct Weather {
     pub(super) digest_interval: Option<Duration>,
     lease_ms: u64,
     pub(super) snapshot_log_bytes: usize,
-    piece_bytes: usize,
+    pub(super) piece_bytes: usize,
     append_bytes: usize,
 }
 

@@ -33,6 +33,9 @@ pub(super) enum Command<R> {
     MemberIsBusy(NodeId),
     /// Says what the placement table assigns to the node.
     Assign(Option<Assignment>),
+    /// A measurement of the replica's process.
+    #[cfg(test)]
+    Measured(quorate_contracts::Memory),
     /// Sets what the replica is kept from.
     Hold(Hold),
 }
@@ -186,6 +189,8 @@ impl<W: Workload> Node<W> {
                 self.ask_views(request, out);
             }
             (Command::MemberIsBusy(node), Ok(driver)) => driver.member_is_busy(now, node),
+            #[cfg(test)]
+            (Command::Measured(memory), Ok(driver)) => driver.set_memory(memory),
             (Command::Hold(hold), Ok(_)) => slot.hold = hold,
         }
     }

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, NodeId, PendingDigest, Progress, Proposal, Service, ServiceInput,
-    ServiceOutput, StateMachine, Time,
+    BadSnapshot, LogIndex, Memory, NodeId, PendingDigest, Progress, Proposal, Service,
+    ServiceInput, ServiceOutput, StateMachine, Time,
 };
 
 use crate::Failure;
@@ -41,6 +41,8 @@ pub(super) struct Bugs {
     pub(super) is_fix_installed: Cell<bool>,
     is_fixed: Cell<bool>,
     pub(super) next_panic: Cell<Option<Place>>,
+    /// Whether the server has too little memory for a snapshot beside its state.
+    pub(super) is_short_of_memory: Cell<bool>,
     /// The longest ledger that a service has seen since the server started.
     seen: Cell<usize>,
     pub(super) violation: RefCell<Option<Failure>>,
@@ -167,6 +169,13 @@ impl Service for FragileClerk {
 
     fn restarted(&self, seed: u64) -> Option<Self> {
         Some(Self::new(self.node, seed, self.bugs.clone()))
+    }
+
+    fn memory(&self, machine: &Fragile) -> Memory {
+        match self.bugs.is_short_of_memory.get() {
+            true => Memory { used_bytes: machine.snapshot_bytes_estimate(), limit_bytes: 0 },
+            false => Memory::UNLIMITED,
+        }
     }
 
     fn before_append(

@@ -71,6 +71,8 @@ impl Run {
             WorldOptions { threads: true, contains_panics: true, wall_clock: true, ..world };
         let ids = (1..=options.nodes).map(NodeId);
         let bugs: BTreeMap<NodeId, Rc<Bugs>> = ids.clone().map(|id| (id, Rc::default())).collect();
+        let mut memory = Random::new(script.seed).derive("memory");
+        bugs.values().for_each(|it| it.is_short_of_memory.set(memory.chance_ppm(300_000)));
         let (mut groups, all) = (Groups::default(), bugs.clone());
         let fragile = groups.add(FRAGILE, move |node, seed| all[&node].start(node, seed));
         let neighbour =

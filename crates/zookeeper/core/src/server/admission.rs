@@ -139,7 +139,7 @@ impl Server {
                 {
                     return Err(Limit::Ephemerals);
                 }
-                let after = tree.memory_bytes() + in_flight.bytes + cost.bytes;
+                let after = tree.occupied_bytes() + in_flight.bytes + cost.bytes;
                 if after > limits.data_bytes && tree.would_grow(op) {
                     return Err(Limit::Data);
                 }
@@ -162,7 +162,7 @@ impl Server {
     pub fn limit_use(&self, tree: &Tree) -> [LimitUse; Limit::ALL.len()] {
         Limit::ALL.map(|limit| {
             let used = match limit {
-                Limit::Data => tree.memory_bytes(),
+                Limit::Data => tree.occupied_bytes(),
                 Limit::Sessions => tree.sessions().len() as u64,
                 Limit::Watches => self.watches.bytes() as u64,
                 Limit::Replies => self.replies.unread_bytes as u64,
@@ -176,7 +176,7 @@ impl Server {
     /// Whether this server, as the leader, would refuse to create a large znode.
     pub fn is_full(&self, tree: &Tree) -> bool {
         let most = self.config.limits.data_bytes;
-        tree.memory_bytes() + (PACKET_BYTES_MAX as u64).min(most / 8) > most
+        tree.occupied_bytes() + (PACKET_BYTES_MAX as u64).min(most / 8) > most
     }
 }
 

@@ -70,7 +70,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    NodeId, Proposal, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Time,
+    Memory, NodeId, Proposal, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Time,
 };
 
 use crate::codec::time_of;
@@ -596,6 +596,11 @@ impl Service for Server {
             first_request: RequestId::first(seed),
             ..self.config.clone()
         }))
+    }
+
+    fn memory(&self, tree: &Tree) -> Memory {
+        let used_bytes = tree.occupied_bytes() + tree.snapshot_memory_bytes();
+        Memory::with_headroom(used_bytes, self.config.limits.data_bytes)
     }
 
     fn is_vital(command: &[u8]) -> bool {

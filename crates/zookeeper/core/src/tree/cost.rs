@@ -7,6 +7,8 @@ use crate::path;
 
 /// A znode's slot, its index entry and the allocator's overhead, with a share of its parent's fields.
 const ZNODE_BYTES: u64 = 132;
+/// This much memory in free slots does not count as data.
+const IDLE_BYTES_FREE: u64 = 1 << 20;
 /// An ephemeral znode's entry in its session, without the path.
 pub(super) const EPHEMERAL_BYTES: u64 = 72;
 /// An entry among the candidates for automatic deletion.
@@ -101,6 +103,12 @@ impl Tree {
         let znodes = ZNODE_BYTES * self.nodes.len() as u64 + self.bytes;
         let reapable = REAPABLE_BYTES * self.reapable.len() as u64;
         znodes + reapable + self.ephemeral_bytes + self.acls.bytes()
+    }
+
+    /// The memory that the limit on data covers. Besides the tree, that is what deleted znodes have
+    /// left for new ones to use, once it is much.
+    pub fn occupied_bytes(&self) -> u64 {
+        self.memory_bytes() + self.nodes.idle_bytes().saturating_sub(IDLE_BYTES_FREE)
     }
 
     /// The weight of a session's ephemeral znodes.

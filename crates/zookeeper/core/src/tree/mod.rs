@@ -26,7 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
 use bytes::Bytes;
-use quorate_contracts::{BadSnapshot, LogIndex, NodeId, Progress, RequestId, StateMachine};
+use quorate_contracts::{
+    BadSnapshot, Defragmentation, LogIndex, NodeId, Progress, RequestId, StateMachine,
+};
 
 pub(crate) use acl::masked;
 use acl::{AclId, AclTable};
@@ -77,6 +79,7 @@ pub struct Tree {
     unfinished: Option<Unfinished>,
     reapable: reap::Reapable,
     quotas: quota::Quotas,
+    defragmentation: Defragmentation,
 }
 
 impl Default for Tree {
@@ -136,6 +139,7 @@ impl Tree {
             unfinished: None,
             reapable: reap::Reapable::default(),
             quotas: quota::Quotas::default(),
+            defragmentation: Defragmentation::default(),
         }
     }
 
@@ -278,10 +282,18 @@ impl Tree {
     fn begin_command(&mut self, at: LogIndex, command: &[u8], events: &mut Vec<Event>) -> Outcome {
         let command = Command::decode(command)
             .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
+        self.defragment();
         self.last_zxid = self.zxid_at(at);
         self.newest_ms = command.unix_ms;
         let at = At { zxid: self.last_zxid, unix_ms: command.unix_ms };
         self.apply_body(at, &command.body, events)
+    }
+
+    fn defragment(&mut self) {
+        if let bytes @ 1.. = self.defragmentation.due_bytes(self.memory_bytes()) {
+            let next = &mut self.defragmentation.next_slot;
+            *next = self.nodes.defragment(*next, bytes);
+        }
     }
 
     fn slot(&self, path: &str) -> Slot {
@@ -334,6 +346,10 @@ impl StateMachine for Tree {
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         self.next_slice(bytes, out)
+    }
+
+    fn cancel_snapshot(&mut self) {
+        self.snapshotting = None;
     }
 
     fn restore_slice(

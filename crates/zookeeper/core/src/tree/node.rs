@@ -6,6 +6,7 @@
 use std::hash::BuildHasher;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
+use quorate_contracts::MOVED_BYTES_MAX;
 
 use super::acl::AclId;
 use crate::command::{CreateMode, SessionId, Stat, Zxid};
@@ -276,6 +277,8 @@ impl Node {
 
 /// The number of slots per slab chunk.
 const PIECE_SLOTS: usize = 1 << 10;
+/// What defragmentation counts for looking at a slot.
+const SLOT_VISIT_BYTES: u64 = 32;
 /// The number of index shards. Each shard resizes independently.
 const INDEX_PARTS: u64 = 1 << 8;
 
@@ -283,7 +286,10 @@ const INDEX_PARTS: u64 = 1 << 8;
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
     /// The slab. It is divided into chunks, so that it can grow without moving all the nodes.
+    /// A chunk whose slots are all free may have given up its memory, and is then empty.
     pieces: Vec<Vec<Option<Node>>>,
+    /// The number of those chunks.
+    released_pieces: usize,
     free: Vec<Slot>,
     /// An index that maps the hash of a path to the node's slot. The paths are stored only in the
     /// nodes. The index is never iterated, so its order cannot affect behaviour.
@@ -296,6 +302,7 @@ impl Default for Nodes {
     fn default() -> Self {
         Self {
             pieces: Vec::new(),
+            released_pieces: 0,
             free: Vec::new(),
             by_path: vec![HashTable::new(); INDEX_PARTS as usize],
             hasher: DefaultHashBuilder::default(),
@@ -363,6 +370,11 @@ impl Nodes {
         let slot = self.next_slot();
         let hash = self.hasher.hash_one(node.path_bytes());
         if self.free.pop().is_some() {
+            let piece = &mut self.pieces[place(slot).0];
+            if piece.is_empty() {
+                piece.resize_with(PIECE_SLOTS, || None);
+                self.released_pieces -= 1;
+            }
             *self.slot_mut(slot) = Some(node);
         } else {
             let (piece, _) = place(slot);
@@ -426,6 +438,38 @@ impl Nodes {
             self.count_above(parent, |descendants| descendants - 1);
         }
         node
+    }
+
+    /// The memory of the free slots.
+    pub(crate) fn idle_bytes(&self) -> u64 {
+        ((self.free.len() - self.released_pieces * PIECE_SLOTS) * size_of::<Option<Node>>()) as u64
+    }
+
+    /// Moves about `bytes` of small paths and data to new allocations, beginning at the slot `next`,
+    /// and releases the unused chunks that it passes. Returns the slot at which to continue.
+    pub(crate) fn defragment(&mut self, mut next: u32, bytes: u64) -> u32 {
+        // These are freed last, or the allocator would hand out their places again.
+        let mut old_texts = Vec::new();
+        let mut cost = 0;
+        while cost < bytes && next < self.slots() {
+            let (index, offset) = place(Slot(next));
+            let is_last = index + 1 == self.pieces.len();
+            let piece = &mut self.pieces[index];
+            if offset == 0 && !is_last && !piece.is_empty() && piece.iter().all(Option::is_none) {
+                *piece = Vec::new();
+                self.released_pieces += 1;
+            }
+            if let Some(Some(node)) = piece.get_mut(offset)
+                && node.text.len() <= MOVED_BYTES_MAX
+            {
+                cost += node.text.len() as u64;
+                let copy = node.text.clone();
+                old_texts.push(std::mem::replace(&mut node.text, copy));
+            }
+            cost += SLOT_VISIT_BYTES;
+            next += if piece.is_empty() { PIECE_SLOTS - offset } else { 1 } as u32;
+        }
+        if next < self.slots() { next } else { 0 }
     }
 
     /// The children of a node, newest first.

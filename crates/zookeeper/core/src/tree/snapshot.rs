@@ -28,6 +28,8 @@ use crate::codec::encode_acl;
 use crate::command::{AclList, SessionId};
 
 pub(super) const VERSION: u32 = 1;
+/// The memory that a saved znode takes besides its encoding.
+const ASIDE_BYTES: u64 = 64;
 
 /// A snapshot being taken.
 #[derive(Debug)]
@@ -44,6 +46,8 @@ pub(super) struct Snapshotting {
     /// The original content of each slot that has changed since the snapshot began. The content is
     /// empty if the slot was free.
     pub(super) aside: BTreeMap<Slot, Vec<u8>>,
+    /// The memory of `aside`.
+    aside_bytes: u64,
 }
 
 /// The sessions that have not been written yet.
@@ -75,18 +79,24 @@ impl Tree {
             cursor: 0,
             end: self.nodes.slots(),
             aside: BTreeMap::new(),
+            aside_bytes: 0,
         });
+    }
+
+    /// The memory of the old znodes that a snapshot in progress keeps.
+    pub fn snapshot_memory_bytes(&self) -> u64 {
+        self.snapshotting.as_ref().map_or(0, |it| it.aside_bytes)
     }
 
     /// Saves a slot's content before it is modified, if a snapshot in progress still needs it.
     pub(super) fn save_for_snapshot(&mut self, slot: Slot) {
         let Some(snapshotting) = &mut self.snapshotting else { return };
         if slot.0 >= snapshotting.cursor && slot.0 < snapshotting.end {
-            let nodes = &self.nodes;
-            snapshotting
-                .aside
-                .entry(slot)
-                .or_insert_with(|| nodes.at(slot).map_or(Vec::new(), encode_node));
+            snapshotting.aside.entry(slot).or_insert_with(|| {
+                let old = self.nodes.at(slot).map_or(Vec::new(), encode_node);
+                snapshotting.aside_bytes += ASIDE_BYTES + old.len() as u64;
+                old
+            });
         }
     }
 
@@ -136,7 +146,10 @@ impl Snapshotting {
         let slot = Slot(self.cursor);
         self.cursor += 1;
         match self.aside.remove(&slot) {
-            Some(node) => out.extend_from_slice(&node),
+            Some(node) => {
+                self.aside_bytes -= ASIDE_BYTES + node.len() as u64;
+                out.extend_from_slice(&node);
+            }
             None => nodes.at(slot).into_iter().for_each(|node| out.extend(encode_node(node))),
         }
     }

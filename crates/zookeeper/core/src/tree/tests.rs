@@ -317,3 +317,30 @@ fn a_session_with_many_ephemeral_znodes_ends_in_slices() {
     assert_eq!(sliced.tree.apply_slice(at, &command, &mut events), Some(outcome));
     assert_eq!((events, sliced.tree.digest()), (expected, whole.tree.digest()));
 }
+
+#[test]
+fn free_slots_count_as_data_until_they_are_released_or_used_again() {
+    const ZNODES: u64 = 30_000;
+    let mut driver = Driver::new();
+    driver.fill(ZNODES);
+    let idle_bytes = |tree: &Tree| tree.occupied_bytes() - tree.memory_bytes();
+    let full_bytes = driver.tree.occupied_bytes();
+    let delete = |driver: &mut Driver, number: u64| {
+        driver.write(Op::Delete { path: &format!("/n{number}"), version: -1 });
+    };
+    (0..ZNODES).filter(|it| it % 10 > 0).for_each(|it| delete(&mut driver, it));
+    assert!(idle_bytes(&driver.tree) > 1 << 20, "each chunk still has a znode");
+    driver.fill(ZNODES);
+    assert_eq!(driver.tree.occupied_bytes(), full_bytes);
+
+    let mut driver = Driver::new();
+    driver.fill(ZNODES);
+    (0..ZNODES).for_each(|it| delete(&mut driver, it));
+    assert_eq!(idle_bytes(&driver.tree), 0);
+    driver.fill(ZNODES);
+    assert_eq!(driver.tree.occupied_bytes(), full_bytes);
+    let mut snapshot = Vec::new();
+    driver.tree.begin_snapshot();
+    while driver.tree.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}
+    assert_eq!(Tree::restore(&mut &snapshot[..]).unwrap().digest(), driver.tree.digest());
+}

@@ -10,13 +10,13 @@ use super::*;
 
 impl Fixture {
     /// Crashes the tail, and waits until the chain continues without it.
-    fn lose_tail(&mut self) -> NodeId {
+    pub(super) fn lose_tail(&mut self) -> NodeId {
         let tail = *self.line().last().expect("a replica serves");
         self.outage(Run::crash, tail);
         tail
     }
 
-    fn start_joining(&mut self, node: NodeId) {
+    pub(super) fn start_joining(&mut self, node: NodeId) {
         self.run.restart(node);
         let is_listed = |view: &View| view.members.iter().any(|member| member.node == node);
         self.until("it joins", LEASE, |fixture| fixture.run.view(node).is_some_and(is_listed));
