@@ -203,16 +203,18 @@ def wait_served(nodes: CappedNodes, service: str) -> None:
 
 
 def process_tree(root: int) -> dict[int, int]:
-    """The resident bytes of a process and of each of its descendants."""
+    """The resident bytes of a process and of each of its descendants. A child that has not started its program yet has none."""
     found: dict[int, tuple[int, int]] = {}
+    stacks: dict[int, str] = {}
     for stat in Path("/proc").glob("[0-9]*/stat"):
         with contextlib.suppress(OSError):
             fields = stat.read_text().rsplit(")", 1)[1].split()
             found[int(stat.parent.name)] = int(fields[1]), int(fields[21]) * os.sysconf("SC_PAGESIZE")
+            stacks[int(stat.parent.name)] = fields[25]
     tree = [root] if root in found else []
     for parent in tree:
         tree.extend(pid for pid, (of, _) in found.items() if of == parent)
-    return {pid: found[pid][1] for pid in tree}
+    return {pid: found[pid][1] for pid in tree if stacks[pid] != stacks.get(found[pid][0])}
 
 
 class Watchers:

@@ -1,9 +1,12 @@
 """Each of Redis, etcd and ZooKeeper, used alone on three capped nodes, stores a quarter of a node in values of 1 to 2 kB.
 
-    capacity.py --quorate target/release/quorate [--megabytes 1000] [--cgroup DIR] [SERVICE ...]
+    capacity.py --quorate target/release/quorate [--megabytes 1000] [--aged] [--cgroup DIR] [SERVICE ...]
 
 At that size it takes snapshots, is backed up and rebuilds a replica, under writes. It is then filled until it refuses, and
 each other service must still be able to use its floor. floods/run.py explains the caps.
+
+With `--aged`, the service is filled with small values, loses most of them, and is filled again with values that do not fit
+into the gaps. It then rebuilds a replica while it is full.
 """
 
 import argparse
@@ -19,7 +22,7 @@ from flood import CappedNodes, Record, wait_until
 
 STORES = {store.name: store for store in (Redis, Etcd, ZooKeeper)}
 GROUPS = {"etcd": "kv", "zookeeper": "coordination"}
-SIZES = range(1_000, 2_001)
+SIZES, SMALL_SIZES, LARGE_SIZES = range(1_000, 2_001), range(400, 600), range(50_000, 70_000)
 MB = 1_000_000
 
 
@@ -37,18 +40,18 @@ def snapshot_index(nodes: CappedNodes, service: str) -> int:
     return min(int(next(it for it in nodes.report(i)["groups"] if it["name"] == GROUPS[service])["base"]) for i in (1, 2))
 
 
-def rebuild_a_replica(nodes: CappedNodes, store: Store) -> None:
+def rebuild_a_replica(nodes: CappedNodes, store: Store, sizes: range = SIZES) -> None:
     """n3 misses so much that it needs a snapshot."""
     missed = store.name in GROUPS and next(it for it in nodes.report(3)["groups"] if it["name"] == GROUPS[store.name])["last"]
     nodes.kill(3)
-    store.turn_over(1, SIZES)
+    store.turn_over(1, sizes)
     while missed and snapshot_index(nodes, store.name) <= missed:
-        store.turn_over(0.2, SIZES)
+        store.turn_over(0.2, sizes)
     nodes.start(3)
     with ThreadPoolExecutor() as threads:
         waiting = threads.submit(wait_until, "n3 catching up", lambda: has_caught_up(nodes, store.name, 3), 600, 1)
         while not waiting.done():
-            store.turn_over(0.2, SIZES, lambda: not waiting.done())
+            store.turn_over(0.2, sizes, lambda: not waiting.done())
         waiting.result()
     store.use(3)
     store.verify()
@@ -88,11 +91,8 @@ def fill(binary: str, cgroup: Path | None, memory_bytes: int, service: str) -> s
         back_up(nodes, store)
         rebuild_a_replica(nodes, store)
         assert not store.refusals, f"{store.refusals} writes were refused at a quarter of the node"
-        store.make_room()
-        while store.add(SIZES):
-            pass
+        store.fill(SIZES)
         most = store.bytes
-        time.sleep(2)
         resident = sampler.samples[-1][1]
         use_the_floors(nodes, service)
         store.turn_over(0.5, SIZES)
@@ -103,15 +103,34 @@ def fill(binary: str, cgroup: Path | None, memory_bytes: int, service: str) -> s
         return f"holds {most // MB} MB ({most / memory_bytes:.0%}) in {resident // MB} MB resident; peak {sampler.peak() // MB} MB"
 
 
+def age(binary: str, cgroup: Path | None, memory_bytes: int, service: str) -> str:
+    with CappedNodes(binary, cgroup, 8_192, memory_bytes) as nodes:
+        nodes.start_all()
+        store, sampler, residents = STORES[service](nodes), MemorySampler(nodes), []
+        sampler.start()
+        time.sleep(3)
+        for sizes in (SMALL_SIZES, LARGE_SIZES):
+            for numbers in store.scattered(0.85):
+                store.delete(numbers)
+            store.fill(sizes)
+            residents.append(sampler.samples[-1][1] // MB)
+        rebuild_a_replica(nodes, store, LARGE_SIZES)
+        check_processes(nodes)
+        sampler.stop.set()
+        assert sampler.peak() <= memory_bytes, f"a node and its children used {sampler.peak()} bytes"
+        return f"{residents[0]} MB resident when young, {residents[1]} MB when aged; peak {sampler.peak() // MB} MB"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser()
     parser.add_argument("--quorate", required=True, metavar="BINARY")
     parser.add_argument("--megabytes", type=int, default=1_000, help="each node's memory")
+    parser.add_argument("--aged", action="store_true", help="fragment the memory instead")
     parser.add_argument("--cgroup", type=Path, metavar="DIR", help="create a cgroup for each node in this one")
     parser.add_argument("services", nargs="*", help=", ".join(STORES))
     arguments, record = parser.parse_args(), Record()
     for service in arguments.services or STORES:
-        record.case(f"{service} on {arguments.megabytes} MB", fill, arguments.quorate, arguments.cgroup, arguments.megabytes * MB, service)
+        record.case(f"{service} on {arguments.megabytes} MB", age if arguments.aged else fill, arguments.quorate, arguments.cgroup, arguments.megabytes * MB, service)
     return int(record.close())
 
 

@@ -1,11 +1,14 @@
 """A cache in a cluster with users borrows the memory of the unused services, keeps it through a restart, and returns it.
+A cache that is restored from a backup keeps its loan too.
 
     pool.py --quorate target/release/quorate
 """
 
 import argparse
 import json
+import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +18,7 @@ from redis.retry import Retry
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "harness"))
 import namespaces
-from cluster import Record, wait_until
+from cluster import QuorateCluster, Record, wait_until
 from secure_cluster import ADMIN, HOST, REDIS, Proof, SecureCluster
 
 MB = 1_000_000
@@ -97,6 +100,28 @@ def returns(site: Site) -> None:
     wait_until("the memory being returned", lambda: all(site.status(it)["redis"]["resident_bytes"] < 70 * MB for it in (1, 2, 3)), 60)
 
 
+def a_restore_keeps_the_loan(binary: str) -> None:
+    folder, keys = Path(tempfile.mkdtemp()), MEMORY_BYTES // 5 // len(VALUE)
+    config, repository = folder / "small.toml", ["--repository", str(folder / "backups")]
+    config.write_text(f"[budget]\nmemory_bytes = {MEMORY_BYTES}\n")
+
+    def connect(cluster: QuorateCluster) -> Any:
+        return redis.Redis.from_url(f"redis://{cluster.members()[1]['redis']}", socket_timeout=60)
+
+    with QuorateCluster(binary, 1, config=str(config)) as old:
+        client = connect(old)
+        for number in range(keys):
+            wait_until("room to grow", lambda: client.info()["maxmemory"] > (number + 10) * len(VALUE), 60)  # noqa: B023
+            client.set(number, VALUE)
+        client.config_set("maxmemory-policy", "allkeys-lru")
+        subprocess.run([binary, "backup", "--cluster", old.data, *repository], check=True, capture_output=True, timeout=120)
+    new = QuorateCluster(binary, 1, config=str(config))
+    subprocess.run([binary, "restore", *repository, "--to", f"{new.data}/n1"], check=True, capture_output=True, timeout=120)
+    with new:
+        client = connect(new)
+        assert client.set("one more", 1) and client.dbsize() == keys + 1
+
+
 def main() -> int:
     parser = argparse.ArgumentParser()
     parser.add_argument("--quorate", required=True, metavar="BINARY")
@@ -105,6 +130,7 @@ def main() -> int:
     with Site(binary) as site:
         for case in (borrows, neighbours_start_and_evict_nothing, a_restart_keeps_the_loan, returns):
             record.case(case.__name__.replace("_", " "), case, site)
+    record.case("a restore keeps the loan", a_restore_keeps_the_loan, binary)
     return int(record.close())
 
 

@@ -40,6 +40,7 @@ class Store:
 
     name = ""
     batch_max = 100
+    retry_seconds = 120
 
     def __init__(self, nodes: CappedNodes) -> None:
         self.nodes, self.random, self.numbers = nodes, random.Random(self.name), itertools.count()
@@ -82,7 +83,7 @@ class Store:
             raise
 
     def retry(self, request: Callable[[], T]) -> T:
-        deadline = time.monotonic() + 120
+        deadline = time.monotonic() + self.retry_seconds
         while True:
             try:
                 return self.once(request)
@@ -113,6 +114,16 @@ class Store:
         self.model |= items
         self.bytes += sum(items.values())
         return sum(items.values())
+
+    def fill(self, sizes: range) -> None:
+        """Adds values until a refusal lasts, as it does not while a loan is on its way."""
+        before = -1
+        while self.bytes > before:
+            before = self.bytes + self.nodes.memory_bytes // 100
+            self.make_room()
+            while self.add(sizes):
+                pass
+            time.sleep(2)
 
     def delete(self, numbers: list[int]) -> int:
         """Deletes one batch, and returns its bytes."""
