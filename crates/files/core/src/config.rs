@@ -67,6 +67,8 @@ pub struct Config {
     pub scrub_rate: Option<u64>,
     /// A fixed pause between two passes, instead of the rest of the period.
     pub scrub_pause: Option<Duration>,
+    /// Whether the leader merges the extents of appended files. All members must have cluster level 9.
+    pub merges_extents: bool,
     /// A data connection is closed after it has carried nothing for this long.
     pub idle_after: Duration,
 }
@@ -82,6 +84,7 @@ pub struct Tuning {
     pub scrub_period: Duration,
     pub scrub_rate: Option<u64>,
     pub scrub_pause: Option<Duration>,
+    pub merges_extents: bool,
 }
 
 impl Config {
@@ -94,6 +97,7 @@ impl Config {
         self.scrub_period = tuning.scrub_period;
         self.scrub_rate = tuning.scrub_rate;
         self.scrub_pause = tuning.scrub_pause;
+        self.merges_extents = tuning.merges_extents;
     }
 }
 
@@ -124,6 +128,7 @@ impl Default for Config {
             scrub_period: Duration::from_secs(30 * 86_400),
             scrub_rate: None,
             scrub_pause: None,
+            merges_extents: false,
             idle_after: Duration::from_secs(10),
         }
     }

@@ -43,7 +43,7 @@ pub(crate) enum Notice {
     Committed(Job, Result<Outcome, Error>),
     /// The servers from which to fetch a chunk, in order of preference.
     Located(ChunkId, Vec<NodeId>),
-    /// Move these extents out of their sparse chunk.
+    /// Move these extents to another chunk, in this order.
     Compact {
         extents: Vec<Extent>,
         replication: u16,

@@ -9,11 +9,12 @@ use crate::schema;
 use crate::state::Namespace;
 
 /// The key of an extent.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
-    pub(crate) content: u64,
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Place {
+    /// The extent list.
+    pub content: u64,
     /// The file offset at which the extent ends.
-    pub(crate) end: u64,
+    pub end: u64,
 }
 
 wire_format!(Ordered: struct Place { content, end });

@@ -3,6 +3,7 @@
 use quorate_contracts::wire_format;
 
 use crate::acl::AclChange;
+use crate::chunks::Place;
 use crate::codec::Ordered;
 use crate::error::Error;
 use crate::extent::{ChunkId, Extent};
@@ -65,11 +66,14 @@ pub enum Command {
     Lease { backup: u64, until_ms: i64, below: ChunkId },
     /// Records that a backup has taken its snapshot.
     Mark { backup: u64 },
+    /// Joins those of `count` extents from `first` on that follow each other both in their list and
+    /// in their chunk. All members must have cluster level 9.
+    Coalesce { first: Place, count: u16 },
 }
 wire_format!(Ordered: enum Command {
     1 => Edit(edit), 2 => Allocate { replication }, 3 => Seal { chunks }, 4 => Relocate { from, to },
     5 => Collect { unix_ms }, 6 => SkipIds, 7 => Step(edit), 8 => Lease { backup, until_ms, below },
-    9 => Mark { backup },
+    9 => Mark { backup }, 10 => Coalesce { first, count },
 });
 
 impl From<Edit> for Command {

@@ -66,7 +66,7 @@ impl Namespace {
     /// Appends an extent, merging it with the previous one if they are adjacent.
     fn push_extent(&mut self, file: File, extent: Extent) {
         let last = self.store.get(&schema::extents(file.content).number(file.length));
-        let last = last.filter(|last| last.chunk == extent.chunk && last.end() == extent.offset);
+        let last = last.filter(|last| last.is_followed_by(extent));
         let merged =
             last.map_or(extent, |last| Extent { length: last.length + extent.length, ..last });
         let end = file.length + u64::from(extent.length);

@@ -56,6 +56,11 @@ impl Extent {
         self.offset.saturating_add(self.length)
     }
 
+    /// Whether `next` begins in the same chunk where this extent ends.
+    pub fn is_followed_by(self, next: Self) -> bool {
+        self.chunk == next.chunk && self.end() == next.offset
+    }
+
     /// Removes up to `length` bytes from the start, and returns them.
     pub fn take(&mut self, length: u32) -> Self {
         let start = Self { length: length.min(self.length), ..*self };

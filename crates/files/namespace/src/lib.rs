@@ -8,7 +8,8 @@
 //!
 //! 1. Every extent is in its chunk's index, and a chunk is freed only when that index is empty.
 //! 2. Chunk ids are never reused.
-//! 3. An extent list only grows at its end, and is freed only when no version of a file shares it.
+//! 3. The bytes of an extent list only grow at its end. It is freed only when no version of a file
+//!    shares it.
 //! 4. An entry that a snapshot retains is never overwritten, and a directory is freed only when it
 //!    has no snapshots.
 //!
@@ -19,7 +20,7 @@
 //! | buckets and objects of S3 | `objects/` |
 //! | backups and restores | `backups/` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
-//! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `chunks.rs` |
+//! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
 
 mod access;
@@ -27,6 +28,7 @@ mod acl;
 mod backups;
 mod budget;
 mod chunks;
+mod coalescing;
 mod codec;
 mod command;
 mod contents;
@@ -51,6 +53,8 @@ mod versions;
 mod xattrs;
 
 pub use acl::{AclChange, AclEntry, AclTag, parse_rwx};
+pub use chunks::Place;
+pub use coalescing::COALESCED_EXTENTS_MAX;
 pub use command::{
     CallId, Caller, Change, Command, CreateOptions, Done, Edit, Mode, Outcome, RenameMode,
 };

@@ -54,6 +54,10 @@ impl Namespace {
             Command::Relocate { from, to } => self.relocate(*from, *to),
             Command::Lease { backup, until_ms, below } => self.lease(*backup, *until_ms, *below),
             Command::Mark { backup } => self.mark(*backup),
+            Command::Coalesce { first, count } => {
+                self.coalesce(*first, *count);
+                DONE
+            }
             Command::SkipIds => {
                 self.counters.chunk += 1 << 32;
                 self.counters.id += 1 << 32;

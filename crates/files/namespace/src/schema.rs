@@ -46,7 +46,12 @@ pub(crate) fn snapshots(directory: u64) -> Key<(Inode, u64)> {
 
 /// The extents of a file's content, keyed by the file offset at which each ends.
 pub(crate) fn extents(content: u64) -> Key<Extent> {
-    Key::table(4).number(content)
+    all_extents().number(content)
+}
+
+/// The extents of all contents, keyed by content and as in [`extents`].
+pub(crate) fn all_extents() -> Key<Extent> {
+    Key::table(4)
 }
 
 /// The reference count of an extent list, minus one. The row is absent if there is only one

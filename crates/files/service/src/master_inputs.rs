@@ -5,10 +5,10 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_files::{FromVoter, Request};
+use quorate_files::{FromVoter, Request, Tuning};
 use quorate_runtime::budget::Meter;
 use quorate_runtime::groups::GroupLink;
-use quorate_runtime::level::{BOUNDED_WORK, ClusterLevel};
+use quorate_runtime::level::{BOUNDED_WORK, ClusterLevel, MERGED_EXTENTS};
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::tasks::spawn_essential;
@@ -49,13 +49,16 @@ pub(super) fn follow_settings(
     let mut changes = shared.config.subscribe();
     spawn_essential("files settings", async move {
         let mut logs_limit = false;
+        let mut merges_extents = false;
         loop {
             tokio::select! {
                 () = level.reached(BOUNDED_WORK), if !logs_limit => logs_limit = true,
+                () = level.reached(MERGED_EXTENTS), if !merges_extents => merges_extents = true,
                 Ok(()) = changes.changed() => {}
                 else => return,
             }
-            let tuning = Request::Tune(Box::new(changes.borrow().tuning()));
+            let tuning =
+                Request::Tune(Box::new(Tuning { merges_extents, ..changes.borrow().tuning() }));
             let limit = logs_limit.then(|| Request::Limit(memory.limit()));
             queue.push(limit.into_iter().chain([tuning]).collect());
         }

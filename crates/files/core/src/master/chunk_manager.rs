@@ -8,9 +8,9 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_namespace::{ChunkId, Command};
 
 use super::chunk_health::ChunkHealth;
+use super::compaction::Compaction;
 use super::io::Reply;
 use super::placement::Placement;
-use super::remotes::Remote;
 use super::repair::{self, EXAMINED_MAX, Progress};
 use super::server::Server;
 use super::servers::Servers;
@@ -19,8 +19,7 @@ use crate::config::{Config, Tuning};
 use crate::error::Error;
 use crate::health::{Health, Replicas};
 use crate::heartbeat::{CopyOrder, Fence, Heartbeat, Orders};
-use crate::link::{FromMaster, Notice};
-use crate::remote::Down;
+use crate::link::Notice;
 use crate::state::{Item, State};
 use crate::topology::Topology;
 
@@ -42,11 +41,7 @@ pub(super) struct ChunkManager {
     inherited_serial: u64,
     /// When to continue sweeping. There is no timer until the data path is in use.
     pub(super) deadline: Option<Time>,
-    /// The sparse chunks that have yet to be compacted, the oldest last. The list is refilled only
-    /// when it is empty, so neither newer chunks nor one that fails can hold up the others.
-    sparse: Vec<ChunkId>,
-    /// The chunk that is being compacted, the node that does it, and when to stop waiting for that.
-    compacting: Option<(ChunkId, NodeId, Time)>,
+    compaction: Compaction,
 }
 
 impl ChunkManager {
@@ -61,8 +56,7 @@ impl ChunkManager {
             leading: None,
             inherited_serial: 0,
             deadline: None,
-            sparse: Vec::new(),
-            compacting: None,
+            compaction: Compaction::new(node),
         }
     }
 
@@ -91,7 +85,7 @@ impl ChunkManager {
         if term != self.leading.map(|fence| fence.term) {
             self.leading = term.map(|term| Fence { term, serial: self.inherited_serial });
             self.sweep.restart_leases();
-            self.sparse.clear();
+            self.compaction.leader_changed();
         }
     }
 
@@ -288,34 +282,31 @@ impl ChunkManager {
         listings.chain(seal).filter(|_| self.is_leading()).collect()
     }
 
-    /// Starts the next step of compaction, unless one is running. A worker that has the chunk does
-    /// it, so that the bytes do not pass through this voter.
-    pub(super) fn compact(&mut self, now: Time, state: &State) -> Option<Reply> {
-        self.compacting.take_if(|(_, node, expires)| *node != self.node && *expires <= now);
-        while self.is_leading() && self.compacting.is_none() {
-            if self.sparse.is_empty() {
-                self.sparse.extend(self.sweep.found.sparse.drain(..).rev());
-            }
-            let chunk = self.sparse.pop()?;
-            let Some((extents, replication)) = repair::compaction(state.namespace(), chunk) else {
-                continue;
-            };
-            let holders = self.servers.holders(chunk).map(|(server, _)| server);
-            let workers = holders.filter(|server| server.is_worker && server.is_live());
-            let worker = workers.map(|server| server.node).min_by_key(|_| self.random.next_u64());
-            self.compacting =
-                Some((chunk, worker.unwrap_or(self.node), now + self.config.timeout * 2));
-            return Some(match worker {
-                Some(worker) => Remote::Worker(worker).send(Down::Compact { extents, replication }),
-                None => Reply::Data(FromMaster(Notice::Compact { extents, replication })),
-            });
-        }
-        None
+    /// Looks for extents to merge, and returns the commands that the leader should propose.
+    pub(super) fn scan_extents(&mut self, now: Time, state: &State) -> Vec<Command> {
+        let Self { compaction, servers, config, leading, .. } = self;
+        let cluster = ClusterState { now, names: state.namespace(), servers, config };
+        leading.map(|_| compaction.scan(&cluster)).unwrap_or_default()
     }
 
-    pub(super) fn compacted(&mut self, from: NodeId, moved: bool) {
-        let ended = self.compacting.take_if(|(_, node, _)| *node == from);
-        self.sparse.extend(ended.filter(|_| moved).map(|(chunk, ..)| chunk));
+    /// Starts a step of compaction, if one can begin.
+    pub(super) fn compact(&mut self, now: Time, state: &State) -> Option<Reply> {
+        let Self { compaction, servers, config, sweep, random, leading, .. } = self;
+        let cluster = ClusterState { now, names: state.namespace(), servers, config };
+        leading.and_then(|_| compaction.start(&cluster, &mut sweep.found.sparse, random))
+    }
+
+    /// Handles the end of a node's step of compaction, and returns the commands to propose.
+    pub(super) fn compacted(
+        &mut self,
+        now: Time,
+        state: &State,
+        from: NodeId,
+        moved: bool,
+    ) -> Vec<Command> {
+        let Self { compaction, servers, config, .. } = self;
+        let cluster = ClusterState { now, names: state.namespace(), servers, config };
+        compaction.finish(&cluster, from, moved)
     }
 
     pub(super) fn health(&self, now: Time, state: &State) -> Health {

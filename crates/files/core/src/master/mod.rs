@@ -3,8 +3,10 @@
 
 mod chunk_health;
 mod chunk_manager;
+mod compaction;
 mod io;
 mod locations;
+mod merging;
 mod outage;
 mod placement;
 mod proposals;
@@ -180,11 +182,21 @@ impl Master {
                 )));
             }
             Call::Compacted { moved } => {
-                self.chunk_manager.compacted(from, moved);
-                return self.chunk_manager.compact(now, state);
+                for command in self.chunk_manager.compacted(now, state, from, moved) {
+                    self.propose(now, &command, Waiter::Nobody);
+                }
+                return self.compact(now, state);
             }
         }
         None
+    }
+
+    /// Starts a step of compaction, if one can begin.
+    fn compact(&mut self, now: Time, state: &State) -> Option<Reply> {
+        for command in self.chunk_manager.scan_extents(now, state) {
+            self.propose(now, &command, Waiter::Nobody);
+        }
+        self.chunk_manager.compact(now, state)
     }
 
     fn wake(&mut self, now: Time, state: &State, out: &mut Vec<ServiceOutput<Self>>) {
@@ -192,7 +204,7 @@ impl Master {
             for item in self.chunk_manager.wake(now, state) {
                 self.proposals.submit(now, item, Waiter::Nobody);
             }
-            out.extend(self.chunk_manager.compact(now, state).map(ServiceOutput::Reply));
+            out.extend(std::iter::from_fn(|| self.compact(now, state)).map(ServiceOutput::Reply));
         }
         if self.has_garbage && self.collect_at <= now {
             self.collect_at = now + self.config.heartbeat / 20;

@@ -7,14 +7,13 @@
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_namespace::{ChunkId, Extent, Namespace};
+use quorate_namespace::ChunkId;
 use std::collections::BTreeSet;
 
 use super::chunk_health::{ChunkHealth, IMBALANCE, Need};
 use super::server::Server;
 use super::sweep::ClusterState;
 use super::work::WorkList;
-use crate::config::RECORD_BYTES_MAX;
 use crate::heartbeat::CopyOrder;
 
 /// The maximum number of work list entries examined per heartbeat.
@@ -120,19 +119,6 @@ fn take_fitting<'a>(
     found
 }
 
-/// Chooses the next extents to move out of a sparse chunk. Extents are buffered in memory while
-/// they are moved, so large ones are left in place.
-pub(super) fn compaction(names: &Namespace, chunk: ChunkId) -> Option<(Vec<Extent>, u16)> {
-    let replication = names.chunk(chunk)?.replication;
-    let mut bytes = 0;
-    let fits = |extent: &Extent| {
-        bytes += extent.length;
-        bytes <= RECORD_BYTES_MAX
-    };
-    let extents: Vec<Extent> = names.live_extents(chunk, 0).take(256).take_while(fits).collect();
-    (!extents.is_empty()).then_some((extents, replication))
-}
-
 /// Estimates when a repair will finish, based on how fast its backlog has shrunk.
 #[derive(Default)]
 pub(super) struct Progress {
@@ -159,7 +145,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use quorate_namespace::{Caller, Change, Command, CreateOptions, Edit};
+    use quorate_namespace::{Caller, Change, Command, CreateOptions, Edit, Extent, Namespace};
 
     use super::*;
     use crate::config::Config;

@@ -1,4 +1,4 @@
-//! Moves the live extents out of a sparse chunk.
+//! Moves the live extents out of a sparse chunk, or the extents of a file next to each other.
 //!
 //! Each extent is read and then rewritten like a small file. A single log entry then points its
 //! files at the new location, so a crash at any point leaves at most unreferenced data behind. The

@@ -54,9 +54,7 @@ impl Upload {
     /// extent.
     fn extend(&mut self, extent: Extent) -> bool {
         self.unsynced -= extent.length as usize;
-        let continues =
-            |last: &mut Extent| (last.chunk, last.end()) == (extent.chunk, extent.offset);
-        let last = self.extents.pop_if(continues);
+        let last = self.extents.pop_if(|last| last.is_followed_by(extent));
         self.extents
             .push(last.map_or(extent, |it| Extent { length: it.length + extent.length, ..it }));
         last.is_none()

@@ -1,5 +1,6 @@
 //! Tests of the chunk table: fencing, lifetimes and replication.
 
+use quorate_contracts::StateMachine;
 use quorate_namespace::{CallId, Change, ChunkId, Command, Edit, ErrorKind};
 
 use crate::support::{DONE, Files, PURGE, TRASH, create, edit};
@@ -82,4 +83,31 @@ fn skip_ids_advances_chunk_ids_past_those_of_a_lost_log() {
     let mut files = Files::default();
     files.run(Command::SkipIds).unwrap();
     assert_eq!(files.upload("x").chunk, ChunkId((1 << 32) + 1));
+}
+
+#[test]
+fn merged_extents_keep_the_bytes_of_the_file_its_snapshot_and_its_clone() {
+    let mut files = Files::default();
+    files.put("/d/f", "a").unwrap();
+    for text in ["bb", "ccc", "dddd"] {
+        files.put("/other", "x").unwrap();
+        files.append("/d/f", text).unwrap();
+        files.snapshot("/d", text).unwrap();
+    }
+    files.change("/d/f", Change::Clone { destination: "/clone".into() }).unwrap();
+    files.merge("/d/f");
+    assert_eq!(files.extents("/d/f", 0, 99).len(), 1);
+    files.append("/d/f", "e").unwrap();
+    let paths = ["/d/f", "/d/.snapshot/bb/f", "/clone", "/other"];
+    assert_eq!(paths.map(|path| files.read(path)), ["abbcccdddde", "abb", "abbcccdddd", "x"]);
+}
+
+#[test]
+fn extents_of_two_files_are_not_joined() {
+    let mut files = Files::default();
+    files.put("/a", "a").unwrap();
+    files.put("/b", "bb").unwrap();
+    let before = files.namespace.digest();
+    files.run(Command::Coalesce { first: Default::default(), count: 2 }).unwrap();
+    assert_eq!(files.namespace.digest(), before);
 }

@@ -127,3 +127,12 @@ fn mutated_commands_leave_a_valid_state_and_refused_ones_do_not_change_usage() {
         assert_eq!(restored.digest(), namespace.digest());
     }
 }
+
+#[test]
+fn the_command_of_level_9_keeps_its_encoding() {
+    let first = quorate_namespace::Place { content: 1, end: 2 };
+    assert_eq!(
+        Command::Coalesce { first, count: 3 }.to_versioned(),
+        b"\x01\0\0\0\x04\x0a\x01\x02\x03"[..]
+    );
+}

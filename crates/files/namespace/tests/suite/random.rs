@@ -69,6 +69,9 @@ impl Run {
             }
             14 => {
                 files.compact();
+                if model.file(path).is_some() {
+                    files.merge(path);
+                }
                 return (DONE, Some(()));
             }
             15 => (Change::MakeDirectory { mode: 0o755.into() }, model.make_directory(path)),

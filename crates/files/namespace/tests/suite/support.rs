@@ -92,6 +92,19 @@ impl Files {
         assert_eq!(self.namespace.chunk(chunk), None);
     }
 
+    /// Moves a file's extents next to each other, and joins all that are adjacent.
+    pub(crate) fn merge(&mut self, path: &str) {
+        self.seal();
+        for from in self.extents(path, 0, u64::MAX) {
+            // An earlier move may have taken this extent along, and freed its chunk.
+            if self.namespace.chunk(from.chunk).is_some() {
+                let to = self.upload(&self.bytes(from));
+                self.run(Command::Relocate { from, to }).unwrap();
+            }
+        }
+        self.run(Command::Coalesce { first: Default::default(), count: u16::MAX }).unwrap();
+    }
+
     /// Collects all garbage that is due at `unix_ms`, and returns the number of commands needed.
     pub(crate) fn collect(&mut self, unix_ms: i64) -> usize {
         let before = self.log.len();

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_contracts::WireReader;
 use quorate_namespace::{
     Ask, CallId, Caller, Change, ChunkId, Command, Done, Edit, ErrorKind, Extent, Namespace,
-    Outcome, Query,
+    Outcome, Place, Query,
 };
 
 use crate::choices::Choices;
@@ -43,6 +43,7 @@ impl Generator for Commands {
             ("object", 30),
             ("seal", 2),
             ("relocate", 4),
+            ("coalesce", 2),
             ("collect", 3),
             ("lease", 1),
             ("mark", 1),
@@ -67,6 +68,10 @@ impl Generator for Commands {
             "relocate" => {
                 let from = live_range(c, names);
                 Command::Relocate { from, to: copy_of(c, names, from) }
+            }
+            "coalesce" => {
+                let first = Place { content: c.number(), end: 0 };
+                Command::Coalesce { first, count: c.near(256) as u16 }
             }
             "collect" => Command::Collect { unix_ms: c.unix_ms() },
             "lease" => Command::Lease {

@@ -115,7 +115,7 @@ impl Case {
         self.site.health(N1).unwrap()
     }
 
-    fn lengths(&self) -> Vec<u32> {
+    pub(super) fn lengths(&self) -> Vec<u32> {
         audit::committed(&self.site).iter().map(|range| range.length).collect()
     }
 

@@ -12,12 +12,14 @@
 //! | `audit` | what the disks must hold |
 //! | `faults`, `run` | fault injection, and the phases of a run |
 //! | `scale`, `stock` | a lost rack in a large cluster, and its disks |
-//! | `cases`, `disk_cases`, `drain_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
+//! | `cases`, `compaction_cases`, `disk_cases`, `drain_cases`, `scrub_cases`, `worker_cases` | tests of single behaviours |
 
 mod audit;
 #[cfg(test)]
 mod cases;
 mod clients;
+#[cfg(test)]
+mod compaction_cases;
 mod deployment;
 #[cfg(test)]
 mod disk_cases;

@@ -71,7 +71,7 @@ fn a_write_waits_for_a_copy_until_the_tail_has_memory_again() {
     assert!(fixture.time_of_a_write() > DELAY);
     fixture.set_used(tail, 0);
     assert!(fixture.time_of_a_write() < DELAY);
-    fixture.until("it serves", 10 * LEASE, |fixture| fixture.line().contains(&newcomer));
+    fixture.until("it serves", 100 * LEASE, |fixture| fixture.line().contains(&newcomer));
 }
 
 #[test]

@@ -1,0 +1,176 @@
+//! Hands out the steps of compaction: those that empty sparse chunks, and those that merge the extents
+//! of appended files. A node runs one step at a time. A worker that has the chunk is preferred, so
+//! that the bytes do not pass through the leader.
+
+use std::collections::BTreeMap;
+
+use quorate_contracts::{NodeId, Random, Time};
+use quorate_namespace::{ChunkId, Command, Extent, Namespace};
+
+use super::io::Reply;
+use super::merging::{Merge, Merging};
+use super::remotes::Remote;
+use super::sweep::ClusterState;
+use crate::config::RECORD_BYTES_MAX;
+use crate::link::{FromMaster, Notice};
+use crate::remote::Down;
+
+/// The most steps in the cluster at a time. Each extent that they move takes a command in the log.
+const STEPS_MAX: usize = 8;
+/// The most sparse chunks that are passed over because their nodes are busy.
+const PASSED_MAX: usize = 64;
+
+pub(super) struct Compaction {
+    own: NodeId,
+    /// The sparse chunks that have yet to be compacted, the oldest last. The list is refilled only
+    /// when it is empty, so neither newer chunks nor one that fails can hold up the others.
+    sparse: Vec<ChunkId>,
+    merging: Merging,
+    /// Whether the last step was a merge. The two kinds take turns.
+    has_merged: bool,
+    steps: BTreeMap<NodeId, Step>,
+}
+
+struct Step {
+    task: Task,
+    /// When to stop waiting for a worker.
+    expires: Time,
+}
+
+enum Task {
+    Empty(ChunkId),
+    Merge(Merge),
+}
+
+/// A step that is about to begin.
+struct Order {
+    node: NodeId,
+    task: Task,
+    extents: Vec<Extent>,
+    replication: u16,
+}
+
+/// Chooses the next extents to move out of a sparse chunk. Extents are buffered in memory while
+/// they are moved, so large ones are left in place.
+fn next_extents(names: &Namespace, chunk: ChunkId) -> Vec<Extent> {
+    let mut bytes = 0;
+    let fits = |extent: &Extent| {
+        bytes += extent.length;
+        bytes <= RECORD_BYTES_MAX
+    };
+    names.live_extents(chunk, 0).take(256).take_while(fits).collect()
+}
+
+impl Compaction {
+    pub(super) fn new(own: NodeId) -> Self {
+        let (sparse, merging, has_merged, steps) = Default::default();
+        Self { own, sparse, merging, has_merged, steps }
+    }
+
+    /// Forgets the plans of an earlier term.
+    pub(super) fn leader_changed(&mut self) {
+        self.sparse.clear();
+        self.merging.planned = None;
+    }
+
+    /// Looks for extents to merge, unless some are being merged. Returns the commands to propose.
+    pub(super) fn scan(&mut self, cluster: &ClusterState<'_>) -> Vec<Command> {
+        self.steps.retain(|node, step| *node == self.own || cluster.now < step.expires);
+        match self.steps.values().any(|step| matches!(step.task, Task::Merge(_))) {
+            true => Vec::new(),
+            false => self.merging.scan(cluster),
+        }
+    }
+
+    /// Starts a step, if there is work for a node that has none. `found` has the sparse chunks of the
+    /// last sweep.
+    pub(super) fn start(
+        &mut self,
+        cluster: &ClusterState<'_>,
+        found: &mut Vec<ChunkId>,
+        random: &mut Random,
+    ) -> Option<Reply> {
+        if self.steps.len() >= STEPS_MAX {
+            return None;
+        }
+        if self.sparse.is_empty() {
+            self.sparse.extend(found.drain(..).rev());
+        }
+        let Order { node, task, extents, replication } = match self.has_merged {
+            true => {
+                self.order_emptying(cluster, random).or_else(|| self.order_merge(cluster, random))
+            }
+            false => {
+                self.order_merge(cluster, random).or_else(|| self.order_emptying(cluster, random))
+            }
+        }?;
+        self.has_merged = matches!(task, Task::Merge(_));
+        self.steps.insert(node, Step { task, expires: cluster.now + cluster.config.timeout * 2 });
+        Some(match node == self.own {
+            true => Reply::Data(FromMaster(Notice::Compact { extents, replication })),
+            false => Remote::Worker(node).send(Down::Compact { extents, replication }),
+        })
+    }
+
+    /// Handles the end of a node's step. Returns the commands to propose.
+    pub(super) fn finish(
+        &mut self,
+        cluster: &ClusterState<'_>,
+        node: NodeId,
+        has_moved: bool,
+    ) -> Vec<Command> {
+        match self.steps.remove(&node).map(|step| step.task) {
+            Some(Task::Merge(merge)) => return self.merging.finish(cluster, &merge),
+            Some(Task::Empty(chunk)) if has_moved => self.sparse.push(chunk),
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    fn order_merge(&mut self, cluster: &ClusterState<'_>, random: &mut Random) -> Option<Order> {
+        let first = self.merging.planned.as_ref()?.extents[0];
+        let node = self.free_node(cluster, first.chunk, random)?;
+        let mut merge = self.merging.planned.take()?;
+        let extents = std::mem::take(&mut merge.extents);
+        Some(Order { node, extents, replication: merge.replication, task: Task::Merge(merge) })
+    }
+
+    fn order_emptying(&mut self, cluster: &ClusterState<'_>, random: &mut Random) -> Option<Order> {
+        let mut passed = 0;
+        while passed < PASSED_MAX {
+            let at = self.sparse.len().checked_sub(passed + 1)?;
+            let chunk = self.sparse[at];
+            let is_running = |step: &Step| matches!(step.task, Task::Empty(it) if it == chunk);
+            if self.steps.values().any(is_running) {
+                self.sparse.remove(at);
+            } else if let Some(node) = self.free_node(cluster, chunk, random) {
+                self.sparse.remove(at);
+                let extents = next_extents(cluster.names, chunk);
+                if let Some(known) = cluster.names.chunk(chunk).filter(|_| !extents.is_empty()) {
+                    let replication = known.replication;
+                    return Some(Order { node, task: Task::Empty(chunk), extents, replication });
+                }
+            } else {
+                passed += 1;
+            }
+        }
+        None
+    }
+
+    /// The node that should read a chunk, unless it is busy.
+    fn free_node(
+        &self,
+        cluster: &ClusterState<'_>,
+        chunk: ChunkId,
+        random: &mut Random,
+    ) -> Option<NodeId> {
+        let holders = cluster.servers.holders(chunk).map(|(server, _)| server);
+        let workers = holders.filter(|server| server.is_worker && server.is_live());
+        let mut nodes: Vec<NodeId> = workers.map(|server| server.node).collect();
+        if nodes.is_empty() {
+            nodes.push(self.own);
+        }
+        nodes.retain(|node| !self.steps.contains_key(node));
+        nodes.into_iter().min_by_key(|_| random.next_u64())
+    }
+}
