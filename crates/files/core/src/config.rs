@@ -67,6 +67,8 @@ pub struct Config {
     pub scrub_rate: Option<u64>,
     /// A fixed pause between two passes, instead of the rest of the period.
     pub scrub_pause: Option<Duration>,
+    /// The masters examine chunks again in blocks of this many ids, if one of them has changed.
+    pub sweep_block_ids: u64,
     /// Whether the leader merges the extents of appended files. All members must have cluster level 9.
     pub merges_extents: bool,
     /// A data connection is closed after it has carried nothing for this long.
@@ -128,6 +130,7 @@ impl Default for Config {
             scrub_period: Duration::from_secs(30 * 86_400),
             scrub_rate: None,
             scrub_pause: None,
+            sweep_block_ids: 512,
             merges_extents: false,
             idle_after: Duration::from_secs(10),
         }

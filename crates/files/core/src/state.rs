@@ -6,7 +6,6 @@
 //! namespace's memory, so all replicas refuse the same commands. A snapshot is
 //! `format: u32 | length: u32 | tables`, followed by the namespace's snapshot.
 
-use std::convert::Infallible;
 use std::io::Read;
 
 use bytes::Bytes;
@@ -14,7 +13,7 @@ use quorate_contracts::{
     BadSnapshot, Fixed, LogIndex, NodeId, Progress, Proposal, RequestId, StateMachine, WireFormat,
     WireReader, wire_format,
 };
-use quorate_namespace::{Command, Done, Namespace, Outcome};
+use quorate_namespace::{ChunkId, Command, Done, Namespace, Outcome};
 
 pub(crate) const FORMAT: u32 = 1;
 /// Entry format 2: the leader's namespace memory limit, then the batch.
@@ -114,6 +113,26 @@ impl State {
         batch.number == next || (batch.oldest && batch.number > next)
     }
 
+    fn apply_entry(&mut self, entry: &[u8]) -> Option<Applied> {
+        if entry == RECOVERY {
+            let _ = self.namespace.execute(&Command::SkipIds);
+            return None;
+        }
+        let mut entry = WireReader::from_slice(entry);
+        let limit = match entry.u32().ok()? {
+            FORMAT => u64::MAX,
+            LIMITED_FORMAT => entry.u64().ok()?,
+            _ => return None,
+        };
+        let batch: Batch = entry.get().ok()?;
+        if !self.is_due(&batch) {
+            return None;
+        }
+        self.tables.advance(batch.proposer, batch.number.saturating_add(1));
+        let outcomes = batch.items.into_iter().map(|item| self.execute(item, limit)).collect();
+        Some(Applied { proposer: batch.proposer, number: batch.number, outcomes })
+    }
+
     fn execute(&mut self, item: Item, limit: u64) -> Outcome {
         let servers = &mut self.tables.servers;
         match item {
@@ -181,26 +200,13 @@ impl Tables {
 
 impl StateMachine for State {
     type Outcome = Option<Applied>;
-    type Event = Infallible;
+    /// A chunk whose row has changed.
+    type Event = ChunkId;
 
-    fn apply(&mut self, _: LogIndex, entry: &[u8], _: &mut Vec<Infallible>) -> Option<Applied> {
-        if entry == RECOVERY {
-            let _ = self.namespace.execute(&Command::SkipIds);
-            return None;
-        }
-        let mut entry = WireReader::from_slice(entry);
-        let limit = match entry.u32().ok()? {
-            FORMAT => u64::MAX,
-            LIMITED_FORMAT => entry.u64().ok()?,
-            _ => return None,
-        };
-        let batch: Batch = entry.get().ok()?;
-        if !self.is_due(&batch) {
-            return None;
-        }
-        self.tables.advance(batch.proposer, batch.number.saturating_add(1));
-        let outcomes = batch.items.into_iter().map(|item| self.execute(item, limit)).collect();
-        Some(Applied { proposer: batch.proposer, number: batch.number, outcomes })
+    fn apply(&mut self, _: LogIndex, entry: &[u8], changed: &mut Vec<ChunkId>) -> Option<Applied> {
+        let applied = self.apply_entry(entry);
+        changed.extend(self.namespace.take_changed_chunks());
+        applied
     }
 
     fn digest(&self) -> u64 {

@@ -36,6 +36,11 @@ impl Namespace {
         ChunkId(self.counters.chunk + 1)
     }
 
+    /// The chunks that were allocated, changed or freed since the last call.
+    pub fn take_changed_chunks(&mut self) -> impl Iterator<Item = ChunkId> {
+        std::iter::from_fn(|| self.changed_chunks.pop_first())
+    }
+
     /// Iterates over the ranges of a chunk that are in use and start at or after `offset`. Ranges
     /// are returned in order, and overlapping extents are merged.
     pub fn live_extents(&self, chunk: ChunkId, offset: u32) -> impl Iterator<Item = Extent> {
@@ -61,6 +66,7 @@ impl Namespace {
         let used = self.chunks_from(id).next().map(|(used, _)| used);
         assert!(used.is_none(), "Fresh chunk ids: the new id {id} must be above {used:?}");
         self.counters.chunk = id.0;
+        self.changed_chunks.insert(id);
         self.store.put(&schema::chunks().number(id.0), &Chunk { replication, ..Chunk::default() });
         id
     }
@@ -119,6 +125,7 @@ impl Namespace {
             panic!("Live chunks: {id} must exist while an extent refers to it")
         };
         update(&mut chunk);
+        self.changed_chunks.insert(id);
         if chunk.sealed && chunk.live_bytes == 0 {
             let used = self.uses(id, 0).next();
             assert!(

@@ -1,5 +1,8 @@
 //! Defines the `Namespace` struct. Most of its methods are in the other modules.
 
+use std::collections::BTreeSet;
+
+use crate::extent::ChunkId;
 use crate::inode::{Inode, Kind, Usage};
 use crate::schema::{self, ABOVE_ROOT, Counters, Garbage};
 use crate::store::{Image, Store};
@@ -16,6 +19,8 @@ pub struct Namespace {
     pub(crate) saving: (Vec<u8>, Image),
     /// The checksum of the snapshot that is being restored.
     pub(crate) restoring: Option<u64>,
+    /// See [`Self::take_changed_chunks`].
+    pub(crate) changed_chunks: BTreeSet<ChunkId>,
 }
 
 impl Default for Namespace {
@@ -35,7 +40,8 @@ impl Default for Namespace {
         let mut store = Store::default();
         store.put(&schema::entries(ABOVE_ROOT).name(""), &root);
         let counters = Counters { id: ROOT_ID, ..Counters::default() };
-        Self { store, counters, saving: Default::default(), restoring: None }
+        let (saving, restoring, changed_chunks) = Default::default();
+        Self { store, counters, saving, restoring, changed_chunks }
     }
 }
 

@@ -101,6 +101,11 @@ impl ChunkManager {
         }
     }
 
+    /// Has these chunks examined again.
+    pub(super) fn note_changes(&mut self, chunks: impl Iterator<Item = ChunkId>) {
+        self.sweep.blocks.note_changes(chunks, self.config.sweep_block_ids);
+    }
+
     pub(super) fn refresh(&mut self, now: Time, state: &State) {
         if !self.is_passive() {
             self.deadline.get_or_insert(now);
@@ -186,6 +191,10 @@ impl ChunkManager {
     ) -> Option<Notice> {
         let Heartbeat { boot, sequence, .. } = heartbeat;
         self.sweep.renew(now, &heartbeat.leases);
+        // A deletion that the server has not obeyed leaves no change.
+        let doomed = self.servers.by_id.get(&from).into_iter().flat_map(|it| it.doomed.keys());
+        let changed = heartbeat.changes.iter().map(|(chunk, _)| chunk).chain(doomed);
+        self.sweep.blocks.note_changes(changed.copied(), self.config.sweep_block_ids);
         if self.is_passive() || !self.servers.receive(now, from, heartbeat) {
             return None;
         }
@@ -265,12 +274,12 @@ impl ChunkManager {
     pub(super) fn wake(&mut self, now: Time, state: &State) -> Vec<Item> {
         self.refresh(now, state);
         let Self { sweep, servers, config, .. } = self;
-        if sweep.is_running() || std::mem::take(&mut servers.changed) || !sweep.is_settled() {
-            let examined =
-                sweep.advance(&ClusterState { now, names: state.namespace(), servers, config });
-            servers.purge(examined);
+        if std::mem::take(&mut servers.changed) {
+            sweep.blocks.note_change_of_all();
         }
-        self.deadline = Some(now + config.heartbeat / if sweep.is_running() { 200 } else { 1 });
+        let slice = sweep.advance(&ClusterState { now, names: state.namespace(), servers, config });
+        slice.examined.into_iter().for_each(|ids| servers.purge(ids));
+        self.deadline = Some(now + slice.pause);
         if sweep.is_running() {
             return Vec::new();
         }

@@ -1,6 +1,7 @@
 //! The master service, which runs on each member of the Raft group. Every voter's master accepts all
 //! kinds of requests (GFS-2). A learner's master serves only the namespace.
 
+mod blocks;
 mod chunk_health;
 mod chunk_manager;
 mod compaction;
@@ -278,8 +279,8 @@ impl Service for Master {
             ServiceInput::Requested(request) => {
                 out.extend(self.request(now, request, state).map(ServiceOutput::Reply));
             }
-            ServiceInput::Applied { outcome, .. } => {
-                self.chunk_manager.servers.changed = true;
+            ServiceInput::Applied { outcome, events, .. } => {
+                self.chunk_manager.note_changes(events.iter().copied());
                 outcome.into_iter().for_each(|applied| self.proposals.applied(now, applied));
             }
             ServiceInput::Restored => {

@@ -39,7 +39,7 @@ pub(super) struct Servers {
     /// When the summary was computed, and whether a server's status has changed since.
     refreshed: Option<Time>,
     is_outdated: bool,
-    /// Whether anything has changed that could require a repair.
+    /// Whether anything has changed that could require the repair of any chunk.
     pub(super) changed: bool,
     last_session: u64,
 }
@@ -76,7 +76,7 @@ impl Servers {
     }
 
     pub(super) fn set_members(&mut self, members: Vec<NodeId>) {
-        (self.members, self.refreshed) = (members, None);
+        (self.members, self.refreshed, self.changed) = (members, None, true);
     }
 
     pub(super) fn set_topology(&mut self, topology: Arc<Topology>) {
@@ -154,7 +154,9 @@ impl Servers {
             }
             stays
         });
+        let staying = self.summary.staying;
         self.summary.update(now, &self.by_id, config);
+        self.changed |= self.summary.staying != staying;
     }
 
     /// Records a heartbeat. Returns false if a newer one has already arrived.
@@ -175,8 +177,6 @@ impl Servers {
             (server.slot, server.chunks, server.primaries_sent) = (self.last_slot, 0, 0);
             self.slots.insert(server.slot, from);
         }
-        self.changed |=
-            !heartbeat.changes.is_empty() || !server.loaded || !server.doomed.is_empty();
         (server.heard, server.liveness) = (now, Liveness::Live);
         let copies: Vec<ChunkId> = server.copies().copied().collect();
         server.absorb(now, heartbeat, &mut self.locations);

@@ -1,15 +1,18 @@
-//! An incremental pass that counts all chunks and replicas and lists the work to do.
+//! Counts the chunks and their replicas, and lists the work to do. A *pass* examines the chunks that
+//! have changed or still need work (`blocks`), in slices.
 //!
 //! Every voter's master runs the sweep, so any of them can report health. The work lists are limited in size
 //! and are only hints. The leader rechecks each entry before acting on it, and the next pass picks
 //! up any work that did not fit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 use quorate_namespace::{Chunk, ChunkId, Namespace};
 
+use super::blocks::Blocks;
 use super::chunk_health::{ChunkHealth, Need};
 use super::server::Server;
 use super::servers::Servers;
@@ -17,13 +20,18 @@ use super::work::WorkList;
 use crate::config::Config;
 use crate::health::Census;
 
-const SLICE_CHUNKS: usize = 256;
+/// A slice ends with the block in which it reaches this many chunks.
+const SLICE_CHUNKS: u32 = 256;
+/// The chunks that are examined per heartbeat, and the same until all have been counted once.
+const CHUNKS_PER_HEARTBEAT: u32 = 50_000;
+const FIRST_CHUNKS_PER_HEARTBEAT: u32 = 400_000;
 const LIST_MAX: usize = 4096;
 const TRACKED_MAX: usize = 65_536;
 
 /// The result of a pass.
 #[derive(Default)]
 pub(super) struct Findings {
+    /// The count of all chunks. During a pass, that of the block that is being examined.
     pub(super) census: Census,
     /// When the pass began, or `None` before the first one.
     pub(super) began: Option<Time>,
@@ -33,7 +41,7 @@ pub(super) struct Findings {
     pub(super) sparse: Vec<ChunkId>,
     /// When each unreferenced chunk was first seen, or last needed by a reader.
     orphans: BTreeMap<ChunkId, Time>,
-    /// Whether another pass is needed even if nothing changes.
+    /// Whether the block that is being examined needs another pass even if nothing changes.
     unsettled: bool,
 }
 
@@ -56,14 +64,46 @@ impl<'a> ClusterState<'a> {
         id < self.names.next_chunk_id() && self.names.chunk(id).is_none()
     }
 
-    fn slice(&self, first: ChunkId) -> Vec<ChunkId> {
-        let known = self.names.chunks_from(first).map(|(id, _)| id).take(SLICE_CHUNKS);
-        let mut last = None;
-        let held = self.servers.locations().starting_at(first).map(|(id, _)| id);
-        let held = held.filter(|id| last.replace(*id) != Some(*id)).take(SLICE_CHUNKS);
-        let ids: BTreeSet<ChunkId> = known.chain(held).collect();
-        ids.into_iter().take(SLICE_CHUNKS).collect()
+    fn has_all_reports(&self) -> bool {
+        !self.servers.are_loading(self.now)
+            && self.servers.all().any(|server| server.loaded && server.is_chunkserver())
     }
+
+    /// The first chunk from `first` on that the namespace or a server has.
+    fn next_chunk(&self, first: ChunkId) -> Option<ChunkId> {
+        let known = self.names.chunks_from(first).map(|(id, _)| id).next();
+        let held = self.servers.locations().starting_at(first).map(|(id, _)| id).next();
+        known.into_iter().chain(held).min()
+    }
+
+    /// The chunks in a range that the namespace or a server has. Only the first have a row.
+    fn chunks(&self, ids: &Range<ChunkId>) -> BTreeMap<ChunkId, Option<Chunk>> {
+        let held = self.servers.locations().starting_at(ids.start).map(|(id, _)| (id, None));
+        let known = self.names.chunks_from(ids.start).map(|(id, chunk)| (id, Some(chunk)));
+        let is_within = |(id, _): &(ChunkId, Option<Chunk>)| ids.contains(id);
+        let mut chunks: BTreeMap<_, _> = known.take_while(is_within).collect();
+        for (id, none) in held.take_while(is_within) {
+            chunks.entry(id).or_insert(none);
+        }
+        chunks
+    }
+}
+
+/// A step of a pass.
+pub(super) struct Slice {
+    pub(super) examined: Vec<Range<ChunkId>>,
+    /// The time until the next step.
+    pub(super) pause: Duration,
+}
+
+/// Whether the master has counted all chunks since it started.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum FirstCount {
+    /// It waits for the servers' reports.
+    #[default]
+    Waiting,
+    Running,
+    Done,
 }
 
 #[derive(Default)]
@@ -71,7 +111,8 @@ pub(super) struct Sweep {
     pub(super) found: Findings,
     finding: Findings,
     pub(super) work: WorkList,
-    cursor: Option<ChunkId>,
+    pub(super) blocks: Blocks,
+    first_count: FirstCount,
     /// When the lease of each open chunk was last renewed (GFS-4).
     leases: BTreeMap<ChunkId, Time>,
     /// The first chunk id that was unallocated when the last pass ended. Replicas of newer chunks
@@ -87,11 +128,7 @@ fn list(list: &mut Vec<ChunkId>, id: ChunkId) {
 
 impl Sweep {
     pub(super) fn is_running(&self) -> bool {
-        self.cursor.is_some()
-    }
-
-    pub(super) fn is_settled(&self) -> bool {
-        !self.found.unsettled
+        self.finding.began.is_some()
     }
 
     /// Renews the leases of open chunks, and the grace periods of freed chunks that are being read.
@@ -109,27 +146,59 @@ impl Sweep {
         self.finding.to_seal.clear();
     }
 
-    /// Starts or continues a pass. Returns the range of ids that it has examined.
-    pub(super) fn advance(&mut self, cluster: &ClusterState<'_>) -> Range<ChunkId> {
-        self.finding.began.get_or_insert(cluster.now);
-        let first = self.cursor.unwrap_or_default();
-        let ids = cluster.slice(first);
-        self.cursor = ids.get(SLICE_CHUNKS - 1).and_then(|last| last.0.checked_add(1)).map(ChunkId);
-        let examined = first..self.cursor.unwrap_or(ChunkId(u64::MAX));
-        self.work.forget(&examined);
-        for id in ids.iter().copied() {
-            match cluster.health(id) {
-                Some(health) => self.inspect(cluster, id, &health),
+    /// Starts or continues a pass.
+    pub(super) fn advance(&mut self, cluster: &ClusterState<'_>) -> Slice {
+        let ClusterState { now, config, .. } = *cluster;
+        if self.first_count == FirstCount::Waiting && cluster.has_all_reports() {
+            (self.first_count, self.finding) = (FirstCount::Running, Findings::default());
+            self.blocks.note_change_of_all();
+        }
+        if !self.is_running() {
+            self.finding.began = Some(now);
+            self.blocks.begin_pass();
+        }
+        let mut examined = Vec::new();
+        let mut count = 0;
+        while count < SLICE_CHUNKS {
+            let Some(ids) = self.blocks.next(config.sweep_block_ids, |id| cluster.next_chunk(id))
+            else {
+                self.end_pass(cluster);
+                return Slice { examined, pause: config.heartbeat };
+            };
+            count += self.examine(cluster, &ids).max(1);
+            examined.push(ids);
+        }
+        let pace = match self.first_count {
+            FirstCount::Running => FIRST_CHUNKS_PER_HEARTBEAT,
+            FirstCount::Waiting | FirstCount::Done => CHUNKS_PER_HEARTBEAT,
+        };
+        Slice { examined, pause: config.heartbeat * count / pace }
+    }
+
+    /// Examines a block, and returns the number of its chunks.
+    fn examine(&mut self, cluster: &ClusterState<'_>, ids: &Range<ChunkId>) -> u32 {
+        self.work.forget(ids);
+        let chunks = cluster.chunks(ids);
+        for (&id, &chunk) in &chunks {
+            match chunk {
+                Some(it) => self.inspect(cluster, id, &ChunkHealth::of(id, it, cluster.servers)),
                 None if cluster.is_orphan(id) => self.inspect_orphan(cluster, id),
                 None => {}
             }
         }
-        if self.cursor.is_none() {
-            self.found = std::mem::take(&mut self.finding);
-            self.horizon = Some(cluster.names.next_chunk_id());
-            self.leases.retain(|id, _| cluster.names.chunk(*id).is_some_and(|chunk| !chunk.sealed));
+        let census = std::mem::take(&mut self.finding.census);
+        let is_settled = !std::mem::take(&mut self.finding.unsettled);
+        self.blocks.record(Some(census).filter(|_| !chunks.is_empty()), is_settled);
+        chunks.len() as u32
+    }
+
+    fn end_pass(&mut self, cluster: &ClusterState<'_>) {
+        self.found = Findings { census: self.blocks.census(), ..std::mem::take(&mut self.finding) };
+        self.horizon = Some(cluster.names.next_chunk_id());
+        self.leases.retain(|id, _| cluster.names.chunk(*id).is_some_and(|chunk| !chunk.sealed));
+        if self.first_count == FirstCount::Running {
+            self.first_count = FirstCount::Done;
         }
-        examined
     }
 
     fn inspect(&mut self, cluster: &ClusterState<'_>, id: ChunkId, health: &ChunkHealth<'_>) {

@@ -115,6 +115,7 @@ pub(super) fn quick_config() -> Config {
         collect_after: ms(2_000),
         scrub_pause: Some(ms(3_000)),
         idle_after: ms(1_000),
+        sweep_block_ids: 4,
         merges_extents: true,
         ..Config::default()
     }
