@@ -280,7 +280,8 @@ impl StateMachine for Store {
         };
         let written = self.mvcc.history_len();
         self.mvcc.collect_garbage(GARBAGE_PER_COMMAND);
-        self.mvcc.versions.defragment();
+        let memory_bytes = self.memory_bytes();
+        self.mvcc.versions.defragment(memory_bytes);
         let versions = written.abs_diff(history) + written - self.mvcc.history_len();
         self.last_work = self.last_work.max(versions as u64 * cost::WRITE_WORK);
         if self.mvcc.current > before {

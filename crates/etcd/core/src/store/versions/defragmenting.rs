@@ -8,9 +8,10 @@ use super::{Data, Versions};
 const SLOT_VISIT_BYTES: u64 = 16;
 
 impl Versions {
-    /// Does the work that is due after a command.
-    pub(crate) fn defragment(&mut self) {
-        let bytes = self.defragmentation.due_bytes(self.latest_bytes());
+    /// Does the work that is due after a command. `memory_bytes` is the estimate for the store. It
+    /// falls when keys are deleted, and again when a compaction frees their tombstones.
+    pub(crate) fn defragment(&mut self, memory_bytes: u64) {
+        let bytes = self.defragmentation.due_bytes(memory_bytes);
         if bytes == 0 {
             return;
         }
