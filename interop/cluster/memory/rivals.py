@@ -64,14 +64,14 @@ def command(service: str, options: argparse.Namespace) -> list[str]:
 
 
 @contextlib.contextmanager
-def capped(words: list[str], options: argparse.Namespace) -> Iterator[None]:
+def capped(words: list[str], options: argparse.Namespace) -> Iterator[subprocess.Popen[bytes]]:
     group, folder = options.cgroup / f"quorate-rival-{os.getpid()}", tempfile.mkdtemp(dir=ON_DISK)
     group.mkdir()
     (group / ("memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes")).write_text(str(options.megabytes * MB))
     enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
     server = subprocess.Popen([*enter, *words], cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        yield
+        yield server
     finally:
         server.kill()
         server.wait()
@@ -81,7 +81,7 @@ def capped(words: list[str], options: argparse.Namespace) -> Iterator[None]:
 
 
 def fill(service: str, options: argparse.Namespace) -> str:
-    with capped(command(service, options), options):
+    with capped(command(service, options), options) as process:
         server: Any = Server(options.megabytes * MB)
         store, survived = STORES[service](server), 0
         store.retry(lambda: store.holds(0, 0))
@@ -99,8 +99,10 @@ def fill(service: str, options: argparse.Namespace) -> str:
                     if store.link.info()["rdb_last_bgsave_status"] != "ok":
                         return f"holds {survived // MB} MB, and then cannot save"
                 survived += options.megabytes * MB // 10
-        except UNKNOWN:
-            return f"holds {survived // MB} MB, and then stops answering"
+        except UNKNOWN as error:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                return f"holds {survived // MB} MB, and then ends with status {process.wait(10)}"
+            return f"holds {survived // MB} MB, and then fails a request: {error}"
 
 
 def main() -> int:
