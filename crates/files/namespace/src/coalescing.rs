@@ -23,6 +23,12 @@ impl Namespace {
         self.store.scan(schema::all_extents(), &encoded(&first)).map(|row| (row.key(), row.value()))
     }
 
+    /// Whether more than `count` extents begin in a range of a chunk, as those of many clones do.
+    pub fn has_more_users(&self, range: Extent, count: usize) -> bool {
+        let uses = self.uses(range.chunk, range.offset);
+        uses.take_while(|(_, extent)| extent.offset < range.end()).nth(count).is_some()
+    }
+
     pub(crate) fn coalesce(&mut self, first: Place, count: u16) {
         let rows = self.extents_from(first).take(COALESCED_EXTENTS_MAX.min(count.into()));
         let rows: Vec<(Place, Extent)> = rows.collect();

@@ -206,7 +206,11 @@ impl Status {
             ("copied_bytes", "bytes fetched for repair and rebalancing", counters.copied_bytes),
             ("scrubbed_bytes", "bytes verified in the background", counters.scrubbed_bytes),
             ("scrub_passes", "whole passes over this node's replicas", scrub.passes),
-            ("compacted_bytes", "bytes moved out of sparse chunks", counters.compacted_bytes),
+            (
+                "compacted_bytes",
+                "bytes moved out of sparse chunks, or to merge appended files",
+                counters.compacted_bytes,
+            ),
             ("damaged_replicas", "local replicas found damaged", counters.damaged_replicas),
             ("replaced_chains", "chunks closed after a replica failed", counters.replaced_chains),
         ] {

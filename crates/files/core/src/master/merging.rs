@@ -19,6 +19,8 @@ const SCANNED_EXTENTS: usize = 8_192;
 const RUN_EXTENTS_MIN: usize = 4;
 /// The most extents in one step.
 const STEP_EXTENTS_MAX: usize = COALESCED_EXTENTS_MAX;
+/// An extent that more files share stays in place, because its move would rewrite all of them at once.
+const USERS_MAX: usize = 16;
 /// After a step has failed, its chunks are left alone for this many lease periods.
 const LEASES_AFTER_FAILURE: u32 = 5;
 
@@ -80,6 +82,14 @@ fn without_long_start(mut rows: &[Row]) -> &[Row] {
     rows
 }
 
+/// Whether copying these extents would put them next to each other, at a bounded cost.
+fn can_move(names: &Namespace, extents: &[Extent]) -> bool {
+    let mut sorted = extents.to_vec();
+    sorted.sort();
+    sorted.is_sorted_by(|extent, next| extent.chunk != next.chunk || extent.end() <= next.offset)
+        && !extents.iter().any(|extent| names.has_more_users(*extent, USERS_MAX))
+}
+
 /// The most replicas that these extents' chunks should have, if all can be read.
 fn replication(cluster: &ClusterState<'_>, extents: &[Extent]) -> Option<u16> {
     let chunks: BTreeSet<ChunkId> = extents.iter().map(|extent| extent.chunk).collect();
@@ -110,17 +120,21 @@ impl Merging {
             let run = Run { first: rows[0].0, count: rows.len() as u16 };
             let extents: Vec<Extent> = rows.iter().map(|(_, extent)| *extent).collect();
             let Some(replication) = replication(cluster, &extents) else { continue };
+            let needs_copy = !are_adjacent(&extents);
+            if needs_copy && !can_move(names, &extents) {
+                continue;
+            }
             if rows.len() > room || !merge.runs.is_empty() && merge.replication != replication {
                 next = Some(run.first);
                 break;
             }
             room -= rows.len();
-            if are_adjacent(&extents) {
-                commands.push(run.coalesce());
-            } else {
+            if needs_copy {
                 merge.extents.extend(extents);
                 merge.runs.push(run);
                 merge.replication = replication;
+            } else {
+                commands.push(run.coalesce());
             }
         }
         // Each extent costs the read of a block.

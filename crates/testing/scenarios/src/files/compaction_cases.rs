@@ -1,7 +1,7 @@
 //! Tests the merging of appended files, and compaction on several workers.
 
 use quorate_contracts::NodeId;
-use quorate_files::Config;
+use quorate_files::{Config, Request, Tuning};
 use quorate_namespace::{Change, Done, Place};
 
 use super::cases::{Case, DONE};
@@ -23,6 +23,24 @@ impl Case {
             let offset = (record * RECORD_BYTES) as u64;
             let appended = Ending::Written(Ok(Done::Appended { offset, duplicate: false }));
             assert_eq!(self.drive(&mut [operation], 60_000), [appended]);
+        }
+    }
+
+    fn allow_merging(&mut self) {
+        let Config { min_replicas, dead_after, repair_rate, balance_rate, .. } = quick_config();
+        let Config { scrub_period, scrub_rate, scrub_pause, merges_extents, .. } = quick_config();
+        let tuning = Tuning {
+            min_replicas,
+            dead_after,
+            repair_rate,
+            balance_rate,
+            scrub_period,
+            scrub_rate,
+            scrub_pause,
+            merges_extents,
+        };
+        for node in self.site.ids() {
+            self.site.request(node, 0, |_| Request::Tune(Box::new(tuning)));
         }
     }
 
@@ -84,6 +102,26 @@ fn a_file_that_cannot_be_read_is_left_alone() {
     (4..=6).for_each(|node| case.site.restart(NodeId(node)));
     case.wait(90_000);
     assert!(case.extent_count() < 4 && case.has_records("/log", 20));
+}
+
+#[test]
+fn a_file_that_repeats_its_bytes_or_has_many_clones_is_left_alone() {
+    for (clones, is_concatenated) in [(3, true), (20, false)] {
+        let mut case = Case::with(&[1; 3], &Config { merges_extents: false, ..quick_config() });
+        case.put("/log", 0);
+        case.append_records([1, 2], 0..4);
+        let paths: Vec<String> = (0..clones).map(|number| format!("/{number}")).collect();
+        let changes = paths.iter().map(|path| Change::Clone { destination: path.clone() });
+        let concat = is_concatenated.then(|| Change::Concat { sources: paths.clone() });
+        changes.chain(concat).for_each(|it| assert_eq!(case.write(1, "/log", it, 0), DONE));
+        case.allow_merging();
+        case.wait(20_000);
+        assert_eq!(case.total(|it| it.compacted_bytes), 0, "{clones} clones");
+        case.put("/log", 0);
+        case.append_records([1, 2], 0..4);
+        case.wait(5_000);
+        assert_eq!(case.total(|it| it.compacted_bytes), 40, "another file is merged");
+    }
 }
 
 /// One step takes a second at this rate.
