@@ -21,8 +21,8 @@ pub const CONTROLLER: u32 = 6;
 pub const CONTAINMENT: u32 = 7;
 /// Services borrow the memory that others do not use.
 pub const MEMORY_POOL: u32 = 8;
-/// The leader merges the extents of appended files.
-pub const MERGED_EXTENTS: u32 = 9;
+/// The leader merges the extents of appended files, and chunk directories have subdirectories.
+pub const CHUNK_LAYOUT: u32 = 9;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]

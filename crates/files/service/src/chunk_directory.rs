@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config::service_dir;
 use super::known_disks::{DiskId, KnownDisks};
+use super::spreading::Spreading;
 
 const STAMP_FILE: &str = "identity.json";
 const FORMAT: u32 = 1;
@@ -27,6 +28,7 @@ const REPLACEMENT_FILE: &str = "use-this-disk";
 
 pub(super) struct ChunkDirectory {
     pub(super) path: PathBuf,
+    pub(super) spreading: Spreading,
     node: Arc<NodeDisks>,
     claim: Mutex<Option<Claim>>,
 }
@@ -80,7 +82,12 @@ impl ChunkDirectory {
         }
         let known = Mutex::new(KnownDisks::open(data_dir, &paths)?);
         let node = Arc::new(NodeDisks { service_dir, stamp, known });
-        let directory = |path| Self { path, node: node.clone(), claim: Mutex::default() };
+        let directory = |path| Self {
+            path,
+            spreading: Spreading::default(),
+            node: node.clone(),
+            claim: Mutex::default(),
+        };
         Ok(paths.into_iter().map(directory).collect())
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_files::{DiskDone, DiskJob, Input};
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::DataDir;
-use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::level::{CHUNK_LAYOUT, ClusterLevel, SAFEGUARDS};
 use quorate_runtime::tasks::{spawn_blocking, spawn_essential};
 
 use super::buffers::Buffers;
@@ -51,13 +51,16 @@ impl Disks {
         let (directory, buffers) =
             (self.directories[job.disk()].clone(), data_path.buffers.clone());
         let may_record = self.level.get() >= SAFEGUARDS;
+        let may_spread = self.level.get() >= CHUNK_LAYOUT;
         spawn_essential("disk job", async move {
             let done = match read_from_cache(&directory, job, &buffers) {
                 Ok(done) => done,
                 Err(job) => {
                     let work = move || {
                         let claimed = directory.claim(may_record).map_err(classified);
-                        job.run(&mut ChunkFiles::new(claimed, &buffers))
+                        let mut files = ChunkFiles::new(claimed, &directory.spreading, &buffers);
+                        files.may_spread = may_spread;
+                        job.run(&mut files)
                     };
                     spawn_blocking(work).await.expect("disk jobs return their errors")
                 }
@@ -76,5 +79,5 @@ fn read_from_cache(
     if !job.is_small_read() || !directory.is_claimed() {
         return Err(job);
     }
-    job.try_read(&mut ChunkFiles::cache_only(&directory.path, buffers))
+    job.try_read(&mut ChunkFiles::cache_only(&directory.path, &directory.spreading, buffers))
 }

@@ -15,6 +15,7 @@
 //! | `io`, `data_path` | the I/O around `quorate_files::DataDriver`, and typed calls to it |
 //! | `links`, `frames` | connections to the other nodes |
 //! | `chunk_directory`, `known_disks` | whether a directory is on its disk, and may be used |
+//! | `spreading` | the subdirectories of a crowded chunk directory |
 //! | `scrub_file` | the scrub's saved position |
 //! | `disks`, `volume`, `page_cache`, `buffers` | disk jobs, chunk files, reads that never wait, and the buffer pool |
 //! | `http/` | WebHDFS and S3 |
@@ -43,6 +44,7 @@ mod queries;
 mod s3_config;
 mod scrub_file;
 mod service;
+mod spreading;
 mod status;
 mod thread;
 mod topology;

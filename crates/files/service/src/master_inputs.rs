@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_files::{FromVoter, Request, Tuning};
 use quorate_runtime::budget::Meter;
 use quorate_runtime::groups::GroupLink;
-use quorate_runtime::level::{BOUNDED_WORK, ClusterLevel, MERGED_EXTENTS};
+use quorate_runtime::level::{BOUNDED_WORK, CHUNK_LAYOUT, ClusterLevel};
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::tasks::spawn_essential;
@@ -53,7 +53,7 @@ pub(super) fn follow_settings(
         loop {
             tokio::select! {
                 () = level.reached(BOUNDED_WORK), if !logs_limit => logs_limit = true,
-                () = level.reached(MERGED_EXTENTS), if !merges_extents => merges_extents = true,
+                () = level.reached(CHUNK_LAYOUT), if !merges_extents => merges_extents = true,
                 Ok(()) = changes.changed() => {}
                 else => return,
             }

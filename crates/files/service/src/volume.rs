@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_bulk::{free_deleted, start_write_back};
@@ -12,6 +12,7 @@ use quorate_storage::is_shortage;
 
 use super::buffers::Buffers;
 use super::page_cache;
+use super::spreading::Spreading;
 
 /// Write-back starts immediately for a write of at least this size. This overlaps the disk I/O with
 /// copying the next part. It also prevents a later sync from causing a burst of writes that would
@@ -27,6 +28,11 @@ pub(super) struct ChunkFiles<'a> {
     /// The chunk directory, or the error that makes it unusable. In the latter case, every
     /// operation fails with that error.
     directory: io::Result<&'a Path>,
+    spreading: &'a Spreading,
+    /// Whether the cluster's level allows new files in subdirectories.
+    pub(super) may_spread: bool,
+    /// The subdirectories whose names may not be durable.
+    unsynced: Vec<PathBuf>,
     buffers: &'a Buffers,
     /// The most recently used file.
     open: Option<(String, Mode, File)>,
@@ -41,12 +47,31 @@ enum Mode {
 }
 
 impl<'a> ChunkFiles<'a> {
-    pub(super) fn new(directory: io::Result<&'a Path>, buffers: &'a Buffers) -> Self {
-        Self { directory, buffers, open: None, is_cache_only: false }
+    pub(super) fn new(
+        directory: io::Result<&'a Path>,
+        spreading: &'a Spreading,
+        buffers: &'a Buffers,
+    ) -> Self {
+        let (may_spread, unsynced, open, is_cache_only) = Default::default();
+        Self { directory, spreading, may_spread, unsynced, buffers, open, is_cache_only }
     }
 
-    pub(super) fn cache_only(directory: &'a Path, buffers: &'a Buffers) -> Self {
-        Self { is_cache_only: true, ..Self::new(Ok(directory), buffers) }
+    pub(super) fn cache_only(
+        directory: &'a Path,
+        spreading: &'a Spreading,
+        buffers: &'a Buffers,
+    ) -> Self {
+        Self { is_cache_only: true, ..Self::new(Ok(directory), spreading, buffers) }
+    }
+
+    /// The path at which to create or replace a file.
+    fn new_path(&mut self, name: &str) -> io::Result<PathBuf> {
+        let directory = self.directory()?;
+        let subdirectory = self.spreading.place(directory, name, self.may_spread);
+        let subdirectory = subdirectory.map_err(classified)?;
+        let path = subdirectory.as_deref().unwrap_or(directory).join(name);
+        self.unsynced.extend(subdirectory);
+        Ok(path)
     }
 
     fn directory(&self) -> io::Result<&'a Path> {
@@ -60,11 +85,11 @@ impl<'a> ChunkFiles<'a> {
         let open = match self.open.take() {
             Some(open) if open.0 == name && open.1 == mode => open,
             _ => {
-                let path = self.directory()?.join(name);
-                let file = match self.is_cache_only {
-                    true => page_cache::open(&path),
+                let open = |path: &Path| match self.is_cache_only {
+                    true => page_cache::open(path),
                     false => File::options().read(true).write(mode == Mode::Write).open(path),
                 };
+                let file = self.spreading.find(self.directory()?, name, open);
                 (name.into(), mode, file.map_err(classified)?)
             }
         };
@@ -74,17 +99,9 @@ impl<'a> ChunkFiles<'a> {
 
 impl Volume for ChunkFiles<'_> {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
-        let mut files = Vec::new();
-        for entry in fs::read_dir(self.directory()?).map_err(classified)? {
-            let entry = entry?;
-            // Skip unreadable entries, so that the remaining files are still listed.
-            match (entry.file_name().into_string(), entry.metadata()) {
-                (Ok(name), Ok(file)) => files.push((name, file.len())),
-                (_, Err(error)) if is_shortage(&error) => return Err(classified(error)),
-                _ => {}
-            }
-        }
-        Ok(files)
+        let listing = self.spreading.list(self.directory()?).map_err(classified)?;
+        self.unsynced = listing.subdirectories;
+        Ok(listing.files)
     }
 
     fn space(&mut self) -> io::Result<Space> {
@@ -96,7 +113,7 @@ impl Volume for ChunkFiles<'_> {
     }
 
     fn create(&mut self, name: &str) -> io::Result<()> {
-        let file = File::create(self.directory()?.join(name)).map_err(classified)?;
+        let file = File::create(self.new_path(name)?).map_err(classified)?;
         self.open = Some((name.into(), Mode::Write, file));
         Ok(())
     }
@@ -133,20 +150,70 @@ impl Volume for ChunkFiles<'_> {
     }
 
     fn sync_directory(&mut self) -> io::Result<()> {
-        File::open(self.directory()?).map_err(classified)?.sync_all()
+        let sync = |path: &Path| File::open(path).map_err(classified)?.sync_all();
+        self.unsynced.drain(..).try_for_each(|path| sync(&path))?;
+        sync(self.directory()?)
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.open = None;
-        fs::rename(self.directory()?.join(from), self.directory()?.join(to))
+        let to = self.new_path(to)?;
+        self.spreading.find(self.directory()?, from, |from| fs::rename(from, &to))
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.open = None;
-        let path = self.directory()?.join(name);
-        let file = File::options().write(true).open(&path);
-        fs::remove_file(path)?;
-        _ = file.map(free_deleted);
-        Ok(())
+        self.spreading.find(self.directory()?, name, |path| {
+            let file = File::options().write(true).open(path);
+            fs::remove_file(path)?;
+            _ = file.map(free_deleted);
+            Ok(())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_runtime::os::random_u64;
+
+    use super::*;
+
+    const OLD: &str = "0000000000000001.chunk";
+    const NEW: &str = "00000000000f002a.chunk";
+
+    fn put(files: &mut ChunkFiles<'_>, name: &str, text: &'static str) {
+        files.create("copy.staged").unwrap();
+        files.write("copy.staged", 0, &[text.into()]).unwrap();
+        files.rename("copy.staged", name).unwrap();
+        files.sync_directory().unwrap();
+    }
+
+    #[test]
+    fn a_crowded_directory_gets_subdirectories_and_no_file_is_in_two_places() {
+        let directory = std::env::temp_dir().join(format!("quorate-{:x}", random_u64().unwrap()));
+        fs::create_dir(&directory).unwrap();
+        let (spreading, buffers) = (Spreading::default(), Buffers::default());
+        let mut files = ChunkFiles::new(Ok(&directory), &spreading, &buffers);
+        files.may_spread = true;
+        (1..=10_000).for_each(|id| files.create(&format!("{id:016x}.chunk")).unwrap());
+        assert_eq!(files.list().unwrap().len(), 10_000);
+        for (may_spread, path) in [(false, NEW), (true, "2a/00000000000f002a.chunk")] {
+            files.may_spread = may_spread;
+            _ = files.remove(NEW);
+            files.create(NEW).unwrap();
+            assert!(directory.join(path).exists(), "{path}");
+        }
+        put(&mut files, OLD, "old");
+        fs::remove_file(directory.join("0000000000000002.chunk")).unwrap();
+
+        // After a restart, the directory is not crowded and the level is not known yet.
+        let spreading = Spreading::default();
+        let mut files = ChunkFiles::new(Ok(&directory), &spreading, &buffers);
+        assert_eq!(files.list().unwrap().len(), 10_000);
+        put(&mut files, NEW, "new");
+        assert_eq!([OLD, NEW].map(|name| files.read(name, 0, 9).unwrap()), ["old", "new"]);
+        [OLD, NEW].into_iter().for_each(|name| files.remove(name).unwrap());
+        assert_eq!(files.list().unwrap().len(), 9_998);
+        fs::remove_dir_all(&directory).unwrap();
     }
 }
