@@ -32,6 +32,13 @@ impl Frame {
         Self { out: WireWriter::default(), bytes }
     }
 
+    /// A frame that takes no part. It finds the cursor of a collection's first part, if there is one.
+    pub(crate) fn full() -> Self {
+        let mut frame = Self::new(0);
+        frame.out.u8(0);
+        frame
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.out.len() > self.bytes
     }

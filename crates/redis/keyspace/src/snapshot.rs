@@ -2,8 +2,8 @@
 //!
 //! A snapshot shares the databases' copy-on-write chunks, so the keyspace can change while the
 //! snapshot is written. Each chunk is released as soon as it has been written. A collection can
-//! span several frames. A large string ends its frame, and can span several slices. A stream's
-//! consumer groups are never split.
+//! span several frames. A large string or large consumer groups end their frame, and can span
+//! several slices.
 //!
 //! ```text
 //! snapshot = format:u32 frame(header) frame(db:u8 record*)* frame()
@@ -25,7 +25,8 @@ use sha1::{Digest, Sha1};
 
 use crate::parts::{Frame, PART};
 use crate::store::{Database, Deadline, Entry, Garbage};
-use crate::value::Value;
+use crate::types::stream::EncodedGroups;
+use crate::value::{Value, ValueRef};
 use crate::{DATABASES, Keyspace};
 
 /// The format says which dialect the keyspace has. Only the second has fields with deadlines.
@@ -45,9 +46,52 @@ pub(crate) struct Snapshot {
     /// The position at which to resume a partly written item. It is set once the item's head has
     /// been written.
     cursor: Option<usize>,
-    /// A large string that completes the last frame, and how many of its bytes have been written.
-    tail: Option<(Entry, usize)>,
+    tail: Option<Tail>,
     garbage: Garbage,
+}
+
+/// What completes the last frame.
+enum Tail {
+    /// A large string, and how many of its bytes have been written.
+    String(Entry, usize),
+    Groups(EncodedGroups),
+}
+
+impl Tail {
+    /// If an entry's head is large, encodes its beginning and returns the rest.
+    fn begin(entry: &Entry, out: &mut WireWriter) -> Option<Self> {
+        if let Some(string) = large_string(entry) {
+            out.u8(ENTRY);
+            entry.encode_string_prefix(string.len(), out);
+            return Some(Self::String(entry.clone(), 0));
+        }
+        let ValueRef::Stream(stream) = entry.value() else { return None };
+        (stream.encoded_pending_bytes() > FRAME_BYTES).then(|| {
+            out.u8(ENTRY);
+            entry.encode_stream_prefix(stream, out);
+            Self::Groups(stream.encoded_groups())
+        })
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::String(entry, _) => large_string(entry).map_or(0, <[u8]>::len),
+            Self::Groups(groups) => groups.bytes,
+        }
+    }
+
+    fn write(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
+        match self {
+            Self::String(entry, written) => {
+                let rest = &large_string(entry).unwrap_or_default()[*written..];
+                let slice = &rest[..bytes.min(rest.len())];
+                out.extend_from_slice(slice);
+                *written += slice.len();
+                if slice.len() < rest.len() { Progress::More } else { Progress::Done }
+            }
+            Self::Groups(groups) => groups.write(bytes, out),
+        }
+    }
 }
 
 impl Drop for Snapshot {
@@ -101,8 +145,7 @@ impl Snapshot {
         while let room @ 1.. = end.saturating_sub(out.len()) {
             let is_last = self.chunks.is_empty();
             let frame = self.next_frame(room.min(FRAME_BYTES));
-            let tail = self.tail.as_ref().and_then(|(entry, _)| large_string(entry));
-            write_frame(frame, tail.map_or(0, <[u8]>::len), out);
+            write_frame(frame, self.tail.as_ref().map_or(0, Tail::len), out);
             self.write_tail(end.saturating_sub(out.len()), out);
             if is_last {
                 return Progress::Done;
@@ -111,14 +154,9 @@ impl Snapshot {
         Progress::More
     }
 
-    /// Copies up to `bytes` of the large string straight to `out`.
+    /// Writes about `bytes` of the tail straight to `out`.
     fn write_tail(&mut self, bytes: usize, out: &mut Vec<u8>) {
-        let Some((entry, written)) = self.tail.take() else { return };
-        let rest = &large_string(&entry).unwrap_or_default()[written..];
-        out.extend_from_slice(&rest[..bytes.min(rest.len())]);
-        if bytes < rest.len() {
-            self.tail = Some((entry, written + bytes));
-        }
+        self.tail.take_if(|tail| tail.write(bytes, out) == Progress::Done);
     }
 
     /// Encodes the next records from the first remaining chunk. Returns an empty frame once
@@ -129,12 +167,12 @@ impl Snapshot {
         frame.out.u8(*db);
         while self.written < chunk.len() && !frame.is_full() {
             if let Chunk::Entries(entries) = chunk
-                && let Some(string) = large_string(&entries[self.written])
+                && self.cursor.is_none()
+                && let Some(tail) = Tail::begin(&entries[self.written], &mut frame.out)
             {
-                frame.out.u8(ENTRY);
-                entries[self.written].encode_string_prefix(string.len(), &mut frame.out);
-                self.tail = Some((entries[self.written].clone(), 0));
-                self.written += 1;
+                self.tail = Some(tail);
+                self.cursor = entries[self.written].value().encode_parts(0, &mut Frame::full());
+                self.written += usize::from(self.cursor.is_none());
                 break;
             }
             self.cursor = chunk.encode(self.written, self.cursor, &mut frame);

@@ -152,6 +152,14 @@ macro_rules! values {
                 }
             }
 
+            /// The byte that begins the head.
+            pub(crate) fn tag(self) -> u8 {
+                match self {
+                    Self::String(_) => STRING_TAG,
+                    $(Self::$kind(_) => $tag,)*
+                }
+            }
+
             /// A string is encoded entirely in the head and has no parts.
             pub(crate) fn encode_head(self, out: &mut WireWriter) {
                 match self {

@@ -8,7 +8,7 @@ use super::Keyed;
 use crate::eviction::Usage;
 use crate::heap::MOVED_BYTES_MAX;
 use crate::number::parse_integer;
-use crate::types::Hash;
+use crate::types::{Hash, Stream};
 use crate::value::{STRING_TAG, Value, ValueRef};
 
 /// The maximum length of an inline string. Longer strings are stored in a separate buffer.
@@ -206,6 +206,13 @@ impl Entry {
         self.encode_key(out);
         out.u8(STRING_TAG);
         out.u32(length as u32);
+    }
+
+    /// Encodes the head of this entry's stream, up to its groups.
+    pub(crate) fn encode_stream_prefix(&self, stream: &Stream, out: &mut WireWriter) {
+        self.encode_key(out);
+        out.u8(self.value().tag());
+        stream.encode_counters(out);
     }
 
     /// If the input consists of the head of a string that is not inline, returns its usage, its

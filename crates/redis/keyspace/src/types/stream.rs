@@ -1,5 +1,6 @@
 //! A stream: a log of entries with ascending IDs, and the consumer groups that read it.
 
+mod encoding;
 mod entries;
 mod group;
 mod id;
@@ -10,6 +11,7 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 
+pub(crate) use self::encoding::EncodedGroups;
 use self::entries::Counters;
 pub(crate) use self::entries::{Entries, Threshold};
 pub(crate) use self::group::{

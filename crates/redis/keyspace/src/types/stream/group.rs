@@ -13,6 +13,8 @@ use crate::undo::Undoable;
 pub(crate) const GROUP_BYTES: usize = 160;
 pub(crate) const CONSUMER_BYTES: usize = 128;
 pub(crate) const DELIVERY_BYTES: usize = 112;
+/// The length of a pending entry in a snapshot.
+pub(super) const ENCODED_DELIVERY_BYTES: usize = 32;
 
 /// Invariant: an ID is pending in the group if and only if it is pending for the consumer that last
 /// received it.
@@ -246,8 +248,13 @@ impl Undoable for Group {
     }
 }
 
-impl WireFormat for Group {
-    fn encode(&self, out: &mut WireWriter) {
+impl Group {
+    /// Encodes the group. `encode_pending` writes the pending entries of each consumer.
+    pub(super) fn encode_with(
+        &self,
+        out: &mut WireWriter,
+        mut encode_pending: impl FnMut(&mut WireWriter, &Rc<[u8]>),
+    ) {
         self.last_delivered_id.encode(out);
         encode_optional(self.entries_read, out);
         out.u32(self.consumers.len() as u32);
@@ -256,12 +263,23 @@ impl WireFormat for Group {
             out.u64(consumer.seen_ms as u64);
             encode_optional(consumer.active_ms, out);
             out.u32(consumer.pending.len() as u32);
-            for (id, delivery) in self.pending_of(name, StreamId::MIN) {
-                id.encode(out);
-                out.u64(delivery.at_ms as u64);
-                out.u64(delivery.count as u64);
-            }
+            encode_pending(out, name);
         }
+    }
+}
+
+pub(super) fn encode_delivery(id: StreamId, delivery: &Delivery, out: &mut WireWriter) {
+    id.encode(out);
+    out.u64(delivery.at_ms as u64);
+    out.u64(delivery.count as u64);
+}
+
+impl WireFormat for Group {
+    fn encode(&self, out: &mut WireWriter) {
+        self.encode_with(out, |out, consumer| {
+            let pending = self.pending_of(consumer, StreamId::MIN);
+            pending.for_each(|(id, delivery)| encode_delivery(*id, delivery, out));
+        });
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {

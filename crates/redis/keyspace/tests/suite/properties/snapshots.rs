@@ -116,3 +116,24 @@ fn every_change_shows_in_the_digest() {
         assert_ne!(session.keyspace.digest(), before, "{line}");
     }
 }
+
+/// The digests are those of a build that wrote the groups in one slice.
+#[test]
+fn many_pending_entries_span_slices_and_keep_their_digest() {
+    let mut digests = Vec::new();
+    for last in ["XACK k g 7", "XTRIM k MAXLEN 0", "SET later 1"] {
+        let mut session = Session::new();
+        (1..=6_000).for_each(|id| session.run_all(&format!("XADD k {id} f v")));
+        session.run_all("XGROUP CREATE k g 0; XGROUP CREATE k idle 0; XGROUP CREATE k other 0");
+        for consumer in ["a", "b", "a"] {
+            session.run_all(&format!("XREADGROUP GROUP g {consumer} COUNT 1500 STREAMS k >"));
+        }
+        session.run_all("XREADGROUP GROUP other c COUNT 3 STREAMS k >");
+        session.run_all(last);
+        digests.push(session.keyspace.digest());
+        let pending = session.run("XPENDING k g");
+        let mut copy = restored(&mut session, "XACK k g 9 4000; XGROUP DESTROY k other");
+        assert_eq!(copy.run("XPENDING k g"), pending);
+    }
+    assert_eq!(digests, [4446950172635457204, 12560691487502149574, 7682991166514115033]);
+}
