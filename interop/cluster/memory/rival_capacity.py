@@ -1,6 +1,6 @@
 """How much Redis, etcd and ZooKeeper store in a cgroup, for comparison with capacity.py.
 
-    rivals.py --cgroup DIR [--megabytes 1000] [--redis-server PROGRAM] [SERVICE ...]
+    rival_capacity.py --cgroup DIR [--megabytes 1000] [--redis-server PROGRAM] [SERVICE ...]
 
 One server of each is filled with values of 1 to 2 kB, in steps of a tenth of its memory. After each step a fifth of the values
 is replaced, and Redis saves meanwhile. The result is the last step that the server has survived. ZooKeeper's heap gets three
