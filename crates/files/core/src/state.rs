@@ -204,6 +204,8 @@ impl StateMachine for State {
     type Event = ChunkId;
 
     fn apply(&mut self, _: LogIndex, entry: &[u8], changed: &mut Vec<ChunkId>) -> Option<Applied> {
+        // Changes from `begin_anew` belong to no entry.
+        self.namespace.take_changed_chunks().for_each(drop);
         let applied = self.apply_entry(entry);
         changed.extend(self.namespace.take_changed_chunks());
         applied
