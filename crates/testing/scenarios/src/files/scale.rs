@@ -301,7 +301,9 @@ fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
     run.site.crash(old_leader);
     run.wait_for("a new leader is elected", |run| run.site.world.leader().is_some())?;
     run.site.restart(old_leader);
-    let is_repaired = |run: &Run| has_copied(lost - 1)(run) && run.unsafe_chunks(size.chunks) == 0;
+    // The count only saves time. A lost replica needs no copy if it was surplus after a move.
+    let is_nearly_done = has_copied(lost - lost / 100 - 1);
+    let is_repaired = |run: &Run| is_nearly_done(run) && run.unsafe_chunks(size.chunks) == 0;
     let repair = run.wait_for("repair completes", is_repaired)?.since(before.0);
     let repairing = run.rate(before);
     run.wait_for("the leader sees the repair", |run| run.health().is_some_and(is_counted))?;
