@@ -200,7 +200,7 @@ impl Tables {
 
 impl StateMachine for State {
     type Outcome = Option<Applied>;
-    /// A chunk whose row has changed.
+    /// The id of a chunk that the entry has allocated, changed or freed.
     type Event = ChunkId;
 
     fn apply(&mut self, _: LogIndex, entry: &[u8], changed: &mut Vec<ChunkId>) -> Option<Applied> {

@@ -31,7 +31,7 @@ pub(super) struct ChunkFiles<'a> {
     spreading: &'a Spreading,
     /// Whether the cluster's level allows new files in subdirectories.
     pub(super) may_spread: bool,
-    /// The subdirectories whose names may not be durable.
+    /// The subdirectories that the next `sync_directory` must sync.
     unsynced: Vec<PathBuf>,
     buffers: &'a Buffers,
     /// The most recently used file.
@@ -192,7 +192,8 @@ mod tests {
     fn a_crowded_directory_gets_subdirectories_and_no_file_is_in_two_places() {
         let directory = std::env::temp_dir().join(format!("quorate-{:x}", random_u64().unwrap()));
         fs::create_dir(&directory).unwrap();
-        let (spreading, buffers) = (Spreading::default(), Buffers::default());
+        let spreading = Spreading::default();
+        let buffers = Buffers::default();
         let mut files = ChunkFiles::new(Ok(&directory), &spreading, &buffers);
         files.may_spread = true;
         (1..=10_000).for_each(|id| files.create(&format!("{id:016x}.chunk")).unwrap());

@@ -29,7 +29,7 @@ pub struct Sizing {
 impl Sizing {
     /// For data that a snapshot in progress may copy.
     pub const COPIED: Self = Self { fixed_bytes: 0, percent: 40, loan_percent: 50 };
-    /// For data whose writers wait when a snapshot runs short of memory.
+    /// For services that throttle writes during a snapshot, and so need less headroom.
     pub const PACED: Self = Self { loan_percent: 70, ..Self::COPIED };
 
     /// The limit on data.

@@ -43,7 +43,7 @@ enum Task {
 }
 
 /// A step that is about to begin.
-struct Order {
+struct PlannedStep {
     node: NodeId,
     task: Task,
     extents: Vec<Extent>,
@@ -96,12 +96,12 @@ impl Compaction {
         if self.sparse.is_empty() {
             self.sparse.extend(found.drain(..).rev());
         }
-        let Order { node, task, extents, replication } = match self.has_merged {
+        let PlannedStep { node, task, extents, replication } = match self.has_merged {
             true => {
-                self.order_emptying(cluster, random).or_else(|| self.order_merge(cluster, random))
+                self.plan_emptying(cluster, random).or_else(|| self.plan_merge(cluster, random))
             }
             false => {
-                self.order_merge(cluster, random).or_else(|| self.order_emptying(cluster, random))
+                self.plan_merge(cluster, random).or_else(|| self.plan_emptying(cluster, random))
             }
         }?;
         self.has_merged = matches!(task, Task::Merge(_));
@@ -127,15 +127,28 @@ impl Compaction {
         Vec::new()
     }
 
-    fn order_merge(&mut self, cluster: &ClusterState<'_>, random: &mut Random) -> Option<Order> {
+    fn plan_merge(
+        &mut self,
+        cluster: &ClusterState<'_>,
+        random: &mut Random,
+    ) -> Option<PlannedStep> {
         let first = self.merging.planned.as_ref()?.extents[0];
         let node = self.free_node(cluster, first.chunk, random)?;
         let mut merge = self.merging.planned.take()?;
         let extents = std::mem::take(&mut merge.extents);
-        Some(Order { node, extents, replication: merge.replication, task: Task::Merge(merge) })
+        Some(PlannedStep {
+            node,
+            extents,
+            replication: merge.replication,
+            task: Task::Merge(merge),
+        })
     }
 
-    fn order_emptying(&mut self, cluster: &ClusterState<'_>, random: &mut Random) -> Option<Order> {
+    fn plan_emptying(
+        &mut self,
+        cluster: &ClusterState<'_>,
+        random: &mut Random,
+    ) -> Option<PlannedStep> {
         let mut passed = 0;
         while passed < PASSED_MAX {
             let at = self.sparse.len().checked_sub(passed + 1)?;
@@ -148,7 +161,12 @@ impl Compaction {
                 let extents = next_extents(cluster.names, chunk);
                 if let Some(known) = cluster.names.chunk(chunk).filter(|_| !extents.is_empty()) {
                     let replication = known.replication;
-                    return Some(Order { node, task: Task::Empty(chunk), extents, replication });
+                    return Some(PlannedStep {
+                        node,
+                        task: Task::Empty(chunk),
+                        extents,
+                        replication,
+                    });
                 }
             } else {
                 passed += 1;

@@ -112,7 +112,8 @@ impl Merging {
         let short_bytes = BLOCK_BYTES.min(config.small_bytes).min(config.chunk_bytes / 16);
         let rows: Vec<Row> = names.extents_from(self.next).take(SCANNED_EXTENTS).collect();
         let runs = self.runs(&rows, short_bytes);
-        let (mut merge, mut commands) = (Merge::default(), Vec::new());
+        let mut merge = Merge::default();
+        let mut commands = Vec::new();
         let mut room = STEP_EXTENTS_MAX;
         // A run that is too short may continue after the last row.
         let mut next = rows.get(SCANNED_EXTENTS - RUN_EXTENTS_MIN).map(|(place, _)| *place);
@@ -184,7 +185,7 @@ impl Merging {
 mod tests {
     use super::*;
 
-    /// The lengths of the extents in each run of one file, whose extents are short below 100 bytes.
+    /// Splits one file into runs, and returns their extents' lengths. Only extents under 100 bytes merge.
     fn runs(lengths: &[u32]) -> Vec<Vec<u32>> {
         let rows = lengths.iter().scan(0, |end, &length| {
             *end += u64::from(length);

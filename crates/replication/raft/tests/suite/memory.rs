@@ -102,7 +102,7 @@ impl Service for Writer {
     }
 }
 
-/// A single voter whose log syncs at once, and whose snapshot advances when the test says so.
+/// A single voter. Log writes complete immediately; the test completes each snapshot write.
 struct Server {
     replica: Replica<Writer>,
     now: Time,
@@ -194,9 +194,9 @@ fn the_old_state_serves_during_a_load_only_if_both_states_fit() {
             SnapshotMeta { last, membership: Membership::of_voters([ME, NodeId(2)]).to_bytes() };
         let mut server = Server::new(limit_bytes);
         server.run(Input::Requested(ReplicaRequest::Client(2)));
-        let (offset, bytes) = (0, vec![0; DATA_BYTES as usize].into());
+        let bytes = vec![0; DATA_BYTES as usize].into();
         let body =
-            Body::InstallSnapshot { meta: meta.clone(), offset, bytes, done: true, round: 1 };
+            Body::InstallSnapshot { meta: meta.clone(), offset: 0, bytes, done: true, round: 1 };
         let message = Message { term: Term(9), incarnation: Incarnation::FOUNDER, body };
         server.run(Input::Received { from: NodeId(2), message: ReplicaMessage::Raft(message) });
         server.finish_slice();

@@ -286,9 +286,9 @@ const INDEX_PARTS: u64 = 1 << 8;
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
     /// The slab. It is divided into chunks, so that it can grow without moving all the nodes.
-    /// A chunk whose slots are all free may have given up its memory, and is then empty.
+    /// Defragmentation replaces an unused chunk with an empty vector.
     pieces: Vec<Vec<Option<Node>>>,
-    /// The number of those chunks.
+    /// The number of chunks that were released in this way.
     released_pieces: usize,
     free: Vec<Slot>,
     /// An index that maps the hash of a path to the node's slot. The paths are stored only in the

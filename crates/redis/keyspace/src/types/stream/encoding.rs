@@ -51,7 +51,8 @@ impl Stream {
             let group = Rc::new(group.clone());
             out.bytes(name);
             group.encode_with(&mut out, |out, consumer| {
-                let (group, consumer) = (Rc::clone(&group), Rc::clone(consumer));
+                let group = Rc::clone(&group);
+                let consumer = Rc::clone(consumer);
                 pieces.push_back(end_piece(out));
                 pieces.push_back(Piece::Pending { group, consumer, first: StreamId::MIN });
             });

@@ -1,4 +1,4 @@
-//! A map by entry ID whose copy shares its pages, so that a write during a snapshot copies only one.
+//! A copy-on-write map, keyed by entry ID. A write during a snapshot copies only one page.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -53,7 +53,7 @@ impl<V: Clone> IdMap<V> {
         rest.into_iter().chain(later).flatten().map(|(id, value)| (id, value))
     }
 
-    /// Adds an item whose ID the map does not have.
+    /// Inserts an item. The ID must not be in the map yet.
     pub(crate) fn add(&mut self, id: StreamId, value: V) {
         if self.pages.first_key_value().is_none_or(|(key, _)| id < *key) {
             let first = self.pages.pop_first().map(|(_, page)| page);

@@ -10,7 +10,7 @@ use super::*;
 const DELAY: Duration = Duration::from_millis(20);
 
 impl Fixture {
-    /// Starts a chain whose snapshots have thousands of pieces.
+    /// Starts a chain with tiny snapshot pieces, so that a snapshot takes long.
     fn with_slow_snapshots() -> Self {
         let mut profile = Weather::quiet(3, LEASE);
         profile.piece_bytes = 8;
