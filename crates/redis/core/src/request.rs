@@ -14,6 +14,8 @@ const ANONYMOUS_ARGS_MAX: i64 = 10;
 const ANONYMOUS_BULK_BYTES_MAX: i64 = 16 << 10;
 /// The maximum buffer capacity that an idle connection retains.
 const KEPT_BYTES: usize = 16 << 10;
+/// The memory that an argument takes besides its bytes.
+const ARG_BYTES: usize = size_of::<Range<usize>>() + size_of::<&[u8]>();
 
 /// Limits on the requests that a connection may send.
 #[derive(Clone, Copy)]
@@ -88,19 +90,41 @@ impl Requests {
         self.buffer.extend_from_slice(bytes);
     }
 
+    /// Frees the memory of the requests that have run, if they take most of a large buffer.
+    pub(crate) fn compact(&mut self) {
+        if self.start > self.len().max(KEPT_BYTES) {
+            self.buffer = self.buffer[std::mem::take(&mut self.start)..].to_vec();
+        }
+    }
+
     /// The number of buffered bytes.
     pub(crate) fn len(&self) -> usize {
         self.buffer.len() - self.start
     }
 
     /// The bytes that are missing from the argument that is arriving.
-    pub(crate) fn missing_bytes(&self) -> usize {
+    fn missing_bytes(&self) -> usize {
         self.awaited_end.saturating_sub(self.len())
+    }
+
+    /// Estimates the memory that the rest of the first request will take. The arguments that have
+    /// not begun are assumed to be like those that have arrived.
+    pub(crate) fn expected_bytes(&self) -> usize {
+        let Some(average) = self.parsed.checked_div(self.args.len()) else {
+            return self.missing_bytes();
+        };
+        let begun = self.args.len() + usize::from(self.missing_bytes() > 0);
+        self.missing_bytes() + (self.expected.unwrap_or(begun) - begun) * (average + ARG_BYTES)
+    }
+
+    /// The size of the first request, up to the end of the last argument that has begun.
+    pub(crate) fn known_bytes(&self) -> usize {
+        self.parsed.max(self.awaited_end)
     }
 
     /// The memory that the buffered requests take while the first one runs.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.buffer.len() + self.args.len() * (size_of::<Range<usize>>() + size_of::<&[u8]>())
+        self.buffer.len() + self.args.len() * ARG_BYTES
     }
 
     /// The stream offset at which the first request ends.

@@ -9,6 +9,7 @@ use quorate_contracts::{ServiceOutput, Time};
 use super::connection::Wait;
 use super::executor::{Stop, Turn};
 use super::{ConnectionId, Outputs, Response, Server};
+use crate::request::Requests;
 
 /// A request or a reply of at most this size is small.
 const SMALL_BYTES: usize = 16 << 10;
@@ -19,7 +20,8 @@ const TIME_PER_BYTE: Duration = Duration::from_millis(2);
 
 #[derive(Default)]
 pub(super) struct Backpressure {
-    /// The connections that may finish their request although input is scarce.
+    /// The connections that may finish their request although input is scarce. A turn lasts until
+    /// the request has run, because only that frees its memory.
     senders: BTreeMap<ConnectionId, Sender>,
     /// The connections that are not read until they become senders.
     queue: VecDeque<ConnectionId>,
@@ -39,8 +41,20 @@ struct Sender {
     /// The stream offsets at which the request begins, and up to which it has arrived.
     begin: u64,
     received_until: u64,
-    missing_bytes: usize,
-    stalls_at: Time,
+    expected_bytes: usize,
+    /// `None` while the request waits for the server.
+    stalls_at: Option<Time>,
+}
+
+impl Sender {
+    fn new(requests: &Requests, stalls_at: Option<Time>) -> Self {
+        Self {
+            begin: requests.consumed(),
+            received_until: requests.end(),
+            expected_bytes: requests.expected_bytes(),
+            stalls_at,
+        }
+    }
 }
 
 impl Backpressure {
@@ -54,25 +68,33 @@ impl Turn<'_> {
     pub(super) fn pace_input(&mut self) {
         let now = self.server.now;
         let connection = &mut *self.connection;
-        let requests = &connection.requests;
-        let is_large = requests.missing_bytes() > 0
-            && requests.len() + requests.missing_bytes() > SMALL_BYTES
-            && connection.wait == Wait::Nothing;
         let is_scarce = self.server.is_input_scarce();
+        if is_scarce {
+            connection.requests.compact();
+        }
+        let requests = &connection.requests;
+        // A client can make these waits last for ever, so it has no turn during them.
+        let needs_turn = requests.known_bytes() > SMALL_BYTES
+            && !matches!(connection.wait, Wait::Blocked | Wait::Writable | Wait::Room);
+        let is_arriving = connection.wait == Wait::Nothing;
         let Backpressure { senders, queue, .. } = &mut self.server.backpressure;
         match senders.get_mut(&connection.id) {
-            Some(sender) if is_large && sender.begin == requests.consumed() => {
+            Some(sender) if needs_turn && sender.begin == requests.consumed() => {
                 let bytes = u32::try_from(requests.end() - sender.received_until);
                 let earned = TIME_PER_BYTE * bytes.unwrap_or(u32::MAX);
-                sender.stalls_at = (sender.stalls_at + earned).clamp(now, now + STALL_MAX);
-                sender.received_until = requests.end();
-                sender.missing_bytes = requests.missing_bytes();
+                let latest = now + STALL_MAX;
+                let stalls_at = (sender.stalls_at.unwrap_or(latest) + earned).clamp(now, latest);
+                *sender = Sender::new(requests, is_arriving.then_some(stalls_at));
                 return;
             }
             Some(_) => _ = senders.remove(&connection.id),
             None => {}
         }
-        let must_wait = is_large && (is_scarce || connection.awaits_turn);
+        // A request that has arrived without a turn is ahead of those that ask for one later.
+        if needs_turn && !is_arriving && queue.is_empty() {
+            senders.insert(connection.id, Sender::new(requests, None));
+        }
+        let must_wait = needs_turn && is_arriving && (is_scarce || connection.awaits_turn);
         match (std::mem::replace(&mut connection.awaits_turn, must_wait), must_wait) {
             (false, true) => queue.push_back(connection.id),
             (true, false) => queue.retain(|id| *id != connection.id),
@@ -108,29 +130,30 @@ impl Turn<'_> {
 }
 
 impl Server {
-    /// Lets waiting clients send, as far as their requests fit. One may always send.
+    /// Lets clients send, as far as their requests fit. One may always have a turn.
     pub(super) fn admit_senders(&mut self) {
+        let is_scarce = self.is_input_scarce();
         let Self { backpressure: Backpressure { senders, queue, .. }, connections, .. } = self;
-        if queue.is_empty() {
+        if queue.is_empty() && !is_scarce {
             return;
         }
         senders.retain(|id, _| connections.contains_key(id));
-        let mut promised = senders.values().map(|it| it.missing_bytes).sum::<usize>();
+        let room =
+            (self.config.limits.buffer_bytes / 8 * 7).saturating_sub(self.buffers.input_bytes);
+        let mut promised = senders.values().map(|it| it.expected_bytes).sum::<usize>();
+        // Other input may have taken the room since it was promised.
+        while promised > room
+            && let Some(bytes) = self.suspend_sender()
+        {
+            promised -= bytes;
+        }
         while let Some(&id) = self.backpressure.queue.front() {
             if let Some(connection) = self.connections.get(&id) {
-                let requests = &connection.requests;
-                promised += requests.missing_bytes();
-                let fits =
-                    self.buffers.input_bytes + promised <= self.config.limits.buffer_bytes / 8 * 7;
-                if !fits && !self.backpressure.senders.is_empty() {
+                let sender = Sender::new(&connection.requests, Some(self.now + STALL_MAX));
+                promised += sender.expected_bytes;
+                if promised > room && !self.backpressure.senders.is_empty() {
                     return;
                 }
-                let sender = Sender {
-                    begin: requests.consumed(),
-                    received_until: requests.end(),
-                    missing_bytes: requests.missing_bytes(),
-                    stalls_at: self.now + STALL_MAX,
-                };
                 self.backpressure.senders.insert(id, sender);
                 self.update(id, |connection| connection.awaits_turn = false);
             }
@@ -138,12 +161,29 @@ impl Server {
         }
     }
 
-    /// Disconnects the clients that keep others waiting, and send nothing.
-    pub(super) fn close_stalled_senders(&mut self) {
+    /// Moves the sender with the most left to send to the front of the queue, unless it is the only
+    /// one. Returns the bytes that it was promised.
+    fn suspend_sender(&mut self) -> Option<usize> {
+        let Backpressure { senders, queue, .. } = &mut self.backpressure;
+        let arriving = senders.iter().filter(|(_, it)| it.stalls_at.is_some() && senders.len() > 1);
+        let (bytes, id) = arriving.map(|(id, it)| (it.expected_bytes, *id)).max()?;
+        senders.remove(&id);
+        queue.push_front(id);
+        self.update(id, |connection| connection.awaits_turn = true);
+        Some(bytes)
+    }
+
+    /// Disconnects the clients that keep others waiting, and send nothing. `delay` is how late this
+    /// check runs. The server has read nothing in that time, so it does not count.
+    pub(super) fn close_stalled_senders(&mut self, delay: Duration) {
         let Backpressure { senders, queue, .. } = &mut self.backpressure;
         senders.retain(|id, _| self.connections.contains_key(id));
         let now = self.now;
-        let stalled = senders.iter().filter(|(_, it)| it.stalls_at <= now && !queue.is_empty());
+        for at in senders.values_mut().filter_map(|it| it.stalls_at.as_mut()) {
+            *at = (*at + delay).min(now + STALL_MAX);
+        }
+        let has_stalled = |it: &Sender| it.stalls_at.is_some_and(|at| at <= now);
+        let stalled = senders.iter().filter(|(_, it)| has_stalled(it) && !queue.is_empty());
         for id in stalled.map(|(id, _)| *id).collect::<Vec<_>>() {
             let error = self.input_refusal();
             self.update(id, |connection| connection.fail_or_close(&error));

@@ -327,7 +327,7 @@ impl Server {
     /// Gives up on writes that have waited too long, and closes idle connections.
     fn sweep(&mut self, out: &mut Outputs) {
         let (now, idle_max) = (self.now, self.settings.idle_max);
-        self.sweep_at = now + SWEEP_EVERY;
+        let delay = now.since(std::mem::replace(&mut self.sweep_at, now + SWEEP_EVERY));
         self.statistics.sample_rate(now);
         if self.connections.values().any(|it| it.is_listening()) {
             self.start_barrier(Reader::Listeners, ReadOptions::default(), out);
@@ -336,7 +336,7 @@ impl Server {
         let is_late = |it: &Connection| now.since(it.active_at.max(waits_since)) >= WRITE_TIMEOUT;
         self.close_where(|it| (it.awaits_commit() && is_late(it)) || it.is_idle_for(now, idle_max));
         self.close_where(|it| it.has_stalled_export(now));
-        self.close_stalled_senders();
+        self.close_stalled_senders(delay);
         for id in self.select(|it| it.wait == Wait::Pipeline && is_late(it)) {
             self.update(id, Connection::refuse_writes);
         }

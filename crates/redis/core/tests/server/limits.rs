@@ -80,6 +80,104 @@ fn slow_senders_take_turns_and_only_a_stalled_one_is_disconnected() {
     );
 }
 
+/// Runs a script with room for eight requests of 1 MB. A line with `*` stands for twenty clients.
+fn run_crowd(script: &str) {
+    let lines = script.lines().flat_map(|line| {
+        let clients = ('0'..='9').chain('a'..='j').take(if line.contains('*') { 20 } else { 1 });
+        clients.map(|client| line.replace('*', &client.to_string()) + "\n")
+    });
+    run_with(|config| config.limits.buffer_bytes = 8_500_000, &lines.collect::<String>());
+}
+
+#[test]
+fn a_turn_lasts_until_the_chain_accepts_the_request() {
+    for node in [1, 3] {
+        run_crowd(&format!(
+            "{node}* streams 1 1000000
+             wait 20
+             delay
+             wait 7000
+             commit
+             wait 3000
+             {node}*< +OK"
+        ));
+    }
+}
+
+#[test]
+fn a_request_that_does_not_fit_waits_for_those_that_needed_no_turn() {
+    run_crowd(
+        "1a> SET j 1
+         delay
+         1a streams 1 3000000
+         wait 1000
+         1b streams 1 3000000
+         wait 1000
+         1c streams 1 6000000
+         wait 2000
+         commit
+         wait 2000
+         1b< +OK
+         1c< +OK",
+    );
+}
+
+#[test]
+fn senders_pause_when_new_clients_take_their_room() {
+    run_crowd(
+        "1x streams 1 2400000
+         1y streams 1 2400000
+         1z streams 1 2400000
+         wait 350
+         1* streams 1 1000000
+         1k streams 1 1000000
+         1l streams 1 1000000
+         1m streams 1 1000000
+         1n streams 1 1000000
+         1o streams 1 1000000
+         1p streams 1 1000000
+         1q streams 1 1000000
+         1t streams 1 1000000
+         1u streams 1 1000000
+         1v streams 1 1000000
+         wait 5000
+         1x< +OK
+         1y< +OK
+         1z< +OK
+         1*< +OK",
+    );
+}
+
+#[test]
+fn requests_of_many_small_values_take_turns() {
+    run_crowd(
+        "1* streams 1000 1000
+         wait 5000
+         1*< +OK",
+    );
+}
+
+#[test]
+fn a_pipeline_does_not_keep_its_last_request_while_it_waits_for_a_turn() {
+    run_crowd(
+        "1* streams 1 1000000
+         1* streams 1 1000000
+         wait 9000
+         1*< +OK +OK",
+    );
+}
+
+#[test]
+fn a_pause_of_the_server_is_no_stall_of_its_senders() {
+    run_crowd(
+        "1* streams 1 1000000
+         wait 100
+         freeze 6000
+         wait 5000
+         1*< +OK",
+    );
+}
+
 #[test]
 fn large_reads_wait_for_room_and_small_ones_do_not() {
     run_with(

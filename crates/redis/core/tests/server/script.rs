@@ -6,6 +6,7 @@
 //! | `1a< $-1 +PONG` | the output expected since the last check; a trailing `...` matches anything |
 //! | `1a ends`, `1a closes`, `1a reads` | the client half-closes, disconnects, or drains its socket |
 //! | `1a begins 100`, `1a sends 102` | the client begins a `SET` of 100 bytes; sends bytes of it, of which the last two end it |
+//! | `1a streams 3 100` | the client adds an `MSET` of three values of 100 bytes to its stream, which sends 50 kB every 10 ms unless it is throttled |
 //! | `hold`, `release` | delays proposals and strong read barriers until `release` |
 //! | `delay`, `commit` | the head executes proposals, but their entries wait until `commit` |
 //! | `fatal` | tells the nodes that a head died on the last operation that it began |
@@ -17,11 +18,13 @@
 //! | `room 100` | tells node 1 that its sockets can take 100 more bytes |
 //! | `gateway-room 100` | tells the gateway the same |
 //! | `wait 100` | advances the clock by 100 ms |
+//! | `freeze 100` | the same, but nothing runs meanwhile |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_contracts::{
     EntryId, Execution, ExecutionTurn, LogIndex, NodeId, Progress, Proposal, Refusal, RequestId,
     Service, ServiceInput, ServiceOutput, StateMachine, Term, Time,
@@ -56,6 +59,13 @@ struct Cluster {
     /// The gateway's links and their replicas. A link has the same id at both ends.
     links: BTreeMap<ConnectionId, NodeId>,
     muted: Option<ConnectionId>,
+    streams: BTreeMap<ConnectionId, Stream>,
+}
+
+#[derive(Default)]
+struct Stream {
+    unsent: Bytes,
+    is_throttled: bool,
 }
 
 pub(crate) fn run(script: &str) {
@@ -121,13 +131,25 @@ impl Cluster {
             "mute" => self.muted = self.links.keys().last().copied(),
             "cut" => self.to_gateway.extend(self.links.keys().last().copied().map(Request::Closed)),
             "view" => self.set_view(&numbers.map(NodeId).collect::<Vec<_>>()),
+            "freeze" => self.now_ms += numbers.next().expect("a duration"),
             "wait" => {
                 for _ in 0..numbers.next().expect("a duration") / 10 {
                     self.now_ms += 10;
+                    self.send_streams();
                     self.settle();
                 }
             }
             _ => self.run_client(word, rest),
+        }
+    }
+
+    fn send_streams(&mut self) {
+        let pieces: Vec<_> = (self.streams.iter_mut())
+            .filter(|(_, it)| !it.is_throttled && !it.unsent.is_empty())
+            .map(|(id, it)| (*id, it.unsent.split_to(it.unsent.len().min(50_000))))
+            .collect();
+        for (id, piece) in pieces {
+            self.request(NodeId(id.0 / 36), Request::Received(id, piece));
         }
     }
 
@@ -171,6 +193,15 @@ impl Cluster {
             }
             (_, _) if let Some(count) = rest.strip_prefix("sends ") => {
                 Request::Received(id, vec![b'x'; count.parse().expect("a count")].into())
+            }
+            (_, _) if let Some(sizes) = rest.strip_prefix("streams ") => {
+                let sizes: [&str; 2] = sizes.split_once(' ').expect("two numbers").into();
+                let [count, length] = sizes.map(|it| it.parse().expect("a number"));
+                let pair = format!("$1\r\nk\r\n${length}\r\n{}\r\n", "x".repeat(length));
+                let request = format!("*{}\r\n$4\r\nMSET\r\n{}", 1 + 2 * count, pair.repeat(count));
+                let stream = self.streams.entry(id).or_default();
+                stream.unsent = [&stream.unsent, request.as_bytes()].concat().into();
+                return;
             }
             (_, "ends") => Request::Ended(id),
             (_, "closes") => Request::Closed(id),
@@ -336,6 +367,10 @@ impl Cluster {
             }
             Response::Send(id, bytes) => (id, String::from_utf8_lossy(&bytes).replace("\r\n", " ")),
             Response::Close(id) => (id, "(closed) ".into()),
+            Response::Throttle(id, is_on) if let Some(stream) = self.streams.get_mut(&id) => {
+                stream.is_throttled = is_on;
+                return;
+            }
             Response::Throttle(id, is_on) => (id, format!("(throttle {is_on}) ")),
             Response::AwaitWritable(id) => (id, "(must read) ".into()),
             Response::AwaitRoom | Response::CaughtUp(..) => return,
