@@ -106,7 +106,7 @@ impl ChainAdapter for RedisAdapter {
     }
 
     fn take_request(&mut self) -> Option<Vec<Request>> {
-        Some(self.connections.sockets.requests.take()).filter(|requests| !requests.is_empty())
+        Some(self.connections.sockets.take_requests()).filter(|requests| !requests.is_empty())
     }
 
     fn reply(&mut self, response: Response) {

@@ -238,7 +238,7 @@ impl Driver {
         let (now, mut actions) = (Time::ZERO + self.started.elapsed(), Vec::new());
         let resumed = self.gateway.resumed();
         self.report_room();
-        self.gateway.step(now, self.connections.sockets.requests.take(), &mut actions);
+        self.gateway.step(now, self.connections.sockets.take_requests(), &mut actions);
         actions.into_iter().for_each(|action| self.act(action));
         self.connections.flush();
         if let clients @ 1.. = self.gateway.resumed() - resumed {

@@ -17,6 +17,8 @@ use tokio::task::JoinHandle;
 
 /// The minimum free buffer space for each read.
 const READ_BYTES: usize = 16 << 10;
+/// Once this much input waits for the next round, each client is read only once more before it.
+const ROUND_BYTES: usize = 256 << 10;
 /// A subscriber or monitor that falls this far behind is disconnected.
 const BACKLOG_BYTES_MAX: usize = 128 << 20;
 /// The idle time before TCP keepalive probes start. Redis uses the same value.
@@ -34,7 +36,10 @@ pub(super) struct Socket {
 #[derive(Default)]
 pub(super) struct Sockets {
     pub(super) open: RefCell<FxHashMap<ConnectionId, Rc<Socket>>>,
-    pub(super) requests: RefCell<Vec<Request>>,
+    requests: RefCell<Vec<Request>>,
+    /// The size of the input in `requests`.
+    received_bytes: Cell<usize>,
+    taken: Notify,
     /// All connections read into this shared buffer, so an idle connection needs no buffer of its
     /// own.
     buffer: RefCell<BytesMut>,
@@ -70,6 +75,13 @@ impl Sockets {
             self.waker.notify_one();
         }
         requests.push(request);
+    }
+
+    pub(super) fn take_requests(&self) -> Vec<Request> {
+        if self.received_bytes.take() > ROUND_BYTES {
+            self.taken.notify_waiters();
+        }
+        self.requests.take()
     }
 
     pub(super) fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>) -> JoinHandle<()> {
@@ -131,6 +143,10 @@ impl Sockets {
             }
             match self.try_read(id, channel) {
                 Ok(0) => return Ok(()),
+                // A round may be several yields away, and only a round can throttle the client.
+                Ok(_) if !socket.is_link && self.received_bytes.get() > ROUND_BYTES => {
+                    self.taken.notified().await
+                }
                 // Yield before reading more, so that the server can run and apply backpressure.
                 Ok(bytes) if bytes >= READ_BYTES || channel.may_hold_more() => {
                     tokio::task::yield_now().await
@@ -148,6 +164,7 @@ impl Sockets {
             buffer.reserve(4 * READ_BYTES);
         }
         let bytes = channel.try_read(&mut buffer)?;
+        self.received_bytes.update(|sum| sum + bytes);
         self.push(Request::Received(id, buffer.split().freeze()));
         Ok(bytes)
     }
