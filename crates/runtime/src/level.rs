@@ -23,6 +23,8 @@ pub const CONTAINMENT: u32 = 7;
 pub const MEMORY_POOL: u32 = 8;
 /// The leader merges the extents of appended files, and chunk directories have subdirectories.
 pub const CHUNK_LAYOUT: u32 = 9;
+/// The namespace is saved in checkpoints, and may grow beyond the memory.
+pub const CHECKPOINTS: u32 = 10;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]

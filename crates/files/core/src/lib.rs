@@ -43,7 +43,7 @@ pub use driver::{DataDriver, DataIo};
 pub use error::Error;
 pub use health::{Census, Counters, DiskHealth, Health, Liveness, Replicas, ServerHealth};
 pub use link::{FromMaster, ToMaster};
-pub use master::{Master, Reply, Request, Ticket, TurnedAway, Unanswered};
+pub use master::{DISK_BYTES_PER_BYTE, Master, Reply, Request, Ticket, TurnedAway, Unanswered};
 pub use message::Message;
 pub use node::{DataNode, Input, Output, ScrubPass, ScrubProgress, Transfer};
 pub use remote::{FromVoter, ToVoter};

@@ -3,20 +3,22 @@
 //!
 //! A log entry is a numbered batch of one proposer's commands. Batches are applied at most once and
 //! in order, so a proposer can safely resend them after an election. The leader adds its limit on the
-//! namespace's memory, so all replicas refuse the same commands. A snapshot is
+//! namespace's size, so all replicas refuse the same commands. A snapshot is
 //! `format: u32 | length: u32 | tables`, followed by the namespace's snapshot.
 
-use std::io::Read;
+use std::io::{self, Read};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, Fixed, LogIndex, NodeId, Progress, Proposal, RequestId, StateMachine, WireFormat,
-    WireReader, wire_format,
+    BadSnapshot, Checkpoint, DiskState, Export, Fixed, LogIndex, NodeId, Progress, Proposal,
+    RequestId, StateMachine, WireFormat, WireReader, wire_format,
 };
 use quorate_namespace::{ChunkId, Command, Done, Namespace, Outcome};
+use quorate_pages::Pool;
 
 pub(crate) const FORMAT: u32 = 1;
-/// Entry format 2: the leader's namespace memory limit, then the batch.
+/// Entry format 2: the leader's limit on the namespace, then the batch.
 const LIMITED_FORMAT: u32 = 2;
 const RECOVERY: &[u8] = b"recovered";
 /// How many runs of each node are remembered, so that delayed batches from before a restart are
@@ -82,6 +84,11 @@ pub struct Applied {
 }
 
 impl State {
+    /// Creates the initial state, with the namespace's pages in a pool. The default keeps them in memory.
+    pub fn with_pool(pool: Arc<Pool>) -> Self {
+        Self { namespace: Namespace::new(Some(pool)), ..Self::default() }
+    }
+
     /// The files and the chunk table.
     pub fn namespace(&self) -> &Namespace {
         &self.namespace
@@ -158,7 +165,7 @@ pub fn recovery_entry(node: NodeId) -> Bytes {
     Proposal::encode(node, RequestId(0), |out| out.raw(RECOVERY)).into_data()
 }
 
-/// Adds the limit on the namespace's memory to a proposed batch.
+/// Adds the limit on the namespace's size to a proposed batch.
 pub(crate) fn limited(proposal: Proposal, limit: u64) -> Proposal {
     let Some(batch) = proposal.command().strip_prefix(&FORMAT.to_be_bytes()) else {
         return proposal;
@@ -168,6 +175,19 @@ pub(crate) fn limited(proposal: Proposal, limit: u64) -> Proposal {
         out.u64(limit);
         out.raw(batch);
     })
+}
+
+/// Whether a proposed batch only deletes.
+pub(crate) fn frees_space(entry: &[u8]) -> bool {
+    let batch = entry.strip_prefix(&FORMAT.to_be_bytes()).map(Batch::from_slice);
+    batch.and_then(Result::ok).is_some_and(|batch| batch.items.iter().all(Item::frees_space))
+}
+
+impl Item {
+    pub(crate) fn frees_space(&self) -> bool {
+        let Self::Namespace { command } = self else { return false };
+        Command::read_versioned(&mut WireReader::new(command)).is_ok_and(|it| it.frees_space())
+    }
 }
 
 impl Tables {
@@ -242,6 +262,44 @@ impl StateMachine for State {
 
     fn snapshot_bytes_estimate(&self) -> u64 {
         self.namespace.snapshot_bytes_estimate()
+    }
+
+    fn blank(&self) -> Self {
+        Self { namespace: self.namespace.blank(), ..Self::default() }
+    }
+
+    fn on_disk(&mut self) -> Option<&mut dyn DiskState> {
+        self.namespace.pages().pool().is_some().then_some(self)
+    }
+
+    fn export(&self) -> Option<Export> {
+        Some(self.namespace.export_after(self.tables.save()))
+    }
+}
+
+impl DiskState for State {
+    fn takes_checkpoints(&self) -> bool {
+        self.is_used() && self.namespace.pages().pool().is_some_and(|it| it.allows_checkpoints())
+    }
+
+    fn wants_checkpoint(&self) -> bool {
+        self.namespace.pages().wants_checkpoint()
+    }
+
+    fn begin_checkpoint(&mut self) -> io::Result<Box<dyn Checkpoint>> {
+        self.namespace.begin_checkpoint(self.tables.save())
+    }
+
+    fn restored_checkpoint(&self) -> Option<Box<dyn Checkpoint>> {
+        self.namespace.restored_checkpoint(self.tables.save())
+    }
+
+    fn maintain(&mut self) {
+        self.namespace.maintain();
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.namespace.pages().blocked_by().is_some()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Limits on the namespace's memory, and estimates of the time that requests take.
+//! Limits on the namespace's size, and estimates of the time that requests take.
 //!
 //! A limit comes with the command, so every replica refuses the same edits. That makes
 //! [`Namespace::memory_bytes`] and the classes of edits part of the log's format.
@@ -24,16 +24,24 @@ fn depth(path: &str) -> usize {
     path.bytes().filter(|byte| *byte == b'/').count()
 }
 
-/// The memory above which a change is refused. Changes that prepare a deletion get a quarter more
-/// than the limit, and permanent deletion and refilling are never refused.
-fn threshold(change: &Change, limit: u64) -> u64 {
+/// Whether a change deletes permanently.
+fn deletes(change: &Change) -> bool {
     match change {
-        Change::Object(change) if change.deletes() => u64::MAX,
+        Change::Object(change) => change.deletes(),
         Change::Delete { keep_ms: 0, .. }
         | Change::Truncate { length: 0 }
         | Change::Expunge
-        | Change::Refill { .. }
-        | Change::DeleteSnapshot { .. } => u64::MAX,
+        | Change::DeleteSnapshot { .. } => true,
+        _ => false,
+    }
+}
+
+/// The size above which a change is refused. Changes that prepare a deletion get a quarter more
+/// than the limit, and permanent deletion and refilling are never refused.
+fn threshold(change: &Change, limit: u64) -> u64 {
+    match change {
+        _ if deletes(change) => u64::MAX,
+        Change::Refill { .. } => u64::MAX,
         Change::Delete { .. }
         | Change::Truncate { .. }
         | Change::SetReplication { .. }
@@ -46,7 +54,7 @@ fn threshold(change: &Change, limit: u64) -> u64 {
 }
 
 impl Namespace {
-    /// The approximate memory of the tree, its snapshots, the trash and the chunk table. The table of
+    /// The approximate size of the tree, its snapshots, the trash and the chunk table. The table of
     /// recent requests is left out, because it has a fixed limit and clients cannot empty it.
     pub fn memory_bytes(&self) -> u64 {
         self.store.memory_bytes(DATA_TABLES)
@@ -60,7 +68,7 @@ impl Namespace {
         self.repetition(edit).unwrap_or_else(|| {
             Err(error!(
                 MemoryFull,
-                "The namespace uses {used} bytes of memory, and `namespace_bytes_max` of `[files]` is {limit}; \
+                "The namespace uses {used} bytes, and the voters' free space or `namespace_bytes_max` of `[files]` allows {limit}; \
                  delete files with skiptrash, empty the trash, or delete snapshots"
             ))
         })
@@ -105,6 +113,17 @@ impl Namespace {
                 }
                 _ => false,
             }
+    }
+}
+
+impl Command {
+    /// Whether the command leads to free disk space, and so is accepted on a nearly full disk.
+    pub fn frees_space(&self) -> bool {
+        match self {
+            Self::Edit(edit) | Self::Step(edit) => deletes(&edit.change),
+            Self::Seal { .. } | Self::Collect { .. } => true,
+            _ => false,
+        }
     }
 }
 

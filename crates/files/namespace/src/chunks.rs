@@ -30,6 +30,11 @@ impl Namespace {
         self.store.scan(schema::chunks(), &encoded(&id)).map(|row| (row.key(), row.value()))
     }
 
+    /// The number of chunks.
+    pub fn chunk_count(&self) -> u64 {
+        self.store.count(&schema::chunks())
+    }
+
     /// Returns the next chunk id to be allocated. If a smaller id is not in the table, that chunk
     /// has been permanently freed.
     pub fn next_chunk_id(&self) -> ChunkId {

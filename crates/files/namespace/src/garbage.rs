@@ -27,7 +27,7 @@ impl Namespace {
     }
 
     fn destroy_directory(&mut self, id: u64) {
-        let snapshot = self.store.first(schema::snapshots(id)).map(|row| row.name());
+        let snapshot = self.store.first(schema::snapshots(id)).map(|row| row.name().to_owned());
         assert!(
             snapshot.is_none(),
             "Frozen snapshots: directory {id} must outlive its snapshot {snapshot:?}"
@@ -67,8 +67,7 @@ impl Namespace {
     }
 
     fn free_entry(&mut self, directory: u64) -> Option<()> {
-        let row = self.store.first(schema::entries(directory))?;
-        let (name, inode) = (row.name().to_owned(), row.value());
+        let (name, inode) = self.store.first(schema::entries(directory))?.into_named();
         self.discard(&Garbage::Entries(directory));
         self.preserve(directory, &name, &inode);
         self.set_entry(directory, &name, None);
@@ -82,8 +81,9 @@ impl Namespace {
             shares.is_none(),
             "Shared content: content {content} must be unused to be freed, and has {shares:?} shares"
         );
-        let row = self.store.first(schema::extents(content))?;
-        self.remove_extent(Place { content, end: row.key() }, row.value());
+        let (end, extent) =
+            self.store.first(schema::extents(content)).map(|row| (row.key(), row.value()))?;
+        self.remove_extent(Place { content, end }, extent);
         self.discard(&Garbage::Extents(content));
         Some(())
     }
@@ -98,7 +98,9 @@ impl Namespace {
     fn sweep_old_entry(&mut self, directory: u64, start: &[u8]) -> Option<()> {
         let row = self.store.scan(schema::old_entries(directory), start).next()?;
         let (inode, replaced) = (row.value(), row.number_after_name());
-        let (key, start) = (schema::old_entries(directory).bytes(row.suffix), after(row.suffix));
+        let (key, start) =
+            (schema::old_entries(directory).bytes(row.suffix()), after(row.suffix()));
+        drop(row);
         self.discard(&Garbage::OldEntries { directory, start });
         if !self.is_pinned(directory, inode.born..replaced) {
             self.store.remove(&key);
@@ -112,8 +114,9 @@ impl Namespace {
 
     fn sweep_trash(&mut self, expunge: Expunge) -> Option<()> {
         let row = self.store.scan(schema::trash_below(&expunge.path), &expunge.start).next()?;
-        let (id, start) = (!row.number_after_name(), after(row.suffix));
+        let (id, start) = (!row.number_after_name(), after(row.suffix()));
         let selected = id <= expunge.id_max && expunge.user.iter().all(|user| *user == row.value());
+        drop(row);
         self.discard(&Garbage::Trash(Expunge { start, ..expunge }));
         if selected { self.free_trash(id) } else { Some(()) }
     }

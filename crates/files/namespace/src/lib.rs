@@ -21,7 +21,8 @@
 //! | backups and restores | `backups/` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `chunks.rs` |
-//! | sorted tables of packed rows | `schema.rs`, `store/`, `codec.rs` |
+//! | sorted tables of packed rows | `schema.rs`, `store.rs`, `codec.rs`, and the crate `pages` |
+//! | snapshots and checkpoints | `snapshot.rs` |
 
 mod access;
 mod acl;
@@ -47,6 +48,7 @@ mod reading;
 mod resolve;
 mod retries;
 mod schema;
+mod snapshot;
 mod state;
 mod store;
 mod versions;

@@ -1,8 +1,4 @@
-//! The entry point for commands, and the formats of commands and snapshots.
-//!
-//! A snapshot consists of a header frame (version, counters, checksum), one frame per page, and a
-//! final empty frame. A restore stops reading at the empty frame, so the snapshot can be embedded
-//! in a larger one.
+//! The entry point for commands, and their format.
 
 use std::convert::Infallible;
 use std::io::Read;
@@ -12,13 +8,13 @@ use quorate_contracts::{
     BadSnapshot, LogIndex, Malformed, Progress, StateMachine, WireFormat, WireReader, WireWriter,
 };
 
-use crate::codec::Ordered;
 use crate::command::{Command, DONE, Done, Edit, Outcome};
 use crate::error::{Error, error};
 use crate::query::{Answer, Query};
 use crate::schema::OUTCOMES;
+use crate::snapshot::read_frame;
 use crate::state::Namespace;
-use crate::store::{Store, hash, read_frame, write_frame};
+use crate::store::hash;
 
 const FORMAT: u8 = 1;
 
@@ -72,30 +68,9 @@ impl Namespace {
         outcome
     }
 
-    fn hash(&self, except: Option<usize>) -> u64 {
+    pub(crate) fn hash(&self, except: Option<usize>) -> u64 {
         hash(self.store.digest(except), &self.counters.encoded())
     }
-
-    fn restore_header(&mut self, frame: &[u8]) -> Result<(), BadSnapshot> {
-        let mut frame = WireReader::from_slice(frame);
-        let found: u32 = WireFormat::<Ordered>::decode(&mut frame).map_err(damaged)?;
-        if found != u32::from(FORMAT) {
-            return Err(BadSnapshot::Version { found, known: FORMAT.into() });
-        }
-        let (counters, checksum) =
-            WireFormat::<Ordered>::from_slice(frame.rest()).map_err(damaged)?;
-        (self.store, self.counters, self.restoring) = (Store::default(), counters, Some(checksum));
-        Ok(())
-    }
-
-    fn finish_restoring(&mut self) -> Result<Progress, BadSnapshot> {
-        let matches = self.restoring.take() == Some(self.hash(None));
-        matches.then_some(Progress::Done).ok_or(BadSnapshot::Malformed("wrong checksum"))
-    }
-}
-
-fn damaged(Malformed(what): Malformed) -> BadSnapshot {
-    BadSnapshot::Malformed(what)
 }
 
 impl StateMachine for Namespace {
@@ -111,26 +86,25 @@ impl StateMachine for Namespace {
     }
 
     fn begin_snapshot(&mut self) {
-        let mut header = Vec::new();
-        write_frame(&mut header, |out| (FORMAT, (self.counters, self.hash(None))).encode(out));
-        self.saving = (header, self.store.image());
+        self.saving = Some(self.stream(Bytes::new()).into());
     }
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
-        let ((header, image), end) = (&mut self.saving, out.len().saturating_add(bytes));
-        out.append(header);
-        while image.write_page(out) {
-            if out.len() >= end {
-                return Progress::More;
-            }
+        let stream = self.saving.as_mut().expect("a snapshot has begun");
+        let read = stream.take(bytes.max(1) as u64).read_to_end(out);
+        if read.unwrap_or_else(|error| panic!("{error}")) == bytes.max(1) {
+            return Progress::More;
         }
-        self.saving = Default::default();
-        write_frame(out, |_| {});
+        self.saving = None;
         Progress::Done
     }
 
     fn cancel_snapshot(&mut self) {
-        self.saving = Default::default();
+        self.saving = None;
+    }
+
+    fn blank(&self) -> Self {
+        Self::new(self.pages().pool().cloned())
     }
 
     fn restore_slice(
@@ -141,10 +115,8 @@ impl StateMachine for Namespace {
         let mut taken = 0;
         while taken <= bytes {
             let frame = read_frame(reader)?;
-            match self.restoring {
-                None => self.restore_header(&frame)?,
-                Some(_) if frame.is_empty() => return self.finish_restoring(),
-                Some(_) => self.store.load_page(&frame).map_err(damaged)?,
+            if self.load_frame(&frame)? == Progress::Done {
+                return Ok(Progress::Done);
             }
             taken += frame.len();
         }

@@ -21,7 +21,7 @@ const PAGE_EXTENTS: usize = 16_384;
 /// A sentinel epoch that marks a `.snapshot` directory. Such a directory uses its parent's inode.
 const SNAPSHOT_LIST: u64 = CURRENT - 1;
 
-type Entries<'a> = Box<dyn Iterator<Item = (&'a str, Version)> + 'a>;
+type Entries<'a> = Box<dyn Iterator<Item = (String, Version)> + 'a>;
 
 impl Namespace {
     /// Answers a query from the local state.
@@ -88,7 +88,7 @@ impl Namespace {
             return Ok(Box::new(self.children(inode.id, *epoch, after)));
         }
         let snapshots = self.store.scan(schema::snapshots(inode.id), &successor(after));
-        Ok(Box::new(snapshots.map(|row| (row.name(), row.value()))))
+        Ok(Box::new(snapshots.map(|row| row.into_named())))
     }
 
     fn list(&self, query: &Query, after: &str) -> Result<Answer> {
@@ -102,8 +102,8 @@ impl Namespace {
             && bytes < PAGE_BYTES
             && let Some((name, (inode, _))) = all.next()
         {
-            bytes += entry_bytes(name, &inode);
-            entries.push((name.to_owned(), inode));
+            bytes += entry_bytes(&name, &inode);
+            entries.push((name, inode));
         }
         let remaining = all.take(entries.len()).count() as u64;
         Ok(Answer::Listing { entries, remaining })

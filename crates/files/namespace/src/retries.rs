@@ -48,9 +48,9 @@ impl Namespace {
         self.store.put(&schema::clients_by_age().number(serial), &client);
         self.store.put(&schema::outcome(client), &outcome);
         if self.store.count(&schema::clients()) > CLIENTS_MAX
-            && let Some(oldest) = self.store.first(schema::clients_by_age())
+            && let Some(oldest) = self.store.first(schema::clients_by_age()).map(|row| row.value())
         {
-            self.forget(oldest.value());
+            self.forget(oldest);
         }
     }
 

@@ -1,30 +1,47 @@
 //! Defines the `Namespace` struct. Most of its methods are in the other modules.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_pages::Pool;
 
 use crate::extent::ChunkId;
 use crate::inode::{Inode, Kind, Usage};
 use crate::schema::{self, ABOVE_ROOT, Counters, Garbage};
-use crate::store::{Image, Store};
+use crate::snapshot::{SnapshotStream, Source};
+use crate::store::Store;
 
 /// The root's file id, as in HDFS.
 const ROOT_ID: u64 = 16_385;
 
 /// The directory tree, the trash and the chunk table.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Namespace {
     pub(crate) store: Store,
     pub(crate) counters: Counters,
-    /// The header and the pages that a snapshot has yet to write.
-    pub(crate) saving: (Vec<u8>, Image),
-    /// The checksum of the snapshot that is being restored.
-    pub(crate) restoring: Option<u64>,
+    /// The whole snapshot in progress.
+    pub(crate) saving: Option<Box<SnapshotStream>>,
+    pub(crate) source: Option<Source>,
     /// See [`Self::take_changed_chunks`].
     pub(crate) changed_chunks: BTreeSet<ChunkId>,
 }
 
 impl Default for Namespace {
     fn default() -> Self {
+        Self::new(None)
+    }
+}
+
+impl fmt::Debug for Namespace {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("Namespace").field(&self.counters).field(self.pages()).finish()
+    }
+}
+
+impl Namespace {
+    /// Creates an empty namespace. Without a pool, it stays in memory.
+    pub fn new(pool: Option<Arc<Pool>>) -> Self {
         let root = Inode {
             born: 0,
             id: ROOT_ID,
@@ -37,15 +54,22 @@ impl Default for Namespace {
             kind: Kind::empty_directory(),
             xattrs: Default::default(),
         };
-        let mut store = Store::default();
+        let mut store = Store::new(pool);
         store.put(&schema::entries(ABOVE_ROOT).name(""), &root);
         let counters = Counters { id: ROOT_ID, ..Counters::default() };
-        let (saving, restoring, changed_chunks) = Default::default();
-        Self { store, counters, saving, restoring, changed_chunks }
+        Self { store, counters, saving: None, source: None, changed_chunks: BTreeSet::new() }
     }
-}
 
-impl Namespace {
+    /// The tables as raw rows.
+    pub fn pages(&self) -> &quorate_pages::Store {
+        &self.store.pages
+    }
+
+    /// See [`quorate_pages::Store::maintain`].
+    pub fn maintain(&mut self) {
+        self.store.pages.maintain();
+    }
+
     /// The totals of the whole tree.
     pub fn usage(&self) -> Usage {
         self.root().usage()

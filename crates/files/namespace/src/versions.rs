@@ -40,17 +40,19 @@ impl Namespace {
         directory: u64,
         epoch: u64,
         after: &str,
-    ) -> impl Iterator<Item = (&'a str, Version)> + use<'a> {
+    ) -> impl Iterator<Item = (String, Version)> + use<'a> {
         let start = successor(after);
         let current = self.store.scan(schema::entries(directory), &start);
-        let mut current = current.map(|row| (row.name(), (row.value(), CURRENT))).peekable();
+        let mut current =
+            current.map(|row| (row.name().to_owned(), (row.value(), CURRENT))).peekable();
         let old = self.store.scan(schema::old_entries(directory), &start);
         let old = old.take_while(move |_| epoch != CURRENT);
-        let mut old =
-            old.map(|row| (row.name(), (row.value(), row.number_after_name()))).peekable();
+        let mut old = old
+            .map(|row| (row.name().to_owned(), (row.value(), row.number_after_name())))
+            .peekable();
         let merged = std::iter::from_fn(move || {
-            let next = current.peek().map(|(name, _)| *name);
-            old.next_if(|(name, _)| next.is_none_or(|next| *name < next)).or_else(|| current.next())
+            let next = current.peek().map(|(name, _)| name);
+            old.next_if(|(name, _)| next.is_none_or(|next| name < next)).or_else(|| current.next())
         });
         merged.filter(move |(_, (inode, end))| {
             inode.born <= epoch && (epoch < *end || *end == CURRENT)

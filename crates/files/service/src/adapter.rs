@@ -11,7 +11,6 @@ use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, 
 use quorate_namespace::{Ask, Caller};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
-use quorate_runtime::budget::{DemandGauge, Meter};
 use quorate_runtime::groups::{Arrival, GroupLink, Inspect, Movable};
 use quorate_runtime::level::{CONTAINMENT, ClusterLevel};
 use quorate_runtime::members::LinkEvent;
@@ -26,6 +25,7 @@ use super::master_queue::MasterQueue;
 use super::queries::{CatchUp, HandleRequest, Holdings, IsUsed};
 use super::status::{Status, lacks_chunkservers};
 use crate::file_system::FileSystem;
+use crate::namespace_budget::NamespaceBudget;
 
 pub(super) const GROUP: GroupId = GroupId(5);
 
@@ -44,11 +44,9 @@ pub(super) struct MasterAdapter {
     file_system: FileSystem,
     is_on: bool,
     address: String,
-    /// The namespace's memory.
-    meter: Meter,
+    budget: NamespaceBudget,
     /// A cached reading of the group's clock, which is at most one second old.
     now: Cell<Time>,
-    demand: DemandGauge,
 }
 
 impl MasterAdapter {
@@ -58,10 +56,10 @@ impl MasterAdapter {
         (shared, queue): (Arc<Shared>, Arc<MasterQueue>),
         from_data_thread: FromDataThread,
         file_system: FileSystem,
-        meter: Meter,
+        budget: NamespaceBudget,
     ) -> Self {
         master_inputs::follow_nodes(node, config, &shared, queue.clone());
-        master_inputs::follow_settings(node.level.clone(), &shared, meter.clone(), queue.clone());
+        master_inputs::follow_settings(node.level.clone(), &shared, budget.clone(), queue.clone());
         Self {
             queue,
             unanswered: Unanswered::default(),
@@ -74,8 +72,7 @@ impl MasterAdapter {
             file_system,
             is_on: config.is_on(),
             address,
-            meter,
-            demand: node.budgets.demand(crate::DESCRIPTOR.name),
+            budget,
             now: Cell::new(Time::ZERO),
         }
     }
@@ -147,16 +144,13 @@ impl ClientAdapter<Master> for MasterAdapter {
     }
 
     fn observe(&self, replica: &Replica<Master>) {
-        let machine = replica.machine();
-        self.demand
-            .observe(replica, || machine.is_used().then(|| machine.namespace().memory_bytes()));
+        self.budget.report_demand(replica);
     }
 
     fn facts(&self, replica: &Replica<Master>, uptime: Duration) -> Option<Request> {
         self.now.set(Time::ZERO + uptime);
         self.shared.activity().leader = replica.raft().leader();
-        self.meter.set(replica.machine().namespace().memory_bytes());
-        self.meter.set_refusals(replica.service().refusals());
+        self.budget.refresh(replica);
         if replica.machine().is_used() {
             self.shared.needed.notify_one();
         }
@@ -194,7 +188,8 @@ impl Inspect<Master> for MasterAdapter {
             if replica.service().is_passive() {
                 status.count_own(&self.shared.activity());
             }
-            status.namespace_full = machine.namespace().memory_bytes() > self.meter.limit();
+            let limit = replica.service().limit(machine).unwrap_or(u64::MAX);
+            status.namespace_full = machine.namespace().memory_bytes() > limit;
             status.lacks_chunkservers = replica.raft().leader() == Some(NodeId(node.id))
                 && lacks_chunkservers(&health, self.shared.config.borrow().copies_needed());
             node.groups.push(GroupStatus::new("files", &replica.status()));

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | `config`, `s3_config` | `[files]` and `[files.s3]` in the configuration |
 //! | `budget` | the limits that follow from the service's share of the node |
+//! | `namespace_budget`, `page_files` | the namespace's limit and cache, and its files |
 //! | `service`, `adapter` | open the port, host the master, and connect it to the data thread |
 //! | `master_queue`, `master_inputs` | the master's requests from the data thread and from the control thread |
 //! | `queries` | what the node asks its master before a backup or a removal |
@@ -39,7 +40,9 @@ mod known_disks;
 mod links;
 mod master_inputs;
 mod master_queue;
+mod namespace_budget;
 mod page_cache;
+mod page_files;
 mod queries;
 mod s3_config;
 mod scrub_file;

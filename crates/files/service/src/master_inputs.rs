@@ -6,9 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_files::{FromVoter, Request, Tuning};
-use quorate_runtime::budget::Meter;
 use quorate_runtime::groups::GroupLink;
-use quorate_runtime::level::{BOUNDED_WORK, CHUNK_LAYOUT, ClusterLevel};
+use quorate_runtime::level::{BOUNDED_WORK, CHECKPOINTS, CHUNK_LAYOUT, ClusterLevel};
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::tasks::spawn_essential;
@@ -16,6 +15,7 @@ use quorate_runtime::tasks::spawn_essential;
 use crate::adapter::GROUP;
 use crate::data_path::{FromDataThread, Shared, ToControl};
 use crate::master_queue::MasterQueue;
+use crate::namespace_budget::NamespaceBudget;
 use crate::{Config, topology};
 
 pub(super) fn follow_nodes(
@@ -43,23 +43,25 @@ pub(super) fn follow_nodes(
 pub(super) fn follow_settings(
     level: ClusterLevel,
     shared: &Shared,
-    memory: Meter,
+    budget: NamespaceBudget,
     queue: Arc<MasterQueue>,
 ) {
     let mut changes = shared.config.subscribe();
     spawn_essential("files settings", async move {
         let mut logs_limit = false;
         let mut merges_extents = false;
+        let mut is_on_disk = false;
         loop {
             tokio::select! {
                 () = level.reached(BOUNDED_WORK), if !logs_limit => logs_limit = true,
                 () = level.reached(CHUNK_LAYOUT), if !merges_extents => merges_extents = true,
+                () = level.reached(CHECKPOINTS), if !is_on_disk => is_on_disk = true,
                 Ok(()) = changes.changed() => {}
                 else => return,
             }
             let tuning =
                 Request::Tune(Box::new(Tuning { merges_extents, ..changes.borrow().tuning() }));
-            let limit = logs_limit.then(|| Request::Limit(memory.limit()));
+            let limit = logs_limit.then_some(Request::Limit(budget.configure(&changes.borrow())));
             queue.push(limit.into_iter().chain([tuning]).collect());
         }
     });

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
-use quorate_files::Master;
+use quorate_files::{Master, State};
 use quorate_runtime::address::reachable;
-use quorate_runtime::budget::{Budgets, Meter, Weights};
+use quorate_runtime::budget::Weights;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
+use quorate_runtime::disk::DataDir;
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{Inbox, first_request};
 use quorate_runtime::members::Lane;
@@ -33,7 +34,7 @@ use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
 use super::adapter::{GROUP, MasterAdapter};
-use super::budget::{Budget, Limits};
+use super::budget::Budget;
 use super::data_path::{Command, Shared};
 use super::disks::Disks;
 use super::http::s3::Keyring;
@@ -43,6 +44,8 @@ use super::queries::{catch_up, holdings, removal_guard};
 use super::scrub_file::ScrubFile;
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
+use crate::namespace_budget::NamespaceBudget;
+use crate::page_files::PageFiles;
 use crate::{Config, Status, worker};
 
 const LANE: Lane = Lane(2);
@@ -163,32 +166,37 @@ fn start(
     let disks = Disks::new(config, node.data_dir, node.level.clone())?;
     let scrub_file = ScrubFile::open(node.data_dir.path(), node.level.clone(), shared.clone());
     let budget = Budget::new(config, node.budgets, disks.count());
-    let (namespace, budgets) = (budget.namespace.clone(), node.budgets.clone());
+    let page_files = PageFiles::new(node.data_dir.path(), node.config.disk_reserve_bytes());
     let address = config.listen.zip(node.config.own_address());
     let address = address
         .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
         .unwrap_or_default();
-    if let Some(queue) = queue {
+    let namespace = if let Some(queue) = queue {
         node.membership.add_guard(removal_guard(node, file_system.clone()));
-        let meter = budget.namespace.clone();
+        let namespace = NamespaceBudget::open(node, page_files, budget.namespace.clone())?;
         let adapter = MasterAdapter::start(
             node,
             (config, address),
             (shared.clone(), queue),
             requests,
             file_system,
-            meter,
+            namespace.clone(),
         );
         let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
-        let parts = (Default::default(), master);
+        let parts = (State::with_pool(namespace.pool.clone()), master);
         node.groups.host_service((GROUP, Some("files")), parts, adapter, |_| {})?;
+        Some(namespace)
     } else {
+        if DataDir::is_worker_at(node.data_dir.path()) == Some(true) {
+            page_files.discard()?;
+        }
         if !address.is_empty() {
             let url = redirects::url(&address, config.tls.is_some());
             node.published.send_modify(|all| _ = all.insert(DESCRIPTOR.name.into(), url));
         }
         worker::start(node, address, shared.clone(), requests, file_system);
-    }
+        None
+    };
 
     let for_lane = shared.clone();
     let connector = node.open_lane(LANE, move |member, channel| {
@@ -217,7 +225,7 @@ fn start(
         }),
     );
     let inbox = node.inbox.clone();
-    let running = RunningFiles { shared, inbox, files, scrub_file, namespace, budgets };
+    let running = RunningFiles { shared, inbox, files, scrub_file, namespace };
     running.reconfigure(config);
     Ok(Box::new(running))
 }
@@ -227,17 +235,12 @@ struct RunningFiles {
     inbox: Inbox,
     files: Option<FileSystem>,
     scrub_file: Arc<ScrubFile>,
-    namespace: Meter,
-    budgets: Budgets,
+    namespace: Option<NamespaceBudget>,
 }
 
 impl Running for RunningFiles {
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
-        self.namespace
-            .set_limit(Limits::namespace_bytes(config, self.budgets.share(DESCRIPTOR.name)));
-        let configured = Some(config.namespace_bytes_max).filter(|bytes| *bytes > 0);
-        self.budgets.demand(DESCRIPTOR.name).set_configured(configured);
         self.shared.activity().scrub_period = config.tuning().scrub_period;
         self.shared.config.send_replace(config.clone());
     }
@@ -277,7 +280,11 @@ impl Running for RunningFiles {
         metrics: &'a mut Metrics,
     ) -> LocalFuture<'a, ()> {
         Box::pin(async {
-            node.services.get::<Status>().add_metrics(&self.shared.activity(), metrics)
+            node.services.get::<Status>().add_metrics(&self.shared.activity(), metrics);
+            self.namespace
+                .iter()
+                .filter(|_| self.files.is_some())
+                .for_each(|it| it.add_metrics(metrics));
         })
     }
 }

@@ -242,7 +242,7 @@ impl ServiceStatus for Status {
             );
         }
         self.namespace_full.then_some(
-            "the namespace has used up its memory; delete files and empty the trash, or raise `namespace_bytes_max` in `[files]`",
+            "the namespace is full; delete files and empty the trash, free space on the voters' disks, or raise `namespace_bytes_max` in `[files]`",
         )
     }
 }

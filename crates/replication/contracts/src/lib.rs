@@ -11,6 +11,7 @@
 //!
 //! This crate contains only types that several crates need. Protocols and file formats are defined elsewhere.
 
+mod checkpoint;
 mod codec;
 mod gate;
 mod hex;
@@ -28,6 +29,7 @@ mod snapshot_window;
 mod time;
 mod wire;
 
+pub use checkpoint::{Checkpoint, DiskState, Export};
 pub use codec::{Encoding, Fixed, WireFormat};
 pub use gate::Gate;
 pub use hex::hex;

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::LogIndex;
+use crate::{DiskState, Export, LogIndex};
 
 /// State that every replica computes identically from the same commands.
 ///
@@ -90,6 +90,16 @@ pub trait StateMachine: Default {
     #[must_use]
     fn blank(&self) -> Self {
         Self::default()
+    }
+
+    /// The machine's own files, if it keeps its state on disk. Only Raft groups support that.
+    fn on_disk(&mut self) -> Option<&mut dyn DiskState> {
+        None
+    }
+
+    /// Starts an export of the current state. A machine on disk must support this.
+    fn export(&self) -> Option<Export> {
+        None
     }
 
     /// Restores a whole snapshot in one call.

@@ -353,6 +353,8 @@ impl Raft {
     /// unless that request was urgent.
     fn compact(&mut self, now: Time, last: EntryId, out: &mut Outputs) {
         let trailing = LogIndex(last.index.0.saturating_sub(self.config.limits.trailing_entries));
+        let keeps_all = self.keeps_log && self.room == DiskSpace::Enough;
+        let trailing = if keeps_all { LogIndex::ZERO } else { trailing };
         let mut index = trailing.max(self.compaction_requested.min(last.index));
         if self.room == DiskSpace::Enough
             && let Some(matched) =

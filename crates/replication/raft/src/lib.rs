@@ -61,6 +61,7 @@
 mod bootstrap;
 mod candidate;
 mod change;
+mod checkpoints;
 mod config;
 mod containment;
 mod context;

@@ -71,6 +71,8 @@ impl<S: Service> Replica<S> {
         }
         (self.applied, self.machine) = (meta.last, std::mem::take(machine));
         (self.loaded, self.reading) = (meta.last.index, false);
+        let checkpoint = self.disk_state().and_then(|state| state.restored_checkpoint());
+        self.checkpoints.set_newest(checkpoint);
         self.continue_from_snapshot();
         self.snapshot_progress.forget();
         let long_entry = self.long_entry.take();

@@ -101,6 +101,8 @@ pub struct Raft {
     pub(crate) incoming: Option<Incoming>,
     /// Whether a write of a local snapshot is in progress.
     pub(crate) snapshot_file_busy: bool,
+    /// Whether entries stay after a snapshot, until storage asks for their space.
+    pub(crate) keeps_log: bool,
     /// The storage layer has asked this group to release the entries up to this index, because they
     /// prevent old segments from being freed. They are removed as soon as a snapshot covers them,
     /// even if they would normally be kept as trailing entries.
@@ -272,6 +274,7 @@ impl Raft {
             snapshot,
             incoming: None,
             snapshot_file_busy: false,
+            keeps_log: false,
             compaction_requested: LogIndex::ZERO,
             compaction_urgent: LogIndex::ZERO,
             sleeping: false,

@@ -110,7 +110,7 @@ impl<S: Service> Replica<S> {
             self.report_condition(out);
             self.ask_for_state(now, out);
         }
-        if self.recovery.is_some() && self.raft.is_leader() && self.parking.hand_over_at <= now {
+        if self.recovery.is_some() {
             self.hand_over(now);
         }
         self.release_log(out);
@@ -133,7 +133,11 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn hand_over(&mut self, now: Time) {
+    /// Transfers the leadership to a follower that is well, if this replica leads.
+    pub(crate) fn hand_over(&mut self, now: Time) {
+        if !self.raft.is_leader() || now < self.parking.hand_over_at {
+            return;
+        }
         let (voters, timing) = (&self.raft.membership().voters, self.raft.config.timing);
         let followers = self.raft.followers().into_iter().filter(|it| {
             let is_up = it.feed == "asleep" || now < it.heard + timing.election_min;
@@ -151,7 +155,8 @@ impl<S: Service> Replica<S> {
             |it: &Recovery| it.stuck_at().is_some_and(|it| self.skips.contains_key(&it));
         let recovery = self.recovery.as_ref().filter(|it| it.needs_help() && !is_promised(it));
         let (Some(recovery), Some(to)) = (recovery, self.well_leader()) else { return };
-        let at_least = recovery.resumes_after;
+        // The log may begin at the snapshot, even if that could never be loaded.
+        let at_least = recovery.resumes_after.max(self.raft.snapshot_index().unwrap_or_default());
         let is_arriving = self.raft.wanted_snapshot.is_some_and(|(_, ask_at)| now < ask_at);
         if !is_arriving && !self.loading.is_on() && self.parking.may_report {
             self.raft.wanted_snapshot = Some((at_least, now));

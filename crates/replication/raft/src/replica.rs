@@ -21,6 +21,7 @@ use quorate_contracts::{
 };
 use quorate_digests::Comparison;
 
+use crate::checkpoints::Checkpoints;
 use crate::containment::{Failures, Recovery};
 use crate::disk_full::LeaderFull;
 use crate::loading::Loading;
@@ -62,6 +63,7 @@ pub struct Replica<S: Service> {
     pub(crate) announced_members: Option<LogIndex>,
     serving: bool,
     pub(crate) snapshot_progress: SnapshotProgress,
+    pub(crate) checkpoints: Checkpoints,
     pub(crate) digests: Comparison,
     /// Set from a panic until the service resumes.
     pub(crate) recovery: Option<Recovery>,
@@ -96,7 +98,10 @@ impl<S: Service> Process for Replica<S> {
         let rest = self.has_more_to_do().then_some((self.go_on_at, "resume applying or loading"));
         let slice = self.long_entry.as_ref().map(|it| (it.resume_at, "apply the next slice"));
         let failures = if self.parking.is_quiet() { None } else { self.failures_deadline() };
-        [self.raft.deadline(), service, question, rest, slice, self.digests_deadline(), failures]
+        let sync = self.snapshot_progress.deadline().map(|at| (at, "poll a checkpoint"));
+        let export = self.checkpoints.deadline().map(|at| (at, "export a checkpoint"));
+        let digests = self.digests_deadline();
+        [self.raft.deadline(), service, question, rest, slice, digests, failures, sync, export]
             .into_iter()
             .flatten()
             .min()
@@ -107,6 +112,7 @@ impl<S: Service> Process for Replica<S> {
             Input::Wake => self.wake(now, out),
             Input::WallClock { unix_ms } => {
                 self.wall_clock = Some((unix_ms, now));
+                self.maintain_disk_state(now);
                 self.serve(now, ServiceInput::WallClock { unix_ms });
             }
             Input::Received { from, message } => self.receive(now, from, message, out),
@@ -161,6 +167,7 @@ impl<S: Service> Replica<S> {
         let snapshot_bytes = recovered.snapshot.as_ref().map_or(0, |(_, bytes)| *bytes);
         Self {
             snapshot_progress: SnapshotProgress::new(snapshot_bytes),
+            checkpoints: Checkpoints::default(),
             digests: Comparison::new(config.node),
             recovery: None,
             failures: Failures::default(),
@@ -259,6 +266,9 @@ impl<S: Service> Replica<S> {
 
     /// The time until which the next entry should wait.
     fn postpones_applying(&mut self, now: Time) -> Option<Time> {
+        if self.is_blocked_by_disk() {
+            return Some(now + self.raft.config.timing.heartbeat);
+        }
         self.service.postpones_applying(now).or_else(|| self.waits_for_snapshot(now))
     }
 
@@ -328,6 +338,8 @@ impl<S: Service> Replica<S> {
         self.ask_for_room(now, out);
         self.send_forward(now, out);
         self.raft_step(now, Input::Wake);
+        self.export_chunk(now);
+        self.poll_checkpoint(now, out);
         self.write_snapshot_slice(now, out);
     }
 
@@ -449,6 +461,12 @@ impl<S: Service> Replica<S> {
                 Output::Snapshot(SnapshotOutput::Load) => {
                     self.loading = Loading::Asked;
                     Output::Snapshot(SnapshotOutput::Load)
+                }
+                Output::Snapshot(SnapshotOutput::Read { offset, to, .. })
+                    if !self.may_send_snapshot_file() =>
+                {
+                    self.request_export(now, to, offset);
+                    continue;
                 }
                 Output::Snapshot(work) => Output::Snapshot(work),
                 Output::Reply { reply, .. } => {

@@ -1,6 +1,8 @@
 //! Takes a snapshot of the local state, one slice at a time. At most one disk write is in flight.
 //! While memory is short, entries are applied only as fast as the snapshot advances.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_contracts::{
     LogIndex, Output, Progress, Service, SnapshotInput, SnapshotMeta, SnapshotOutput, SnapshotPace,
@@ -8,6 +10,8 @@ use quorate_contracts::{
 };
 
 use crate::{Limits, Replica};
+
+const POLL_EVERY: Duration = Duration::from_millis(5);
 
 /// The progress of the local snapshot, and the counters that trigger the next one.
 #[derive(Debug)]
@@ -26,12 +30,16 @@ pub(crate) struct SnapshotProgress {
     is_abandoned: bool,
     /// The pace of the last snapshot that has begun.
     pace: Option<SnapshotPace>,
+    /// What the checkpoint in progress covers.
+    meta: SnapshotMeta,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     /// No snapshot is in progress.
     Idle,
+    /// A checkpoint's pages are being synced.
+    Syncing { poll_at: Time },
     /// The next slice is ready to be written at this offset.
     Slice { offset: u64 },
     /// A chunk that ends at `end` is being written.
@@ -44,7 +52,8 @@ impl SnapshotProgress {
     pub(crate) fn new(last_bytes: u64) -> Self {
         let (log_bytes, log_entries, wanted, is_abandoned) = Default::default();
         let stage = Stage::Idle;
-        Self { stage, log_bytes, log_entries, last_bytes, wanted, is_abandoned, pace: None }
+        let meta = SnapshotMeta::default();
+        Self { stage, meta, log_bytes, log_entries, last_bytes, wanted, is_abandoned, pace: None }
     }
 
     /// The size of the newest snapshot.
@@ -56,7 +65,10 @@ impl SnapshotProgress {
     fn written(&self) -> Option<u64> {
         match self.stage {
             Stage::Slice { offset: end } | Stage::Writing { end, done: false } => Some(end),
-            Stage::Idle | Stage::Writing { done: true, .. } | Stage::Finishing => None,
+            Stage::Idle
+            | Stage::Syncing { .. }
+            | Stage::Writing { done: true, .. }
+            | Stage::Finishing => None,
         }
     }
 
@@ -85,12 +97,17 @@ impl SnapshotProgress {
     /// Takes no snapshot until the next one is due by the log's growth.
     pub(crate) fn postpone(&mut self) {
         (self.log_bytes, self.log_entries, self.wanted) = (0, 0, false);
-        self.is_abandoned = matches!(self.stage, Stage::Slice { .. } | Stage::Writing { .. });
+        self.is_abandoned = !matches!(self.stage, Stage::Idle | Stage::Finishing);
     }
 
     /// Whether no snapshot is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.stage == Stage::Idle
+    }
+
+    /// When to ask whether a checkpoint's pages are durable.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        if let Stage::Syncing { poll_at } = self.stage { Some(poll_at) } else { None }
     }
 
     /// Whether the next slice is due.
@@ -100,7 +117,7 @@ impl SnapshotProgress {
 
     /// Whether a disk operation on the file is pending.
     fn is_busy(&self) -> bool {
-        matches!(self.stage, Stage::Writing { .. } | Stage::Finishing)
+        matches!(self.stage, Stage::Syncing { .. } | Stage::Writing { .. } | Stage::Finishing)
     }
 
     fn is_due(&self, limits: &Limits) -> bool {
@@ -123,18 +140,63 @@ impl<S: Service> Replica<S> {
             && self.has_state()
             && !self.raft.is_receiving_snapshot()
             && !self.is_waiting_for_transfer(now)
-            && self.contain(now, None, |replica| replica.machine.begin_snapshot()).is_some()
         {
             (self.snapshot_progress.wanted, self.snapshot_progress.is_abandoned) = (false, false);
+            (self.snapshot_progress.log_bytes, self.snapshot_progress.log_entries) = (0, 0);
             let membership = self.raft.memberships.at(self.applied.index).to_bytes();
             let meta = SnapshotMeta { last: self.applied, membership };
+            match self.disk_state().is_some_and(|state| state.takes_checkpoints()) {
+                true => self.begin_checkpoint(now, meta),
+                false => self.begin_snapshot(now, meta, out),
+            }
+        }
+    }
+
+    fn begin_snapshot(&mut self, now: Time, meta: SnapshotMeta, out: &mut Vec<Output<Self>>) {
+        if self.contain(now, None, |replica| replica.machine.begin_snapshot()).is_some() {
             out.push(Output::Snapshot(SnapshotOutput::Begin { meta }));
-            (self.snapshot_progress.log_bytes, self.snapshot_progress.log_entries) = (0, 0);
             self.snapshot_progress.stage = Stage::Slice { offset: 0 };
             let memory = self.service.memory(&self.machine);
             let pace = SnapshotPace::begin(memory, self.machine.snapshot_bytes_estimate());
             self.snapshot_progress.pace = Some(pace);
         }
+    }
+
+    fn begin_checkpoint(&mut self, now: Time, meta: SnapshotMeta) {
+        let begun = self.contain(now, None, |it| it.disk_state()?.begin_checkpoint().ok());
+        let Some(checkpoint) = begun.flatten() else { return self.give_up_for_room() };
+        self.checkpoints.pending = Some(checkpoint);
+        self.snapshot_progress.meta = meta;
+        self.snapshot_progress.stage = Stage::Syncing { poll_at: now + POLL_EVERY };
+        self.raft.snapshot_file_busy = true;
+    }
+
+    /// Writes a checkpoint's manifest once its pages are durable.
+    pub(crate) fn poll_checkpoint(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+        let progress = &mut self.snapshot_progress;
+        let is_due = progress.deadline().is_some_and(|at| at <= now);
+        let Some(checkpoint) = self.checkpoints.pending.as_mut().filter(|_| is_due) else { return };
+        match checkpoint.poll() {
+            Ok(None) => progress.stage = Stage::Syncing { poll_at: now + POLL_EVERY },
+            // The state has failed meanwhile, perhaps at a page that only this checkpoint needs.
+            Ok(Some(_)) if progress.is_abandoned => self.abandon_snapshot(),
+            Ok(Some(bytes)) => {
+                progress.stage = Stage::Writing { end: bytes.len() as u64, done: true };
+                out.push(Output::Snapshot(SnapshotOutput::Begin { meta: progress.meta.clone() }));
+                out.push(Output::Snapshot(SnapshotOutput::Write { offset: 0, bytes }));
+            }
+            Err(error) => {
+                self.abandon_snapshot();
+                self.fail(now, None, Box::new(format!("a checkpoint cannot be synced: {error}")));
+            }
+        }
+    }
+
+    /// Tries again when the next regular snapshot is due, because disk space may have been freed by then.
+    fn give_up_for_room(&mut self) {
+        self.abandon_snapshot();
+        self.raft.compaction_requested = LogIndex::ZERO;
+        self.raft.compaction_urgent = LogIndex::ZERO;
     }
 
     /// If the next entry must wait for the snapshot in progress, returns until when at most.
@@ -150,6 +212,7 @@ impl<S: Service> Replica<S> {
         if self.snapshot_progress.written().is_some() {
             self.machine.cancel_snapshot();
         }
+        self.checkpoints.pending = None;
         self.snapshot_progress.stage = Stage::Idle;
     }
 
@@ -218,15 +281,12 @@ impl<S: Service> Replica<S> {
                     out.push(Output::Snapshot(SnapshotOutput::Finish));
                 }
             }
-            // Try again when the next regular snapshot is due, because disk space may have been
-            // freed by then.
-            (SnapshotInput::Cancelled { .. }, _) => {
-                self.abandon_snapshot();
-                self.raft.compaction_requested = LogIndex::ZERO;
-                self.raft.compaction_urgent = LogIndex::ZERO;
-            }
+            (SnapshotInput::Cancelled { .. }, Stage::Syncing { .. }) => {}
+            (SnapshotInput::Cancelled { .. }, _) => self.give_up_for_room(),
             (SnapshotInput::Finished { bytes, .. }, stage) => {
                 self.snapshot_progress.last_bytes = *bytes;
+                let checkpoint = self.checkpoints.pending.take_if(|_| stage == Stage::Finishing);
+                self.checkpoints.set_newest(checkpoint);
                 if stage == Stage::Finishing {
                     self.snapshot_progress.stage = Stage::Idle;
                 }

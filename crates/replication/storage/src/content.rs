@@ -1,4 +1,4 @@
-//! Reads snapshot files as a stream, so that a large snapshot does not have to fit in memory.
+//! Reads and produces snapshot files as streams, so that a large snapshot does not have to fit in memory.
 
 use std::io::{self, Read};
 
@@ -6,14 +6,18 @@ use bytes::Bytes;
 use quorate_contracts::{ClusterId, GroupId, Incarnation, NodeId, SnapshotMeta};
 
 use crate::Identity;
-use crate::snapshot::{PIECE_HEADER_BYTES, end_frame, read_header, read_piece};
+use crate::snapshot::{
+    PIECE_HEADER_BYTES, end_frame, header, piece_frame, read_header, read_piece,
+};
 
 /// The combined size of the fixed header fields: magic, cluster, group, index, term and membership
 /// length.
 const FIXED_HEADER_BYTES: usize = 44;
 /// The maximum size of an encoded membership.
 const MEMBERSHIP_BYTES_MAX: usize = 1 << 16;
-/// The maximum chunk size accepted. Nodes write chunks of 256 KiB.
+/// The size of the chunks that nodes write.
+const PIECE_BYTES: usize = 256 << 10;
+/// The maximum chunk size accepted.
 const PIECE_BYTES_MAX: usize = 64 << 20;
 
 /// Reads a state machine's snapshot data, verifying each chunk before returning it. End of file is reported only after
@@ -80,6 +84,42 @@ impl<R: Read> Read for SnapshotContent<R> {
         let bytes = self.piece.len().min(out.len());
         out[..bytes].copy_from_slice(&self.piece.split_to(bytes));
         Ok(bytes)
+    }
+}
+
+/// Turns a state machine's snapshot data into the bytes of a snapshot file.
+#[derive(Debug)]
+pub struct SnapshotFile<R> {
+    /// `None` once the trailer has been produced.
+    content: Option<R>,
+    frame: Bytes,
+    total: u64,
+}
+
+impl<R: Read> SnapshotFile<R> {
+    /// Begins with the header.
+    pub fn new(cluster: ClusterId, group: GroupId, meta: &SnapshotMeta, content: R) -> Self {
+        Self { content: Some(content), frame: header(cluster, group, meta), total: 0 }
+    }
+
+    fn next_frame(&mut self) -> io::Result<Bytes> {
+        let Some(content) = &mut self.content else { return Ok(Bytes::new()) };
+        let mut piece = Vec::with_capacity(PIECE_BYTES);
+        self.total += content.take(PIECE_BYTES as u64).read_to_end(&mut piece)? as u64;
+        if piece.is_empty() {
+            self.content = None;
+            return Ok(Bytes::copy_from_slice(&end_frame(self.total)));
+        }
+        Ok(piece_frame(&piece))
+    }
+}
+
+impl<R: Read> Read for SnapshotFile<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.frame.is_empty() {
+            self.frame = self.next_frame()?;
+        }
+        self.frame.split_to(self.frame.len().min(out.len())).as_ref().read(out)
     }
 }
 

@@ -35,7 +35,7 @@ mod snapshot;
 mod space;
 mod storage;
 
-pub use content::SnapshotContent;
+pub use content::{SnapshotContent, SnapshotFile};
 pub use disk::{Completion, Disk, FileInfo, Operation, Ticket, is_shortage};
 pub use inspect::{
     GroupReport, Inspection, Problem, SegmentReport, SnapshotReport, Start, TornReport, inspect,

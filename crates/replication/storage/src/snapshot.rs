@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    EntryId, GroupId, LogIndex, NodeId, SnapshotInput, SnapshotMeta, SnapshotOutput, Term, Time,
-    WireReader, WireWriter,
+    ClusterId, EntryId, GroupId, LogIndex, NodeId, SnapshotInput, SnapshotMeta, SnapshotOutput,
+    Term, Time, WireReader, WireWriter,
 };
 
 use crate::disk::{is_full, is_shortage};
@@ -248,10 +248,10 @@ fn scan<D: Disk>(
     }
 }
 
-fn header(identity: &Identity, group: GroupId, meta: &SnapshotMeta) -> Bytes {
+pub(crate) fn header(cluster: ClusterId, group: GroupId, meta: &SnapshotMeta) -> Bytes {
     let mut out = WireWriter::default();
     out.raw(MAGIC);
-    out.u64(identity.cluster.0);
+    out.u64(cluster.0);
     out.u64(group.0);
     out.entry_id(meta.last);
     out.bytes(&meta.membership);
@@ -286,7 +286,7 @@ pub(crate) fn end_frame(content: u64) -> [u8; END_BYTES as usize] {
     frame
 }
 
-fn piece_frame(bytes: &[u8]) -> Bytes {
+pub(crate) fn piece_frame(bytes: &[u8]) -> Bytes {
     let mut frame = Vec::with_capacity(bytes.len() + PIECE_HEADER_BYTES as usize);
     frame.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
     frame.extend_from_slice(&crc32c::crc32c(bytes).to_be_bytes());
@@ -338,7 +338,7 @@ impl<D: Disk> Storage<D> {
         self.discard_unfinished(group);
         self.snapshots.begun += 1;
         let name = format!("snapshot-{}-{}.unfinished", group.0, self.snapshots.begun);
-        let data = header(&self.identity, group, &meta);
+        let data = header(self.identity.cluster, group, &meta);
         let end = data.len() as u64;
         let file = File { meta, name: name.clone(), pieces: Vec::new(), bytes: 0, end };
         self.snapshots.unfinished.insert(group, file);

@@ -22,7 +22,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use quorate_contracts::GroupId;
+use quorate_contracts::{Export, GroupId};
 use quorate_management::records::for_backup;
 use quorate_management::serve::NodeHandle;
 use quorate_runtime::catalog::Backup;
@@ -119,7 +119,7 @@ async fn give_service(
     let status = admin.status().await?;
     Ok(match service.map(|service| (service.name, service.backup)) {
         Some((name, Backup::Group(group, _))) => match admin.catch_up(name).await? {
-            Ok(()) => send(Ok(Some(admin.snapshot(group).await?))),
+            Ok(()) => admin.send_snapshot(group).await?,
             Err(behind) => behind.into_response(),
         },
         Some((name, Backup::Chain(..))) => {
@@ -168,6 +168,17 @@ async fn give(State(admin): State<AdminHandle>) -> Result<Response, Unavailable>
 }
 
 impl AdminHandle {
+    /// The snapshot file of a state on disk is useless elsewhere, so such a state is exported.
+    async fn send_snapshot(self, group: GroupId) -> Result<Response, Unavailable> {
+        let export =
+            async move |node: Rc<NodeHandle>| node.reporter.client().inbox.export(group).await;
+        let Some(export) = self.ask(TIMEOUT, export).await?.map_err(|_| Unavailable)? else {
+            return Ok(send(Ok(Some(self.snapshot(group).await?))));
+        };
+        let body = FileStream::of(vec![export], None).map_err(|_| Unavailable)?;
+        Ok(Body::new(body).into_response())
+    }
+
     /// Takes a new snapshot of a group and opens the file.
     async fn snapshot(self, group: GroupId) -> Result<File, Unavailable> {
         open_pinned(&self.take_snapshot(group).await?).map_err(|_| Unavailable)
@@ -192,7 +203,7 @@ pub async fn refuse() -> Response {
 /// A response body that streams files. The files are read on a separate thread.
 struct FileStream {
     pieces: mpsc::Receiver<io::Result<Bytes>>,
-    left: u64,
+    left: Option<u64>,
 }
 
 impl FileStream {
@@ -201,6 +212,10 @@ impl FileStream {
         for file in &files {
             left += file.metadata()?.len();
         }
+        Self::of(files.into_iter().map(|file| Box::new(file) as Export).collect(), Some(left))
+    }
+
+    fn of(files: Vec<Export>, left: Option<u64>) -> io::Result<Self> {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
         let read = move || files.into_iter().all(|file| read(file, &sender));
         spawn_temporary_thread("backup", read)?;
@@ -209,7 +224,7 @@ impl FileStream {
 }
 
 /// Sends a whole file. Returns false if reading failed or the receiver is gone.
-fn read(mut file: File, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
+fn read(mut file: Export, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
     loop {
         let mut piece = Vec::new();
         let read = file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece);
@@ -231,12 +246,12 @@ impl HttpBody for FileStream {
         self.pieces.poll_recv(context).map(|piece| {
             let piece = piece?;
             let read = piece.as_ref().map_or(0, |piece| piece.len() as u64);
-            self.left = self.left.saturating_sub(read);
+            self.left = self.left.map(|left| left.saturating_sub(read));
             Some(piece.map(Frame::data))
         })
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left)
+        self.left.map(SizeHint::with_exact).unwrap_or_default()
     }
 }

@@ -7,7 +7,7 @@ use quorate_contracts::Service;
 use quorate_raft::Replica;
 use tokio::sync::Notify;
 
-use super::Share;
+use super::{Meter, Share};
 use crate::sync::{Mutex, lock};
 
 /// A smaller change of the data is not announced.
@@ -93,6 +93,7 @@ struct State {
     reported: Option<Instant>,
     /// The limits that the configuration and a client have set.
     limits: [Option<u64>; 2],
+    on_disk: Option<Meter>,
 }
 
 impl State {
@@ -141,6 +142,15 @@ impl DemandGauge {
     /// Reports the limit in the configuration.
     pub fn set_configured(&self, bytes: Option<u64>) {
         self.change(|state| state.limits[0] = bytes);
+    }
+
+    /// Declares that the data is on disk, so that this meter tells how much more of it fits.
+    pub fn set_on_disk(&self, meter: Meter) {
+        lock(&self.state).on_disk = Some(meter);
+    }
+
+    pub(super) fn on_disk(&self) -> Option<Meter> {
+        lock(&self.state).on_disk.clone()
     }
 
     /// The last report.

@@ -140,8 +140,11 @@ impl Budgets {
         let capacity = |(service, _): (&str, Share)| {
             let most = self.0.plan.data_bytes(service, self.granted(service).most)?;
             let Demand { data_bytes, configured_bytes, .. } = self.demand(service).get();
-            let used_bytes = data_bytes.unwrap_or(0);
-            let free_bytes = configured_bytes.unwrap_or(most).saturating_sub(used_bytes);
+            let (used_bytes, limit) = match self.demand(service).on_disk() {
+                Some(meter) => (meter.used(), meter.limit()),
+                None => (data_bytes.unwrap_or(0), configured_bytes.unwrap_or(most)),
+            };
+            let free_bytes = limit.saturating_sub(used_bytes);
             Some(Capacity { service: service.to_owned(), used_bytes, free_bytes })
         };
         self.0.plan.shares().filter_map(capacity).collect()

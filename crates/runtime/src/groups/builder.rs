@@ -162,7 +162,7 @@ impl<'c> GroupBuilder<'c> {
         let replica = Replica::new(raft, recovered, machine, service, random_u64()?);
         let replica = replica.with_skips(self.skips.remove(&id).unwrap_or_default());
         let tracer = name.and_then(|name| self.tracer(name));
-        let monitor = GroupMonitor::new(id, self.service, tracer);
+        let monitor = GroupMonitor::new(self.cluster_id, id, self.service, tracer);
         Ok(Group::new(id, replica, durable, adapter, monitor))
     }
 

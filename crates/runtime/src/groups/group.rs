@@ -1,13 +1,13 @@
 //! Connects a node's groups (`quorate_node`) to the disk, the network and monitoring.
 
 use quorate_contracts::{
-    EntryId, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput, SnapshotOutput, Time, When,
-    WireFormat, WriteMark,
+    ClusterId, EntryId, Export, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput,
+    SnapshotOutput, Time, When, WireFormat, WriteMark,
 };
 use quorate_digests::Alarm;
 use quorate_node::{ClientAdapter, Environment, Event, Group, Hosted, Probe};
 use quorate_raft::{ChangeOutcome, Outage, Raft, Replica, ReplicaMessage, TransferOutcome};
-use quorate_storage::{Storage, StorageEvent};
+use quorate_storage::{SnapshotFile, Storage, StorageEvent};
 use tokio::sync::oneshot;
 
 use crate::disk::RealDisk;
@@ -84,6 +84,8 @@ pub enum Order {
     Query(PendingQuery),
     /// Take a snapshot. Once it is durable, send the id of its last entry.
     TakeSnapshot(oneshot::Sender<EntryId>),
+    /// Send a stream with a snapshot file, or `None` if a snapshot must be taken instead.
+    Export(oneshot::Sender<Option<Export>>),
     /// Transfer leadership to a member, and send the outcome.
     Lead(NodeId, oneshot::Sender<TransferOutcome>),
 }
@@ -133,6 +135,7 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
 /// and leadership transfers, and traces writes.
 #[derive(Default)]
 pub(crate) struct GroupMonitor {
+    cluster: u64,
     id: GroupId,
     service: &'static str,
     backups: Backups,
@@ -155,8 +158,19 @@ pub(crate) struct GroupMonitor {
 }
 
 impl GroupMonitor {
-    pub(crate) fn new(id: GroupId, service: &'static str, tracer: Option<Tracer>) -> Self {
-        Self { id, service, tracer: tracer.map(|tracer| Box::new((tracer, 0))), ..Self::default() }
+    pub(crate) fn new(
+        cluster: u64,
+        id: GroupId,
+        service: &'static str,
+        tracer: Option<Tracer>,
+    ) -> Self {
+        Self {
+            cluster,
+            id,
+            service,
+            tracer: tracer.map(|tracer| Box::new((tracer, 0))),
+            ..Self::default()
+        }
     }
 
     /// Records when the control thread learnt that a write is durable. The group learns it later.
@@ -341,7 +355,15 @@ pub(super) fn carry_out<S: Service, F: Inspect<S>>(
             group.inspect(now, environment, |front, it| front.query(it, pending));
             return;
         }
-        Order::TakeSnapshot(_) if group.replica().outage().is_some() => return,
+        Order::TakeSnapshot(_) | Order::Export(_) if group.replica().outage().is_some() => return,
+        Order::Export(answer) => {
+            let GroupMonitor { cluster, id, .. } = *group.probe();
+            let file = |(meta, content)| {
+                Box::new(SnapshotFile::new(ClusterId(cluster), id, &meta, content)) as Export
+            };
+            _ = answer.send(group.replica().export().map(file));
+            return;
+        }
         Order::TakeSnapshot(taken) => {
             let applied = group.replica().applied().index;
             group.probe_mut().backups.wait(applied, taken);
@@ -369,7 +391,7 @@ mod tests {
     /// every 50 ms.
     #[test]
     fn a_new_member_that_fails_to_catch_up_is_reported_once() {
-        let mut monitor = GroupMonitor::new(GroupId(1), "service", None);
+        let mut monitor = GroupMonitor::new(1, GroupId(1), "service", None);
         let behind = |node, last| ChangeOutcome::NotCaughtUp {
             node: NodeId(node),
             matched: LogIndex(0),

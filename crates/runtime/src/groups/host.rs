@@ -213,6 +213,7 @@ impl Host {
         match incoming {
             Incoming::Requests(group) => self.step(group, Event::Requests),
             Incoming::Query(group, pending) => self.order(group, Order::Query(pending)),
+            Incoming::Export(group, answer) => self.order(group, Order::Export(answer)),
             Incoming::TakeSnapshot(group, taken) => self.order(group, Order::TakeSnapshot(taken)),
             Incoming::Lead { group, to, answer } => self.order(group, Order::Lead(to, answer)),
             Incoming::Roster(roster) => self.take_roster(roster),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, GroupId, NodeId};
+use quorate_contracts::{EntryId, Export, GroupId, NodeId};
 use quorate_raft::{Skips, TransferOutcome};
 use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion, Table};
 use tokio::sync::oneshot;
@@ -22,6 +22,8 @@ pub enum Incoming {
     Query(GroupId, PendingQuery),
     /// Take a snapshot of a group, and reply with the id of the last entry that it covers.
     TakeSnapshot(GroupId, oneshot::Sender<EntryId>),
+    /// Start streaming a snapshot file of a group, if its state machine needs no file for that.
+    Export(GroupId, oneshot::Sender<Option<Export>>),
     /// Transfer a group's leadership.
     Lead { group: GroupId, to: NodeId, answer: oneshot::Sender<TransferOutcome> },
     /// The member list has changed.
@@ -78,6 +80,16 @@ impl Inbox {
         let (pending, answer) = PendingQuery::at(query);
         self.push(Incoming::Query(group, pending));
         answer.await.ok()
+    }
+
+    /// See [`Incoming::Export`]. Fails during an outage.
+    pub async fn export(
+        &self,
+        group: GroupId,
+    ) -> Result<Option<Export>, oneshot::error::RecvError> {
+        let (answer, export) = oneshot::channel();
+        self.push(Incoming::Export(group, answer));
+        export.await
     }
 
     /// Takes a snapshot of a group, and returns the last entry that it covers.

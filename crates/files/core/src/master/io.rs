@@ -31,7 +31,7 @@ pub enum Request {
     /// Asks whether these servers hold the only readable replica of any chunk. A server that is down
     /// has no readable replicas, so it can always be replaced.
     WouldLoseData(Ticket, Vec<NodeId>),
-    /// Limits the namespace's memory to this many bytes whenever this master leads. Send it only
+    /// Limits the namespace's size to this many bytes whenever this master leads. Send it only
     /// once all members can read entries of format 2.
     Limit(u64),
     /// The settings have changed.

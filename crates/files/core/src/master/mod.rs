@@ -14,13 +14,12 @@ mod proposals;
 mod queries;
 mod remotes;
 mod repair;
+mod room;
 mod server;
 mod servers;
 mod summary;
 mod sweep;
 mod work;
-
-use std::convert::Infallible;
 
 use quorate_contracts::{
     Memory, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time,
@@ -30,13 +29,15 @@ use quorate_namespace::Command;
 use crate::config::Config;
 use crate::health::Health;
 use crate::link::{Call, FromMaster, Notice, ToMaster};
-use crate::state::{Item, Proposer, State, limited};
+use crate::state::{Item, Proposer, State, frees_space, limited};
 use chunk_manager::ChunkManager;
 pub use io::{Reply, Request, Ticket};
 pub use outage::{TurnedAway, Unanswered};
 use proposals::{Proposals, Waiter};
 use queries::Queries;
 use remotes::{Remote, Remotes};
+pub use room::DISK_BYTES_PER_BYTE;
+use room::Room;
 
 /// Serves metadata, and directs the chunkservers.
 pub struct Master {
@@ -51,8 +52,9 @@ pub struct Master {
     /// The earliest time for the next step of the namespace's garbage collection.
     collect_at: Time,
     has_garbage: bool,
-    /// The limit on the namespace's memory.
+    /// The limit on the namespace's size, if the disks have room.
     limit: Option<u64>,
+    room: Room,
 }
 
 impl Master {
@@ -70,6 +72,7 @@ impl Master {
             collect_at: Time::ZERO,
             has_garbage: false,
             limit: None,
+            room: Room::default(),
         }
     }
 
@@ -93,9 +96,14 @@ impl Master {
         self.chunk_manager.servers.locations().memory_bytes()
     }
 
-    /// How many of this master's commands were refused because the namespace's memory was used up.
+    /// How many of this master's commands were refused because the namespace was full.
     pub fn refusals(&self) -> u64 {
         self.proposals.refusals
+    }
+
+    /// The size of the namespace above which this master refuses growth, if it leads.
+    pub fn limit(&self, state: &State) -> Option<u64> {
+        Some(self.limit?.min(self.room.limit(state.namespace())))
     }
 
     fn propose(&mut self, now: Time, command: &Command, waiter: Waiter) {
@@ -229,7 +237,8 @@ fn to_data_path(notice: Notice) -> Reply {
 
 impl Service for Master {
     type Machine = State;
-    type Message = Infallible;
+    /// A follower's room for the namespace, in bytes.
+    type Message = u64;
     type Request = Request;
     type Reply = Reply;
 
@@ -244,11 +253,25 @@ impl Service for Master {
     }
 
     fn memory(&self, state: &State) -> Memory {
-        Memory::with_headroom(state.namespace().memory_bytes(), self.limit.unwrap_or(u64::MAX))
+        let names = state.namespace();
+        match names.pages().pool() {
+            Some(pool) => Memory::with_headroom(0, pool.cache_bytes() as u64),
+            None => Memory::with_headroom(names.memory_bytes(), self.limit.unwrap_or(u64::MAX)),
+        }
     }
 
-    fn before_append(&self, _: Time, proposal: Proposal, _: Option<&[u8]>, _: &State) -> Proposal {
-        match self.limit {
+    fn is_vital(command: &[u8]) -> bool {
+        frees_space(command)
+    }
+
+    fn before_append(
+        &self,
+        _: Time,
+        proposal: Proposal,
+        _: Option<&[u8]>,
+        state: &State,
+    ) -> Proposal {
+        match self.limit(state) {
             Some(limit) => limited(proposal, limit),
             None => proposal,
         }
@@ -282,7 +305,10 @@ impl Service for Master {
             ServiceInput::Applied { outcome, events, .. } => {
                 self.chunk_manager.note_changes(events.iter().copied());
                 outcome.into_iter().for_each(|applied| self.proposals.applied(now, applied));
+                let report = self.room.report(now, state.namespace());
+                out.extend(report.map(|(to, message)| ServiceOutput::Tell { to, message }));
             }
+            ServiceInput::Received { from, message } => self.room.record(from, message),
             ServiceInput::Restored => {
                 self.chunk_manager.servers.changed = true;
                 self.proposals.restored(state);
@@ -297,11 +323,13 @@ impl Service for Master {
                 self.queries.ask_by(now + self.config.heartbeat / 10)
             }
             ServiceInput::Leader { leader, term } => {
+                self.room.follow(leader.filter(|leader| *leader != self.node));
                 self.proposals.leader_changed(leader.is_some());
                 self.chunk_manager.leader_changed(leader, term.0);
                 self.queries.ask_by(now);
             }
             ServiceInput::Members { voters, learners, .. } => {
+                self.room.set_other_voters(voters.iter().copied().filter(|it| *it != self.node));
                 self.chunk_manager.servers.set_members([voters, learners].concat());
             }
         }

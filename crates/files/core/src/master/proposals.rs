@@ -90,9 +90,11 @@ pub(super) struct Proposals {
     /// The same for slow commands.
     slow: VecDeque<(Item, Waiter, Time)>,
     slow_bytes: usize,
-    /// The number of commands that were refused for lack of memory.
+    /// The number of commands that were refused because the namespace was full.
     pub(super) refusals: u64,
     flights: ProposalQueue<Flight>,
+    /// Until when deletions get batches of their own, because the log has refused one for lack of room.
+    full_until: Time,
     next_number: u64,
     pub(super) replies: Vec<Reply>,
 }
@@ -114,6 +116,7 @@ impl Proposals {
             slow_bytes: 0,
             refusals: 0,
             flights: ProposalQueue::new(config.heartbeat, config.heartbeat),
+            full_until: Time::ZERO,
             next_number: 0,
             replies: Vec::new(),
         }
@@ -195,7 +198,13 @@ impl Proposals {
 
     fn launch(&mut self, now: Time) {
         let (mut items, mut waiters, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while let Some((item, waiter, _)) = self.queue.pop_front_if(|_| bytes < BATCH_BYTES) {
+        let is_full = now < self.full_until;
+        let may_join = |items: &[Item], next: &Item| {
+            !is_full || items.first().is_none_or(|first| first.frees_space() == next.frees_space())
+        };
+        while let Some((item, waiter, _)) =
+            self.queue.pop_front_if(|(next, ..)| bytes < BATCH_BYTES && may_join(&items, next))
+        {
             bytes += size(&item);
             items.push(item);
             waiters.push(waiter);
@@ -245,6 +254,7 @@ impl Proposals {
 
     pub(super) fn refused(&mut self, now: Time, id: RequestId, reason: Refusal) {
         if reason == Refusal::NoRoom {
+            self.full_until = now + self.timeout;
             self.abandon(Error::NoSpace, |flight| flight.id() == id && flight.attempts == 1);
         }
         self.flights.timer.retry_by(now + self.retry_after / 10);

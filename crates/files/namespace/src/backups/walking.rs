@@ -36,13 +36,27 @@ impl Namespace {
     }
 
     fn below(&self, path: String, top: Version) -> impl Iterator<Item = (String, Inode)> {
-        let mut pending = vec![(path, top)];
+        let mut top = Some((path, top));
+        let mut open = Vec::new();
         std::iter::from_fn(move || {
-            let (path, (inode, epoch)) = pending.pop()?;
-            let (first, children) = (pending.len(), self.children(inode.id, epoch, ""));
-            pending.extend(children.map(|(name, child)| (format!("{path}/{name}"), child)));
-            pending[first..].reverse();
+            let (path, (inode, epoch)) = top.take().or_else(|| next_entry(&mut open))?;
+            if inode.is_directory() {
+                open.push((path.clone(), self.children(inode.id, epoch, "")));
+            }
             Some((path, inode))
         })
+    }
+}
+
+/// The next entry of the deepest directory that has one, with its path.
+fn next_entry(
+    open: &mut Vec<(String, impl Iterator<Item = (String, Version)>)>,
+) -> Option<(String, Version)> {
+    loop {
+        let (parent, entries) = open.last_mut()?;
+        match entries.next() {
+            Some((name, version)) => return Some((format!("{parent}/{name}"), version)),
+            None => _ = open.pop(),
+        }
     }
 }

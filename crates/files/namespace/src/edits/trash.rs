@@ -66,11 +66,11 @@ impl Namespace {
     fn check_subtree(&self, caller: &Caller, top: &Inode, top_path: &str) -> Result<()> {
         // A pending directory has the length of its parent's path and its own name, because whole
         // paths could take a hundred times the memory.
-        let (mut pending, mut checked) = (vec![(top.clone(), top_path.len(), None)], 0);
+        let (mut pending, mut checked) = (vec![(top.clone(), top_path.len(), None::<String>)], 0);
         let mut path = top_path.to_owned();
         while let Some((directory, parent_length, name)) = pending.pop() {
             path.truncate(parent_length);
-            path.extend(name.into_iter().flat_map(|name| ["/", name]));
+            path.extend(name.iter().flat_map(|name| ["/", name]));
             caller.check(&directory, READ | WRITE | EXECUTE, &path)?;
             if directory.usage().directories == 1 && !caller.is_held_by_sticky_bit(&directory) {
                 continue;
@@ -83,7 +83,7 @@ impl Namespace {
             );
             let length = path.len();
             for (name, (child, _)) in self.children(directory.id, CURRENT, "") {
-                path.extend(["/", name]);
+                path.extend(["/", &name]);
                 caller.check_sticky((&directory, &path[..length]), (&child, &path))?;
                 path.truncate(length);
                 pending.extend(child.has_children().then_some((child, length, Some(name))));

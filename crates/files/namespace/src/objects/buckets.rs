@@ -130,12 +130,12 @@ impl Namespace {
         let (mut buckets, mut next) = (Vec::new(), None);
         let entries = self.children(self.root().id, CURRENT, after);
         for (count, (name, (inode, _))) in (1..=PAGE_NAMES).zip(entries) {
-            if inode.is_directory() && is_bucket_name(name) {
-                let mut bucket = describe(name, &inode);
+            if inode.is_directory() && is_bucket_name(&name) {
+                let mut bucket = describe(&name, &inode);
                 bucket.settings.values_mut().for_each(|value| *value = Bytes::new());
                 buckets.push(bucket);
             }
-            next = (count == PAGE_NAMES).then(|| name.to_owned());
+            next = (count == PAGE_NAMES).then_some(name);
         }
         ObjectAnswer::Buckets { buckets, next }
     }

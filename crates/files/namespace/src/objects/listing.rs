@@ -10,8 +10,8 @@ use super::keys::{ESCAPED, KEY_BYTES_MAX, MARKER, escape, is_plain, past, unesca
 use super::requests::{ObjectAnswer, Selection};
 use crate::error::{Result, ensure};
 use crate::inode::Inode;
-use crate::schema;
 use crate::state::Namespace;
+use crate::{schema, store};
 
 pub(super) const PAGE_ENTRIES: usize = 1_000;
 /// A page ends early once it has read this many rows.
@@ -75,9 +75,13 @@ impl Search<'_> {
         self.count_row().then(|| self.names.entry(directory, name))?
     }
 
-    fn rows(&self, directory: &Inode, start: &str) -> impl Iterator<Item = (&str, Inode)> {
+    fn rows(
+        &self,
+        directory: &Inode,
+        start: &str,
+    ) -> impl Iterator<Item = store::Found<'_, Inode>> {
         let rows = self.names.store.scan(schema::entries(directory.id), start.as_bytes());
-        rows.take_while(|_| self.count_row()).map(|row| (row.name(), row.value()))
+        rows.take_while(|_| self.count_row())
     }
 
     /// The least key at or after `bound`. Keys can be too deep for recursion.
@@ -124,20 +128,24 @@ impl Search<'_> {
     /// The plain entry with the least key at or after `bound`.
     fn plain(&self, directory: &Inode, bound: &str) -> Found {
         let mut best = self.shorter_directory(directory, bound);
-        let before = self.rows(directory, bound).take_while(|(name, _)| *name < ESCAPED);
+        let before = self.rows(directory, bound).take_while(|row| row.name() < ESCAPED);
         let after = std::iter::once_with(|| self.rows(directory, bound.max(PAST_ESCAPED)));
-        for (name, inode) in before.chain(after.flatten()) {
+        for row in before.chain(after.flatten()) {
+            let name = row.name();
             if best.as_ref().is_some_and(|(key, _)| **key < *name) {
                 break;
             }
             // A name that the bound extends by a zero byte is found too, because of its terminator.
-            best = least(best, keyed(name, inode).filter(|(key, _)| **key >= *bound));
+            best = least(best, keyed(name, row.value()).filter(|(key, _)| **key >= *bound));
         }
         best
     }
 
     /// The first directory whose name is less than `bound`, but whose key is not.
     fn shorter_directory(&self, directory: &Inode, bound: &str) -> Found {
+        if directory.usage().directories == 1 {
+            return None;
+        }
         let first = bound.split('/').next().unwrap_or_default();
         let ends = first.rmatch_indices(|it| it < '/').map(|(end, _)| end);
         let whole = (bound.len() == first.len() + 1).then_some(first.len());
@@ -150,9 +158,9 @@ impl Search<'_> {
     /// The escaped file with the least key at or after `bound`.
     fn escaped(&self, directory: &Inode, bound: &str) -> Found {
         let start = escape(bound);
-        let rows = self.rows(directory, &start).take_while(|(name, _)| name.starts_with(ESCAPED));
-        let mut files = rows.filter(|(_, inode)| !inode.is_directory());
-        files.find_map(|(name, inode)| Some((unescape(name)?, inode)))
+        let rows = self.rows(directory, &start).take_while(|row| row.name().starts_with(ESCAPED));
+        let mut files = rows.map(|row| row.into_named()).filter(|(_, inode)| !inode.is_directory());
+        files.find_map(|(name, inode)| Some((unescape(&name)?, inode)))
     }
 }
 

@@ -156,8 +156,8 @@ impl Namespace {
             if let Some(group) = selection.group(key) {
                 return (*group > *selection.after).then(|| (group.to_owned(), None));
             }
-            let is_later = key == selection.after && after_id.is_some_and(|after| id > after);
-            let upload = || Upload { attributes: Attributes::default(), ..describe(id, &inode) };
+            let is_later = key == selection.after && after_id.is_some_and(|after| *id > *after);
+            let upload = || Upload { attributes: Attributes::default(), ..describe(&id, &inode) };
             (is_later || *key > *selection.after).then(|| (key.to_owned(), Some(upload())))
         });
         let mut entries = Vec::from_iter(selected);

@@ -104,9 +104,9 @@ fn a_truncated_corrupt_or_newer_snapshot_is_refused() {
         assert!(Namespace::restore(&mut &bytes[..]).is_err(), "changed at {at}");
         bytes[at] ^= 1 << (at % 8);
     }
-    bytes[4] = 2;
+    bytes[4] = 3;
     let newer = Namespace::restore(&mut &bytes[..]);
-    assert!(matches!(newer, Err(BadSnapshot::Version { found: 2, known: 1 })));
+    assert!(matches!(newer, Err(BadSnapshot::Version { found: 3, known: 2 })));
 }
 
 #[test]

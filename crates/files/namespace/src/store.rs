@@ -1,21 +1,16 @@
 //! Sorted tables with typed rows. All state lives here, so one digest and one snapshot format cover everything.
 
-mod fence;
-mod image;
-mod page;
-mod table;
-
 use std::marker::PhantomData;
+use std::sync::Arc;
 
-pub(crate) use image::{Image, read_frame, write_frame};
 use quorate_contracts::{WireFormat, WireReader};
+pub(crate) use quorate_pages::hash;
+use quorate_pages::{Pool, Row, Totals};
 use smallvec::SmallVec;
-use table::Table;
-pub(crate) use table::hash;
 
 use crate::codec::{Ordered, encode_number};
 
-const TABLES: usize = 20;
+pub(crate) const TABLES: usize = 20;
 /// Later tables count towards the digest only if they have rows, so older checksums stay valid.
 const FIRST_TABLES: usize = 16;
 
@@ -53,30 +48,44 @@ impl<V> Key<V> {
 
 /// A row found by a scan. It is decoded on demand.
 pub(crate) struct Found<'a, V> {
-    /// The rest of the key after the scanned prefix.
-    pub(crate) suffix: &'a [u8],
-    bytes: &'a [u8],
-    value: PhantomData<V>,
+    row: Row,
+    prefix_bytes: usize,
+    value: PhantomData<(&'a Store, V)>,
 }
 
-impl<'a, V: WireFormat<Ordered>> Found<'a, V> {
+/// Makes the compiler refuse changes while a row is held, because they would copy its page.
+impl<V> Drop for Found<'_, V> {
+    fn drop(&mut self) {}
+}
+
+impl<V: WireFormat<Ordered>> Found<'_, V> {
     pub(crate) fn value(&self) -> V {
-        stored(self.bytes)
+        stored(self.row.value())
+    }
+
+    /// The rest of the key after the scanned prefix.
+    pub(crate) fn suffix(&self) -> &[u8] {
+        &self.row.key()[self.prefix_bytes..]
     }
 
     /// The numbers at the start of the suffix.
     pub(crate) fn key<K: WireFormat<Ordered>>(&self) -> K {
-        stored(self.suffix)
+        stored(self.suffix())
     }
 
     /// The name at the start of the suffix.
-    pub(crate) fn name(&self) -> &'a str {
-        let name = self.suffix.split(|&byte| byte == 0).next().unwrap_or_default();
+    pub(crate) fn name(&self) -> &str {
+        let name = std::ffi::CStr::from_bytes_until_nul(self.suffix());
+        let name = name.map_or(self.suffix(), |name| name.to_bytes());
         std::str::from_utf8(name).expect("names are stored as UTF-8")
     }
 
+    pub(crate) fn into_named(self) -> (String, V) {
+        (self.name().to_owned(), self.value())
+    }
+
     pub(crate) fn number_after_name(&self) -> u64 {
-        stored(&self.suffix[self.name().len() + 1..])
+        stored(&self.suffix()[self.name().len() + 1..])
     }
 }
 
@@ -85,26 +94,34 @@ fn stored<V: WireFormat<Ordered>>(bytes: &[u8]) -> V {
         .expect("a row is read with the type that it was written with")
 }
 
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Store {
-    tables: [Table; TABLES],
+    pub(crate) pages: quorate_pages::Store,
     /// A reusable buffer for encoding values.
     buffer: Vec<u8>,
 }
 
 impl Store {
+    pub(crate) fn new(pool: Option<Arc<Pool>>) -> Self {
+        Self { pages: quorate_pages::Store::new(TABLES, pool), buffer: Vec::new() }
+    }
+
+    fn totals(&self) -> impl Iterator<Item = Totals> {
+        (0..TABLES).map(|table| self.pages.totals(table))
+    }
+
     pub(crate) fn get<V: WireFormat<Ordered>>(&self, key: &Key<V>) -> Option<V> {
-        self.tables[key.table].get(&key.bytes).map(stored)
+        self.pages.get(key.table, &key.bytes, stored)
     }
 
     pub(crate) fn put<V: WireFormat<Ordered>>(&mut self, key: &Key<V>, value: &V) {
         self.buffer.clear();
         value.append_to(&mut self.buffer);
-        self.tables[key.table].put((&key.bytes, &self.buffer));
+        self.pages.put(key.table, &key.bytes, &self.buffer);
     }
 
     pub(crate) fn remove<V>(&mut self, key: &Key<V>) {
-        self.tables[key.table].remove(&key.bytes);
+        self.pages.remove(key.table, &key.bytes);
     }
 
     pub(crate) fn take<V: WireFormat<Ordered>>(&mut self, key: &Key<V>) -> Option<V> {
@@ -118,9 +135,9 @@ impl Store {
         start: &[u8],
     ) -> impl Iterator<Item = Found<'a, V>> + use<'a, V> {
         let (length, start) = (prefix.bytes.len(), prefix.bytes(start));
-        self.tables[start.table].rows(&start.bytes).map_while(move |(key, bytes)| {
-            let suffix = key.strip_prefix(&start.bytes[..length])?;
-            Some(Found { suffix, bytes, value: PhantomData })
+        self.pages.rows(start.table, &start.bytes).map_while(move |row| {
+            let is_within = row.key().starts_with(&start.bytes[..length]);
+            is_within.then_some(Found { row, prefix_bytes: length, value: PhantomData })
         })
     }
 
@@ -130,24 +147,24 @@ impl Store {
 
     /// Returns the total number of rows in the table that `key` belongs to.
     pub(crate) fn count<V>(&self, key: &Key<V>) -> u64 {
-        self.tables[key.table].totals.rows
+        self.pages.totals(key.table).rows
     }
 
     /// A hash of all tables, except the one given.
     pub(crate) fn digest(&self, except: Option<usize>) -> u64 {
-        let tables = self.tables.iter().enumerate().filter(|(at, _)| Some(*at) != except);
-        let tables = tables.filter(|(at, table)| *at < FIRST_TABLES || table.totals.rows > 0);
-        tables.fold(0, |digest, (_, table)| hash(digest, &table.totals.digest.to_le_bytes()))
+        let tables = self.totals().enumerate().filter(|(at, _)| Some(*at) != except);
+        let tables = tables.filter(|(at, table)| *at < FIRST_TABLES || table.rows > 0);
+        tables.fold(0, |digest, (_, table)| hash(digest, &table.digest.to_le_bytes()))
     }
 
-    /// The approximate memory of the first tables. A row has six bytes of overhead, and pages add an
+    /// The approximate size of the first tables. A row has six bytes of overhead, and pages add an
     /// eighth.
     pub(crate) fn memory_bytes(&self, tables: usize) -> u64 {
-        let rows = self.tables[..tables].iter().map(|it| it.totals.bytes + 6 * it.totals.rows);
+        let rows = self.totals().take(tables).map(|it| it.bytes + 6 * it.rows);
         rows.sum::<u64>() * 9 / 8
     }
 
     pub(crate) fn encoded_bytes(&self) -> u64 {
-        self.tables.iter().map(|table| table.totals.bytes + 2 * table.totals.rows).sum()
+        self.totals().map(|table| table.bytes + 2 * table.rows).sum()
     }
 }

@@ -1,0 +1,87 @@
+//! How much the namespace may grow on the voters' disks. Followers tell the leader their *room*, and it
+//! stops growth while a majority can still write the pages that deletions need.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Time};
+use quorate_namespace::Namespace;
+
+/// The disk space that a byte of the namespace can take, with its garbage.
+pub const DISK_BYTES_PER_BYTE: u64 = 3;
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Room {
+    /// The last report of each other voter.
+    of_others: BTreeMap<NodeId, u64>,
+    /// The leader, if it is another node.
+    leader: Option<NodeId>,
+    report_at: Time,
+}
+
+/// An eighth of the namespace's size stays free for cleaning.
+fn own_room(names: &Namespace) -> Option<u64> {
+    names.pages().pool().filter(|pool| pool.allows_checkpoints())?;
+    let spare = names.pages().free_bytes()?.saturating_sub(names.memory_bytes() / 8);
+    Some(spare / DISK_BYTES_PER_BYTE)
+}
+
+impl Room {
+    pub(super) fn set_other_voters(&mut self, voters: impl Iterator<Item = NodeId>) {
+        let known = |node| (node, self.of_others.get(&node).copied().unwrap_or(u64::MAX));
+        self.of_others = voters.map(known).collect();
+    }
+
+    pub(super) fn follow(&mut self, leader: Option<NodeId>) {
+        self.of_others.values_mut().for_each(|room| *room = u64::MAX);
+        self.leader = leader;
+        self.report_at = Time::ZERO;
+    }
+
+    pub(super) fn record(&mut self, node: NodeId, room: u64) {
+        self.of_others.entry(node).and_modify(|known| *known = room);
+    }
+
+    /// The report that is due after an entry. A refused edit is an entry too, so a report never stays
+    /// outdated while clients try, and an idle group sends none.
+    pub(super) fn report(&mut self, now: Time, names: &Namespace) -> Option<(NodeId, u64)> {
+        let leader = self.leader.filter(|_| self.report_at <= now)?;
+        self.report_at = now + REPORT_EVERY;
+        Some((leader, own_room(names)?))
+    }
+
+    /// The size above which edits are refused.
+    pub(super) fn limit(&self, names: &Namespace) -> u64 {
+        let limit = |own| (names.memory_bytes() - 1).saturating_add(self.of_majority(own));
+        own_room(names).map_or(u64::MAX, limit)
+    }
+
+    /// The room of the best majority that includes this node.
+    fn of_majority(&self, own: u64) -> u64 {
+        let mut others = Vec::from_iter(self.of_others.values().copied());
+        others.sort_unstable();
+        others.get(others.len() / 2).map_or(own, |room| own.min(*room))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn growth_needs_room_on_the_leader_and_on_a_majority() {
+        for (own, others, expected) in [
+            (5, &[][..], 5),
+            (5, &[3], 3),
+            (5, &[0, 9], 5),
+            (5, &[0, 2], 2),
+            (0, &[9, 9], 0),
+            (9, &[1, 2, 3], 2),
+            (9, &[4, 3, 2, 1], 3),
+        ] {
+            let of_others = (1..).map(NodeId).zip(others.iter().copied()).collect();
+            assert_eq!(Room { of_others, ..Room::default() }.of_majority(own), expected);
+        }
+    }
+}

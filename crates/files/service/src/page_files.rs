@@ -1,0 +1,166 @@
+//! The files that hold the namespace's pages. A thread of their own syncs and deletes them.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Sender, TryRecvError, channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_pages::{PendingSync, SegmentId, Volume};
+use quorate_runtime::supervision::spawn_essential_thread;
+use quorate_runtime::sync::lock;
+use quorate_storage::is_shortage;
+use rustix::fs::statvfs;
+
+const DIRECTORY: &str = "namespace";
+/// Opening a file takes far less time than reading from the disk, so few stay open.
+const OPEN_FILES_MAX: usize = 4;
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(20);
+
+type Job = Box<dyn FnOnce() + Send>;
+
+pub(crate) struct PageFiles {
+    data_dir: PathBuf,
+    /// The free space that the log needs.
+    reserve_bytes: u64,
+    open: Mutex<VecDeque<(SegmentId, Arc<File>)>>,
+    /// The thread starts with its first job.
+    jobs: Mutex<Option<Sender<Job>>>,
+    is_failing: AtomicBool,
+}
+
+impl PageFiles {
+    pub(crate) fn new(data_dir: &Path, reserve_bytes: u64) -> Self {
+        let (open, jobs, is_failing) = Default::default();
+        Self { data_dir: data_dir.into(), reserve_bytes, open, jobs, is_failing }
+    }
+
+    /// Deletes the pages of a node that has become a worker, and has given up its log.
+    pub(crate) fn discard(&self) -> io::Result<()> {
+        self.list().map(|all| all.into_iter().for_each(|(segment, _)| self.remove(segment)))
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.data_dir.join(DIRECTORY)
+    }
+
+    fn path(&self, segment: SegmentId) -> PathBuf {
+        self.directory().join(format!("{segment:08}.pages"))
+    }
+
+    fn file(&self, segment: SegmentId) -> io::Result<Arc<File>> {
+        if let Some((_, file)) = lock(&self.open).iter().find(|(id, _)| *id == segment) {
+            return Ok(file.clone());
+        }
+        let file = Arc::new(despite_shortages(|| File::open(self.path(segment)))?);
+        let mut open = lock(&self.open);
+        open.push_front((segment, file.clone()));
+        open.truncate(OPEN_FILES_MAX);
+        Ok(file)
+    }
+
+    fn close(&self, segment: SegmentId) {
+        lock(&self.open).retain(|(id, _)| *id != segment);
+    }
+
+    fn write(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let is_new = offset == 0;
+        if is_new {
+            fs::create_dir_all(self.directory())?;
+        }
+        let file =
+            File::options().write(true).create(is_new).truncate(is_new).open(self.path(segment))?;
+        file.write_all_at(bytes, offset)?;
+        quorate_bulk::write_behind(&file, offset..offset + bytes.len() as u64);
+        Ok(())
+    }
+
+    fn in_background(&self, job: impl FnOnce() + Send + 'static) {
+        let mut jobs = lock(&self.jobs);
+        if jobs.is_none() {
+            let (sender, queue) = channel::<Job>();
+            let run = move || queue.into_iter().for_each(|job| job());
+            *jobs = spawn_essential_thread("files pages", run).ok().map(|_| sender);
+        }
+        match &*jobs {
+            Some(jobs) => _ = jobs.send(Box::new(job)),
+            None => job(),
+        }
+    }
+}
+
+/// A lack of descriptors or memory says nothing about the pages, so it must not fail the replica.
+fn despite_shortages<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if is_shortage(&error) => std::thread::sleep(SHORTAGE_PAUSE),
+            result => return result,
+        }
+    }
+}
+
+impl Volume for PageFiles {
+    fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
+        let entries = match fs::read_dir(self.directory()) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut segments = Vec::new();
+        for entry in entries {
+            let path = entry?.path();
+            let id = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+            if let Some(id) = id.filter(|id| self.path(*id) == path) {
+                segments.push((id, path.metadata()?.len()));
+            }
+        }
+        Ok(segments)
+    }
+
+    fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let file = self.file(segment)?;
+        despite_shortages(|| file.read_exact_at(buffer, offset))
+    }
+
+    fn append(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let written = self.write(segment, offset, bytes);
+        let was_failing = self.is_failing.swap(written.is_err(), Relaxed);
+        if let Some(error) = written.as_ref().err().filter(|_| !was_failing) {
+            let file = self.path(segment);
+            tracing::warn!(file = %file.display(), %error, "the namespace's pages cannot be written");
+        }
+        written
+    }
+
+    fn sync(&self, segments: Vec<SegmentId>) -> PendingSync {
+        let mut paths = Vec::from_iter(segments.into_iter().map(|segment| self.path(segment)));
+        paths.extend([self.directory(), self.data_dir.clone()]);
+        let (sender, result) = channel();
+        let sync = |path| despite_shortages(|| File::open(&path))?.sync_all();
+        self.in_background(move || _ = sender.send(paths.into_iter().try_for_each(sync)));
+        Box::new(move || match result.try_recv() {
+            Err(TryRecvError::Empty) => None,
+            result => Some(result.unwrap_or_else(|error| Err(io::Error::other(error)))),
+        })
+    }
+
+    fn remove(&self, segment: SegmentId) {
+        self.close(segment);
+        let path = self.path(segment);
+        self.in_background(move || {
+            let file = File::options().write(true).open(&path);
+            // After a failure, the next start deletes the file.
+            _ = fs::remove_file(&path);
+            file.into_iter().for_each(quorate_bulk::free_deleted);
+        });
+    }
+
+    fn free_bytes(&self) -> u64 {
+        let space = statvfs(self.directory()).or_else(|_| statvfs(&self.data_dir));
+        space.map_or(0, |it| it.f_bavail * it.f_frsize).saturating_sub(self.reserve_bytes)
+    }
+}
