@@ -64,9 +64,10 @@ impl<'a> ClusterState<'a> {
         id < self.names.next_chunk_id() && self.names.chunk(id).is_none()
     }
 
-    fn has_all_reports(&self) -> bool {
-        !self.servers.are_loading(self.now)
-            && self.servers.all().any(|server| server.loaded && server.is_chunkserver())
+    /// The chunkservers that have reported all their replicas, or 0 while more are expected.
+    fn complete_reports(&self) -> usize {
+        let loaded = self.servers.all().filter(|server| server.loaded && server.is_chunkserver());
+        if self.servers.are_loading(self.now) { 0 } else { loaded.count() }
     }
 
     /// The first chunk from `first` on that the namespace or a server has.
@@ -113,6 +114,8 @@ pub(super) struct Sweep {
     pub(super) work: WorkList,
     pub(super) blocks: Blocks,
     first_count: FirstCount,
+    /// The reports that the first count has begun with. A further one restarts it.
+    reports: usize,
     /// When the lease of each open chunk was last renewed (GFS-4).
     leases: BTreeMap<ChunkId, Time>,
     /// The first chunk id that was unallocated when the last pass ended. Replicas of newer chunks
@@ -149,7 +152,8 @@ impl Sweep {
     /// Starts or continues a pass.
     pub(super) fn advance(&mut self, cluster: &ClusterState<'_>) -> Slice {
         let ClusterState { now, config, .. } = *cluster;
-        if self.first_count == FirstCount::Waiting && cluster.has_all_reports() {
+        if self.first_count != FirstCount::Done && cluster.complete_reports() > self.reports {
+            self.reports = cluster.complete_reports();
             (self.first_count, self.finding) = (FirstCount::Running, Findings::default());
             self.blocks.note_change_of_all();
         }
