@@ -21,6 +21,7 @@
 //! | `disks`, `volume`, `page_cache`, `buffers` | disk jobs, chunk files, reads that never wait, and the buffer pool |
 //! | `http/` | WebHDFS and S3 |
 //! | `backup` | the routes for backups and restores |
+//! | `scratch` | a command's copy of a namespace, in a temporary file |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
 
 mod adapter;
@@ -45,6 +46,7 @@ mod page_cache;
 mod page_files;
 mod queries;
 mod s3_config;
+mod scratch;
 mod scrub_file;
 mod service;
 mod spreading;
@@ -56,5 +58,6 @@ mod worker;
 
 pub use config::Config;
 pub use s3_config::S3Config;
-pub use service::{DESCRIPTOR, WEB};
+pub use scratch::{LoadError, load_snapshot};
+pub use service::{DESCRIPTOR, WEB, first_state};
 pub use status::{Activity, ScrubStatus, State, Status};

@@ -21,7 +21,6 @@ use quorate_runtime::groups::{Inbox, first_request};
 use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::os::random_u64;
-use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
@@ -41,6 +40,7 @@ use super::http::s3::Keyring;
 use super::http::{Access, redirects, scope};
 use super::master_queue::MasterQueue;
 use super::queries::{catch_up, holdings, removal_guard};
+use super::scratch::{LoadError, load_snapshot};
 use super::scrub_file::ScrubFile;
 use super::thread::{Setup, start_on_first_use};
 use crate::file_system::FileSystem;
@@ -66,9 +66,18 @@ fn restore(
     snapshot: &mut dyn std::io::Read,
     options: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
-    let mut state: quorate_files::State = read_snapshot(snapshot)?;
-    quorate_s3::pause_all(state.begin_anew(options.backup));
-    Ok(Box::new(state))
+    Ok(Box::new(first_state(snapshot, options.backup)?.0))
+}
+
+/// Turns a backup's snapshot into the state of a new cluster. Also returns the lifecycle rules that
+/// this has disabled.
+pub fn first_state(
+    snapshot: &mut dyn std::io::Read,
+    backup: u64,
+) -> Result<(State, Vec<quorate_s3::Paused>), LoadError> {
+    let mut state = load_snapshot(snapshot)?;
+    let paused = quorate_s3::pause_all(state.begin_anew(backup));
+    Ok((state, paused))
 }
 
 fn set_up(node: &mut SetUp) -> serde_json::Value {

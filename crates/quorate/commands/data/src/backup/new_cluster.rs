@@ -6,25 +6,44 @@ use std::path::{Path, PathBuf};
 
 use quorate_cli::failure::{Failure, Kind, say};
 use quorate_contracts::NodeId;
+use quorate_files_service::{DESCRIPTOR, first_state};
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, RevisionGap};
 use quorate_runtime::records::Records;
-use quorate_runtime::restore::read_snapshot;
-use quorate_s3::{Paused, pause_all};
+use quorate_s3::Paused;
 use quorate_server::{Bootstrap, BootstrapError, CATALOG};
 
 use super::options::{Password, unreadable};
-use super::saved::select;
+use super::saved::{not_loaded, select};
 use super::{Contents, FILES, RECORDS, paused};
-use crate::repository::{Access, Manifest};
+use crate::repository::{Access, Manifest, Part, Repository};
 
 /// A backup that needs no further access to its path, so a thread of another user can load it.
 pub struct Source(Opened);
 
 enum Opened {
     File(PathBuf, File),
-    /// The parts that a new cluster starts with, by name.
-    Repository(PathBuf, Manifest, Vec<(String, Vec<u8>)>),
+    /// The parts that a new cluster starts with.
+    Repository(PathBuf, Manifest, Vec<Content>),
+}
+
+enum Content {
+    /// A part's name and bytes.
+    Bytes(String, Vec<u8>),
+    /// The namespace may not fit in memory, so it is loaded straight from the repository.
+    Files(Box<quorate_files::State>, Vec<Paused>),
+}
+
+impl Content {
+    fn read(repository: &Repository, backup: u64, part: &Part) -> Result<Self, Failure> {
+        if part.name != FILES {
+            let bytes = repository.joined(&part.pieces).map_err(unreadable)?;
+            return Ok(Self::Bytes(part.name.clone(), bytes));
+        }
+        let (state, paused) =
+            first_state(&mut repository.reader(&part.pieces), backup).map_err(not_loaded)?;
+        Ok(Self::Files(state.into(), paused))
+    }
 }
 
 /// What a new cluster starts with.
@@ -57,8 +76,8 @@ impl Source {
         let repository = password.open(root, Access::Read)?;
         let manifest = select(&repository, id)?;
         let parts = manifest.parts.iter().filter(|part| !part.is_item());
-        let parts = parts.map(|part| Ok((part.name.clone(), repository.joined(&part.pieces)?)));
-        let parts = parts.collect::<Result<_, _>>().map_err(unreadable)?;
+        let parts = parts.map(|part| Content::read(&repository, manifest.id, part));
+        let parts = parts.collect::<Result<_, _>>()?;
         Ok(Self(Opened::Repository(root.into(), manifest, parts)))
     }
 
@@ -83,10 +102,15 @@ impl Source {
         let options = RestoreOptions { backup: manifest.id, gap };
         let mut first =
             FirstStates { next_step, backup, voters: manifest.voters, ..Default::default() };
-        for (name, bytes) in parts {
-            if name == FILES {
-                first.paused = rules_to_pause(&bytes).map_err(unreadable)?;
-            }
+        for part in parts {
+            let (name, bytes) = match part {
+                Content::Bytes(name, bytes) => (name, bytes),
+                Content::Files(state, paused) => {
+                    first.services.push((&DESCRIPTOR, state));
+                    first.paused = paused;
+                    continue;
+                }
+            };
             match service(&name).map(|service| (service, service.backup)) {
                 Some((service, Backup::Group(_, restore) | Backup::Chain(_, restore))) => {
                     first
@@ -111,12 +135,6 @@ impl Source {
         paused::announce(&first.paused);
         Ok(first)
     }
-}
-
-/// The lifecycle rules that the file service disables when it restores this snapshot.
-fn rules_to_pause(mut snapshot: &[u8]) -> std::io::Result<Vec<Paused>> {
-    let state: quorate_files::State = read_snapshot(&mut snapshot)?;
-    Ok(pause_all(&mut state.namespace().clone()))
 }
 
 pub(super) fn service(name: &str) -> Option<&'static Descriptor> {

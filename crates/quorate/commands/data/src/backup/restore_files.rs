@@ -10,17 +10,19 @@ use quorate_cli::admin;
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Failure, Kind, say};
 use quorate_cli::terminal::Progress;
+use quorate_files_service::{LoadError, load_snapshot};
 use quorate_http1::{Connection, Head};
-use quorate_namespace::{CallId, Caller, Change, ChunkId, Edit, Extent, Namespace, RenameMode};
+use quorate_namespace::{
+    CallId, Caller, Change, ChunkId, Edit, Extent, Inode, Namespace, RenameMode,
+};
 use quorate_runtime::os::unix_ms;
-use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::sync::lock;
 use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 
 use super::nodes::{Miss, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
 use super::restore::{Report, Restoring, not_in_backup};
 use super::save_files::joined;
-use super::saved::{files_lacking, namespace_of};
+use super::saved::{files_lacking, namespace_of, not_loaded};
 use super::{FILES, THREADS, paused};
 use crate::repository::{Index, PieceId, Stored};
 
@@ -28,19 +30,25 @@ use crate::repository::{Index, PieceId, Stored};
 const EXTENTS_PER_EDIT: usize = 4_096;
 const EDITS_PER_REQUEST: usize = 128;
 const BYTES_PER_REQUEST: u64 = 16 << 20;
+/// Tiny files take the masters far longer than their bytes suggest, and a request must not time out.
+const MOVES_PER_REQUEST: usize = 4 * EXTENTS_PER_EDIT;
+/// The memory for writes that wait to be sent.
+const BATCH_BYTES: usize = 48 << 20;
 
 /// An edit, and the bytes that it commits.
 struct Write {
     edit: Edit,
     replication: u16,
     content: Vec<Stored>,
+    /// The number of extents that the edit moves.
+    moves: usize,
 }
 
 impl Write {
     fn new(path: &str, change: Change) -> Self {
         let (unix_ms, caller) = (unix_ms().cast_signed(), Caller::superuser("hdfs"));
         let edit = Edit { id: None, unix_ms, caller, path: path.into(), change };
-        Self { edit, replication: 1, content: Vec::new() }
+        Self { edit, replication: 1, content: Vec::new(), moves: 0 }
     }
 
     fn length(&self) -> u64 {
@@ -52,6 +60,42 @@ impl Write {
         let size = (edit.len() as u32).to_be_bytes();
         [&size[..], &self.replication.to_be_bytes(), &self.length().to_be_bytes(), &edit].concat()
     }
+}
+
+/// Writes that wait to be sent, by round. A write depends only on earlier rounds and batches.
+#[derive(Default)]
+struct Batch {
+    rounds: BTreeMap<usize, Vec<Write>>,
+    bytes: usize,
+}
+
+impl Batch {
+    /// Adds a write, and gives up all of them once they take too much memory.
+    fn add(&mut self, round: usize, write: Write) -> Option<Self> {
+        self.bytes += size_of::<(Write, Inode)>() + write.head().len();
+        self.bytes += write.content.capacity() * size_of::<Stored>();
+        self.rounds.entry(round).or_default().push(write);
+        (self.bytes >= BATCH_BYTES).then(|| std::mem::take(self))
+    }
+}
+
+/// Divides writes among requests, each with the size of its contents.
+fn requests(mut writes: &[Write]) -> Vec<(&[Write], u64)> {
+    let mut requests = Vec::new();
+    while !writes.is_empty() {
+        let (mut count, mut bytes, mut moves) = (0, 0, 0);
+        while count < writes.len().min(EDITS_PER_REQUEST)
+            && bytes < BYTES_PER_REQUEST
+            && moves < MOVES_PER_REQUEST
+        {
+            bytes += writes[count].length();
+            moves += writes[count].moves;
+            count += 1;
+        }
+        requests.push((&writes[..count], bytes));
+        writes = &writes[count..];
+    }
+    requests
 }
 
 /// The pieces that could not be read.
@@ -74,6 +118,7 @@ impl Restoring {
             if missing == 0 {
                 break;
             } else if std::mem::replace(&mut before, state) == state {
+                drop(live);
                 let saved = namespace_of(&self.repository, &self.manifest)?;
                 let left_out = files_lacking(&saved, &index).map(left_out).collect();
                 return Ok(Report {
@@ -82,17 +127,22 @@ impl Restoring {
                     ..Report::default()
                 });
             }
-            let mut writes = Vec::new();
+            let mut batch = Batch::default();
             for (id, chunk) in chunks() {
-                for ranges in Vec::from_iter(live.live_extents(id, 0)).chunks(EXTENTS_PER_EDIT) {
-                    let ranges = joined(ranges.iter().copied()).into_iter();
+                let mut extents = live.live_extents(id, 0).peekable();
+                while extents.peek().is_some() {
+                    let some = Vec::from_iter(extents.by_ref().take(EXTENTS_PER_EDIT));
+                    let (moves, ranges) = (some.len(), joined(some.into_iter()).into_iter());
                     let content = Vec::from_iter(ranges.flat_map(|it| index.find(it).flatten()));
                     let ranges = joined(content.iter().map(|stored| stored.range));
                     let write = Write::new("/", Change::Refill { ranges, extents: Vec::new() });
-                    writes.push(Write { replication: chunk.replication, content, ..write });
+                    let write = Write { replication: chunk.replication, content, moves, ..write };
+                    if let Some(full) = batch.add(0, write) {
+                        sent += self.send_refills(&full, &damaged)?;
+                    }
                 }
             }
-            sent += self.send_all(&writes, &damaged)?;
+            sent += self.send_refills(&batch, &damaged)?;
         }
         Ok(Report { restored: vec![("byte", sent)], ..Report::default() })
     }
@@ -124,12 +174,12 @@ impl Restoring {
             let (entries, live, index) = (entries()?, self.live_namespace()?, self.index(&damaged));
             check_destination(&live, to)?;
             paused_around.extend(self.pause_rules_around(&live, to)?);
-            let staged =
-                BTreeSet::from_iter(live.subtree(&top).into_iter().flatten().map(|it| it.0));
+            let resumes = live.subtree(&top).is_ok();
+            let staged = resumes.then_some(live);
             let (mut report, mut count, known) = (Report::default(), 0, lock(&damaged).len());
-            // Each round's parents are in an earlier round.
             let private = Write::new(&staging, Change::MakeDirectory { mode: 0o700.into() });
-            let mut rounds = BTreeMap::from([(0, vec![private])]);
+            self.send_all(&[private], &damaged)?;
+            let mut batch = Batch::default();
             for (rest, mut inode) in entries {
                 report.paused.extend(pause_bucket(&format!("{to}{rest}"), &mut inode));
                 let file = inode.file();
@@ -139,22 +189,20 @@ impl Restoring {
                     continue;
                 };
                 count += 1;
-                if !staged.contains(&rest) {
-                    let round =
-                        if file.is_some() { usize::MAX } else { 1 + rest.matches('/').count() };
+                let path = format!("{top}{rest}");
+                if staged.as_ref().is_none_or(|live| live.subtree(&path).is_err()) {
+                    let round = if file.is_some() { usize::MAX } else { rest.matches('/').count() };
                     let write = Write::new(
-                        &format!("{top}{rest}"),
+                        &path,
                         Change::Import { inode: inode.into(), extents: Vec::new() },
                     );
                     let replication = file.map_or(1, |file| file.replication);
-                    rounds.entry(round).or_default().push(Write { replication, content, ..write });
+                    if let Some(full) = batch.add(round, Write { replication, content, ..write }) {
+                        self.send_imports(full, &damaged)?;
+                    }
                 }
             }
-            for writes in rounds.values_mut() {
-                // Small files that share a piece go into the same request.
-                writes.sort_by_key(|write| write.content.first().map(|it| (it.piece, it.offset)));
-                self.send_all(writes, &damaged)?;
-            }
+            self.send_imports(batch, &damaged)?;
             if lock(&damaged).len() == known {
                 self.publish(&staging, (count > 0).then_some(&top), to)?;
                 break Report { restored: vec![("path", count)], ..report };
@@ -194,33 +242,40 @@ impl Restoring {
         Ok(())
     }
 
-    fn index(&self, damaged: &Damaged) -> Index {
+    fn index(&self, damaged: &Damaged) -> Index<'_> {
         let damaged = lock(damaged);
-        self.manifest.chunks.iter().copied().filter(|it| !damaged.contains(&it.piece)).collect()
+        self.manifest.chunks.iter().filter(|it| !damaged.contains(&it.piece)).collect()
     }
 
     fn live_namespace(&self) -> Result<Namespace, Failure> {
         let read = self.cluster.members.retry(|node| {
             let response =
                 successful(admin::request(node, "GET /backup/services/files", SNAPSHOT_TIMEOUT))?;
-            Ok(read_snapshot::<quorate_files::State>(&mut BufReader::new(response))?
-                .namespace()
-                .clone())
+            match load_snapshot(&mut BufReader::new(response)) {
+                Ok(state) => Ok(state.namespace().clone()),
+                Err(LoadError::Snapshot(error)) => Err(error.into()),
+                Err(local) => Err(not_loaded(local).into()),
+            }
         });
         read.map_err(|miss| miss.into_failure("list the cluster's files"))
     }
 
-    /// Returns the number of bytes sent. A request ends early if it needs a damaged piece.
-    fn send_all(&self, mut writes: &[Write], damaged: &Damaged) -> Result<u64, Failure> {
-        let mut requests = Vec::new();
-        while !writes.is_empty() {
-            let (mut count, mut bytes) = (0, 0);
-            while count < writes.len().min(EDITS_PER_REQUEST) && bytes < BYTES_PER_REQUEST {
-                (count, bytes) = (count + 1, bytes + writes[count].length());
-            }
-            requests.push((&writes[..count], bytes));
-            writes = &writes[count..];
+    fn send_refills(&self, batch: &Batch, damaged: &Damaged) -> Result<u64, Failure> {
+        batch.rounds.values().map(|writes| self.send_all(writes, damaged)).sum()
+    }
+
+    fn send_imports(&self, batch: Batch, damaged: &Damaged) -> Result<(), Failure> {
+        for mut writes in batch.rounds.into_values() {
+            // Small files that share a piece go into the same request.
+            writes.sort_by_key(|write| write.content.first().map(|it| (it.piece, it.offset)));
+            self.send_all(&writes, damaged)?;
         }
+        Ok(())
+    }
+
+    /// Returns the number of bytes sent. A request ends early if it needs a damaged piece.
+    fn send_all(&self, writes: &[Write], damaged: &Damaged) -> Result<u64, Failure> {
+        let requests = requests(writes);
         let progress =
             Progress::run("requests", requests.iter().map(|it| it.1), THREADS, &|at, progress| {
                 let sent = self.send(requests[at].0, damaged, progress);
@@ -291,4 +346,30 @@ fn check_destination(live: &Namespace, to: &str) -> Result<(), Failure> {
         ),
     };
     Err(Failure::new(Kind::Refused, format!("restore to {}", to.max("/")), cause, help))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write() -> Write {
+        Write::new("/", Change::Refill { ranges: Vec::new(), extents: Vec::new() })
+    }
+
+    #[test]
+    fn a_full_batch_gives_up_each_write_once() {
+        let mut batch = Batch::default();
+        let third = || Vec::with_capacity(BATCH_BYTES / 3 / size_of::<Stored>());
+        let full =
+            (0..7).filter_map(|round| batch.add(round, Write { content: third(), ..write() }));
+        let rounds = full.map(|it| Vec::from_iter(it.rounds.into_keys()));
+        assert_eq!(Vec::from_iter(rounds), [[0, 1, 2], [3, 4, 5]]);
+        assert!(batch.rounds.into_keys().eq([6]));
+    }
+
+    #[test]
+    fn a_request_moves_a_bounded_number_of_extents() {
+        let writes = [EXTENTS_PER_EDIT; 9].map(|moves| Write { moves, ..write() });
+        assert!(requests(&writes).iter().map(|it| it.0.len()).eq([4, 4, 1]));
+    }
 }

@@ -52,19 +52,23 @@ impl Saving {
     }
 
     /// What the latest backup of this namespace has stored, and the interrupted ones after it.
-    fn stored_before(&self, names: &Namespace) -> io::Result<Index> {
+    fn stored_before(&self, names: &Namespace) -> io::Result<Vec<Stored>> {
         let ids = self.repository.backup_ids()?.into_iter().filter(|id| names.descends_from(*id));
-        let latest =
-            ids.filter_map(|id| self.repository.manifest(id).ok()).max_by_key(|it| it.begun_ms);
+        // Manifests can be large, so only one is in memory at a time.
+        let manifest = |id| self.repository.manifest(id).ok();
+        let latest = ids.filter_map(|id| Some((manifest(id)?.begun_ms, id))).max();
+        let mut all = latest.and_then(|(_, id)| manifest(id)).unwrap_or_default().chunks;
         let journals = self.repository.journals()?.filter(|it| names.descends_from(it.backup));
-        let all =
-            latest.unwrap_or_default().chunks.into_iter().chain(journals.flat_map(|it| it.chunks));
+        all.extend(journals.flat_map(|it| it.chunks));
         let present = self.repository.piece_ids()?;
-        Ok(all.filter(|stored| present.contains(&stored.piece)).collect())
+        all.retain(|stored| present.contains(&stored.piece));
+        Ok(all)
     }
 
-    fn save_chunks(&self, names: &Namespace, manifest: &mut Manifest) -> Result<(), Miss> {
-        let (before, mut new) = (self.stored_before(names).map_err(unreadable)?, Vec::new());
+    /// Adds the live ranges that the repository has to the manifest, and returns the others.
+    fn reuse_ranges(&self, names: &Namespace, manifest: &mut Manifest) -> io::Result<Vec<Extent>> {
+        let stored = self.stored_before(names)?;
+        let (before, mut new) = (Index::from_iter(&stored), Vec::new());
         for (chunk, _) in names.chunks_from(ChunkId(0)) {
             for part in
                 joined(names.live_extents(chunk, 0)).into_iter().flat_map(|it| before.find(it))
@@ -75,7 +79,12 @@ impl Saving {
                 }
             }
         }
-        let pieces = pack(new);
+        Ok(new)
+    }
+
+    fn save_chunks(&self, names: &Namespace, manifest: &mut Manifest) -> Result<(), Miss> {
+        let pieces = pack(self.reuse_ranges(names, manifest).map_err(unreadable)?);
+        manifest.chunks.reserve_exact(pieces.iter().map(Vec::len).sum());
         let journal = Journal { backup: manifest.id, chunks: Vec::new() };
         let done = Mutex::new((&mut manifest.chunks, journal, Instant::now()));
         Progress::run(
@@ -96,7 +105,7 @@ impl Saving {
                 Ok::<_, Miss>(())
             },
         )?;
-        let index = Index::from_iter(manifest.chunks.iter().copied());
+        let index = Index::from_iter(&manifest.chunks);
         if !pieces.iter().flatten().all(|range| index.covers(*range)) {
             let lost = files_lacking(names, &index);
             manifest.omitted.extend(lost.map(|path| format!("{path}: no replica can be read")));

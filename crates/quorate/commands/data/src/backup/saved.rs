@@ -2,6 +2,7 @@
 
 use quorate_cli::failure::{Failure, Kind};
 use quorate_contracts::StateMachine;
+use quorate_files_service::{LoadError, load_snapshot};
 use quorate_namespace::Namespace;
 use quorate_runtime::restore::read_snapshot;
 
@@ -44,18 +45,30 @@ pub(super) fn state_of<S: StateMachine + Default>(
     service: &str,
 ) -> Result<S, Failure> {
     let Some(part) = manifest.part(service) else { return Ok(S::default()) };
-    repository.joined(&part.pieces).and_then(|it| read_snapshot(&mut &it[..])).map_err(unreadable)
+    read_snapshot(&mut repository.reader(&part.pieces)).map_err(unreadable)
 }
 
 pub(super) fn namespace_of(
     repository: &Repository,
     manifest: &Manifest,
 ) -> Result<Namespace, Failure> {
-    Ok(state_of::<quorate_files::State>(repository, manifest, FILES)?.namespace().clone())
+    let Some(part) = manifest.part(FILES) else { return Ok(Namespace::default()) };
+    let state = load_snapshot(&mut repository.reader(&part.pieces)).map_err(not_loaded)?;
+    Ok(state.namespace().clone())
+}
+
+pub(super) fn not_loaded(error: LoadError) -> Failure {
+    match error {
+        LoadError::Snapshot(error) => unreadable(error),
+        LoadError::Scratch(error) => {
+            let help = "set TMPDIR to a directory on a disk with room for the namespace";
+            Failure::new(Kind::Data, "load the namespace", error, help)
+        }
+    }
 }
 
 /// The paths of the files with bytes that are not in the index.
-pub(super) fn files_lacking(names: &Namespace, index: &Index) -> impl Iterator<Item = String> {
+pub(super) fn files_lacking(names: &Namespace, index: &Index<'_>) -> impl Iterator<Item = String> {
     names.everything().filter_map(|(path, inode)| {
         let file = inode.file()?;
         names.extents(file, 0..file.length).any(|it| !index.covers(it)).then_some(path)

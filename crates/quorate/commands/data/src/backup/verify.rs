@@ -8,9 +8,9 @@ use quorate_cli::terminal::{Progress, bytes, counted, printable};
 use quorate_runtime::sync::lock;
 use serde_json::json;
 
-use super::THREADS;
 use super::options::{Location, unreadable};
 use super::saved::{files_lacking, namespace_of};
+use super::{FILES, THREADS};
 use crate::repository::{Access, Manifest, PieceId, Repository};
 
 pub(super) fn run(location: &Location) -> Result<Done, Failure> {
@@ -81,11 +81,12 @@ fn losses(
     let parts =
         manifest.parts.iter().filter(|part| part.pieces.iter().any(|it| bad.contains_key(it)));
     let mut lost = Vec::from_iter(parts.map(|part| part.name.clone()));
-    let whole = manifest.chunks.iter().copied().filter(|it| !bad.contains_key(&it.piece));
-    if whole.clone().count() < manifest.chunks.len()
-        && let Ok(names) = namespace_of(repository, manifest)
-    {
-        lost.extend(files_lacking(&names, &whole.collect()));
+    let whole = manifest.chunks.iter().filter(|it| !bad.contains_key(&it.piece));
+    if whole.clone().count() < manifest.chunks.len() && !lost.iter().any(|part| part == FILES) {
+        match namespace_of(repository, manifest) {
+            Ok(names) => lost.extend(files_lacking(&names, &whole.collect())),
+            Err(failure) => lost.push(format!("files that cannot be named: {}", failure.cause())),
+        }
     }
     lost
 }

@@ -1,9 +1,7 @@
 //! Says which piece holds each range of a chunk.
 
-use std::collections::BTreeMap;
-
 use quorate_contracts::wire_format;
-use quorate_namespace::{ChunkId, Extent};
+use quorate_namespace::Extent;
 
 use super::PieceId;
 
@@ -16,17 +14,17 @@ pub(crate) struct Stored {
 }
 wire_format!(struct Stored { range, piece, offset });
 
-/// Ranges that do not overlap, by chunk and end.
-#[derive(Default)]
-pub(crate) struct Index(BTreeMap<(ChunkId, u32), Stored>);
+/// Sorted by chunk and offset. No range lies within another, so their ends are sorted too.
+pub(crate) struct Index<'a>(Vec<&'a Stored>);
 
-impl Index {
+impl Index<'_> {
     /// Splits a range into the parts that are stored, and the gaps between them.
     pub(crate) fn find(&self, mut range: Extent) -> impl Iterator<Item = Result<Stored, Extent>> {
         std::iter::from_fn(move || {
             let Extent { chunk, offset, .. } = Some(range).filter(|it| it.length > 0)?;
-            let next = self.0.range((chunk, offset + 1)..=(chunk, u32::MAX)).next();
-            Some(match next.map(|(_, stored)| stored) {
+            let at =
+                self.0.partition_point(|it| (it.range.chunk, it.range.end()) <= (chunk, offset));
+            Some(match self.0.get(at).filter(|it| it.range.chunk == chunk) {
                 Some(it) if it.range.offset <= offset => Ok(Stored {
                     range: range.take(it.range.end() - offset),
                     piece: it.piece,
@@ -43,16 +41,14 @@ impl Index {
     }
 }
 
-/// Where ranges overlap, the first one counts.
-impl FromIterator<Stored> for Index {
-    fn from_iter<I: IntoIterator<Item = Stored>>(all: I) -> Self {
-        let mut index = Self::default();
-        for stored in all {
-            for range in Vec::from_iter(index.find(stored.range).filter_map(Result::err)) {
-                let offset = stored.offset + (range.offset - stored.range.offset);
-                index.0.insert((range.chunk, range.end()), Stored { range, offset, ..stored });
-            }
-        }
-        index
+/// Where ranges overlap, they hold the same bytes, and the one that starts first counts.
+impl<'a> FromIterator<&'a Stored> for Index<'a> {
+    fn from_iter<I: IntoIterator<Item = &'a Stored>>(all: I) -> Self {
+        let mut all = Vec::from_iter(all.into_iter().filter(|it| it.range.length > 0));
+        all.sort_by_key(|it| (it.range.chunk, it.range.offset));
+        all.dedup_by(|it, kept| {
+            it.range.chunk == kept.range.chunk && it.range.end() <= kept.range.end()
+        });
+        Self(all)
     }
 }

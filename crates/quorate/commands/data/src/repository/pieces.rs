@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Cursor, Read};
 use std::path::PathBuf;
 
 use quorate_contracts::hex;
@@ -13,6 +13,24 @@ use super::{PIECES, Repository, disk};
 pub(crate) const PIECE_BYTES: u32 = 4 << 20;
 
 pub(crate) type PieceId = [u8; 32];
+
+struct PieceReader<'a> {
+    repository: &'a Repository,
+    current: Cursor<Vec<u8>>,
+    rest: &'a [PieceId],
+}
+
+impl Read for PieceReader<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.current.position() == self.current.get_ref().len() as u64
+            && let [next, rest @ ..] = self.rest
+        {
+            self.current = Cursor::new(self.repository.piece(next)?);
+            self.rest = rest;
+        }
+        self.current.read(out)
+    }
+}
 
 impl Repository {
     fn path_of(&self, id: &PieceId) -> PathBuf {
@@ -43,6 +61,11 @@ impl Repository {
         disk::read(&self.path_of(id), &|file| {
             Some(self.keys.unseal(file)?).filter(|it| self.keys.hash(it) == *id).ok_or_else(damaged)
         })
+    }
+
+    /// Reads pieces in turn, and keeps only the current one.
+    pub(crate) fn reader<'a>(&'a self, ids: &'a [PieceId]) -> impl Read + 'a {
+        PieceReader { repository: self, current: Cursor::default(), rest: ids }
     }
 
     /// Reads pieces, and joins them.

@@ -97,10 +97,11 @@ fn the_index_finds_what_a_table_of_single_bytes_finds() {
         };
         let all =
             [1, 2, 3, 4, 5, 6].map(|it| Stored { range: range(), piece: [it; 32], offset: 100 });
-        let (index, wanted) = (Index::from_iter(all), range());
+        let (index, wanted) = (Index::from_iter(&all), range());
         let expected = (wanted.offset..wanted.end()).map(|at| {
             let has = |it: Extent| it.chunk == wanted.chunk && (it.offset..it.end()).contains(&at);
-            all.iter().find(|it| has(it.range)).map(|it| (it.piece, 100 + at - it.range.offset))
+            let first = all.iter().filter(|it| has(it.range)).min_by_key(|it| it.range.offset);
+            first.map(|it| (it.piece, 100 + at - it.range.offset))
         });
         let found = index.find(wanted).flat_map(|part| {
             let length = part.map_or_else(|gap| gap.length, |it| it.range.length);
@@ -108,4 +109,14 @@ fn the_index_finds_what_a_table_of_single_bytes_finds() {
         });
         assert!(found.eq(expected), "seed {seed}");
     }
+}
+
+#[test]
+fn a_reader_joins_pieces_and_fails_at_a_missing_one() {
+    let scratch = Scratch::new("reader");
+    let repository = Repository::open(&scratch.0, None, Access::Add).unwrap();
+    let pieces = ["one", "", "two"].map(|it| repository.add(it.into()).unwrap().0);
+    assert_eq!(io::read_to_string(repository.reader(&pieces)).unwrap(), "onetwo");
+    repository.remove_piece(&pieces[2]).unwrap();
+    assert!(io::read_to_string(repository.reader(&pieces)).is_err());
 }
