@@ -1,6 +1,7 @@
 //! Collects commands into batches, and proposes each batch until it is applied or its callers give up.
 //! Slow commands go one at a time, each in a batch of its own, so that other work runs between them.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -58,7 +59,8 @@ struct Flight {
     batch: Batch,
     waiters: Vec<Waiter>,
     expires: Time,
-    attempts: u32,
+    /// The attempts that may have reached a log.
+    attempts: Cell<u32>,
     is_slow: bool,
 }
 
@@ -70,7 +72,7 @@ impl Flight {
     }
 
     fn propose(&mut self, oldest: bool) -> Proposal {
-        self.attempts += 1;
+        *self.attempts.get_mut() += 1;
         self.batch.oldest = oldest;
         Proposal::encode(self.batch.proposer.node, self.id(), |out| {
             out.u32(FORMAT);
@@ -221,7 +223,7 @@ impl Proposals {
             batch,
             waiters,
             expires: now + self.timeout,
-            attempts: 0,
+            attempts: Cell::new(0),
             is_slow,
         });
     }
@@ -255,7 +257,10 @@ impl Proposals {
     pub(super) fn refused(&mut self, now: Time, id: RequestId, reason: Refusal) {
         if reason == Refusal::NoRoom {
             self.full_until = now + self.timeout;
-            self.abandon(Error::NoSpace, |flight| flight.id() == id && flight.attempts == 1);
+            if let Some(flight) = self.flights.iter().find(|flight| flight.id() == id) {
+                flight.attempts.update(|attempts| attempts.saturating_sub(1));
+            }
+            self.abandon(Error::NoSpace, |flight| flight.id() == id && flight.attempts.get() == 0);
         }
         self.flights.timer.retry_by(now + self.retry_after / 10);
     }
@@ -269,6 +274,26 @@ impl Proposals {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_log_fails_a_batch_that_has_waited_behind_an_uncertain_one() {
+        let config = Config::default();
+        let mut proposals = Proposals::new(Proposer { node: NodeId(1), boot: 0 }, &config);
+        let item = || Item::Register { node: NodeId(1) };
+        proposals.leader_changed(true);
+        proposals.submit(Time::ZERO, item(), Waiter::Client(1));
+        proposals.wake(Time::ZERO);
+        proposals.submit(Time::ZERO, item(), Waiter::Client(2));
+        for now in [config.timeout / 2, config.timeout].map(|after| Time::ZERO + after) {
+            for proposal in proposals.wake(now) {
+                proposals.refused(now, proposal.id(), Refusal::NoRoom);
+            }
+        }
+        assert!(matches!(
+            proposals.replies[..],
+            [Reply::Failed(1, Error::Unknown), Reply::Failed(2, Error::NoSpace)]
+        ));
+    }
 
     #[test]
     fn slow_commands_go_one_at_a_time_and_others_pass_them() {
