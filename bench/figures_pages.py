@@ -95,11 +95,6 @@ def older_etcd(facts: Any) -> str:
     return "\n".join(["", f"## Compared with {facts['versions']['etcd']}", "", *lines, ""])
 
 
-def namespace_memory(output: str) -> str:
-    *_, files, chunks, _ = (line.split() for line in output.splitlines())
-    return f"Resident memory grows by {files[1]} bytes per file. The metadata of a chunk and its extent takes {chunks[0]} bytes, excluding replica locations."
-
-
 def publish_outages(folder: Path) -> None:
     """Takes the pages of ZooKeeper and etcd from `folder`, and changes only the outage rows of README.md."""
     zookeeper, etcd = (json.loads((folder / f"{name}.json").read_text()) for name in ("zookeeper", "etcd"))
@@ -139,7 +134,7 @@ def publish(folder: Path, run: str) -> None:
         "capped-workers": workers_table(workers["capped"], CAPPED),
         "idle-workers": workers_table(workers["idle"], IDLE),
         "instructions": table(["request", "instructions"], ([REQUESTS[name], rounded(int(count))] for name, count, *_ in instructions)),
-        "namespace": namespace_memory(text("namespace.out")),
+        "namespace": text("namespace.out").strip(),
         "simulator": f"One core simulates {rounded(simulated['events'] / simulated['cpu_seconds'])} events a second.",
     }
     for path in folder.iterdir():

@@ -51,7 +51,9 @@ class CappedNodes(JobNodes):
         super().__init__(binary, slots=[1, 1, 1])
         self.memory_bytes, self.redis_keys = memory_bytes, ""
         # The logs keep their default sizes, because those decide how much memory they need.
-        self.keys, self.files = "", "reserve_bytes = 268435456\ntrash_ms = 0"
+        self.keys = ""
+        # By default, only the disk limits the namespace. This limit is several times its cache.
+        self.files = f"reserve_bytes = 268435456\ntrash_ms = 0\nnamespace_bytes_max = {memory_bytes // 5}"
         self.cgroups = {i: cgroup / f"quorate-flood-{os.getpid()}-{i}" for i in self.ids} if cgroup else {}
         self.wraps = {i: ["prlimit", f"--data={memory_bytes}", f"--nofile={descriptors}", "--core=0"] for i in self.ids}
 

@@ -39,7 +39,7 @@ class Site(SecureCluster):
 
     def limits(self) -> dict[str, int]:
         """The limit on each service's data."""
-        return {it["service"]: it["limit"] for it in self.status()["budgets"] if it["name"] in ("data", "data_memory", "namespace")}
+        return {it["service"]: it["limit"] for it in self.status()["budgets"] if it["name"] in ("data", "data_memory")}
 
     def has_plain_shares(self) -> bool:
         """Whether no service has borrowed or lent much."""
@@ -76,7 +76,7 @@ def borrows(site: Site) -> str:
     for number in range(2_000, 2_400):
         client.set(number, VALUE)
     assert client.info()["evicted_keys"] > 0
-    wait_until("the others being at their floors", lambda: all(site.limits()[it] < MEMORY_BYTES // 40 for it in ("zookeeper", "etcd", "files")), 60)
+    wait_until("the others being at their floors", lambda: all(site.limits()[it] < MEMORY_BYTES // 40 for it in ("zookeeper", "etcd")), 60)
     return f"the cache has {site.limits()['redis'] // MB} MB"
 
 

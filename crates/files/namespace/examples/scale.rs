@@ -1,18 +1,78 @@
-//! Measures memory and time per file while a namespace grows, and then memory per chunk:
+//! Measures space and time while a namespace grows on disk, with a cache of 64 MiB:
 //! `cargo run --release -p quorate-namespace --example scale [FILES]`.
 
 #![expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it reports real time")]
 
+use std::fs::{self, File};
+use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 use std::time::Instant;
 
-use quorate_contracts::{Random, StateMachine};
+use quorate_contracts::Random;
 use quorate_namespace::{
     Ask, Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent, Namespace, Query,
 };
+use quorate_pages::{Options, PendingSync, Pool, SegmentId, Volume};
 
 const FILE_BYTES: u32 = 1 << 10;
 const CHUNK_BYTES: u32 = 64 << 20;
+
+/// A temporary directory.
+struct Directory(PathBuf);
+
+impl Directory {
+    fn path(&self, segment: SegmentId) -> PathBuf {
+        self.0.join(segment.to_string())
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+impl Volume for Directory {
+    fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
+        fs::create_dir(&self.0).map(|()| Vec::new())
+    }
+
+    fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        File::open(self.path(segment))?.read_exact_at(buffer, offset)
+    }
+
+    fn append(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        File::options()
+            .create(true)
+            .append(true)
+            .open(self.path(segment))?
+            .write_all_at(bytes, offset)
+    }
+
+    fn sync(&self, segments: Vec<SegmentId>) -> PendingSync {
+        let mut result =
+            Some(segments.iter().try_for_each(|id| File::open(self.path(*id))?.sync_all()));
+        Box::new(move || result.take())
+    }
+
+    fn remove(&self, segment: SegmentId) {
+        _ = fs::remove_file(self.path(segment));
+    }
+
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
+}
+
+/// Takes a checkpoint, and returns the size of its manifest.
+fn checkpoint(namespace: &mut Namespace) -> io::Result<u64> {
+    let mut checkpoint = namespace.begin_checkpoint(Default::default())?;
+    let manifest = checkpoint.poll()?.expect("the directory syncs at once");
+    checkpoint.publish();
+    Ok(manifest.len() as u64)
+}
 
 fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("this needs Linux");
@@ -49,36 +109,37 @@ fn microseconds_each(numbers: Range<u64>, work: impl FnMut(u64)) -> f64 {
     start.elapsed().as_secs_f64() * 1e6 / count as f64
 }
 
-fn main() {
-    let files = std::env::args().nth(1).map_or(1_000_000, |word| word.parse().expect("a number"));
-    let (idle, mut namespace, mut random) =
-        (resident_bytes(), Namespace::default(), Random::new(1));
-    println!("    files  bytes a file  create (us)  random status (us)");
-    for size in (3..).map(|power| 10_u64.pow(power)).take_while(|size| *size < files).chain([files])
+fn main() -> io::Result<()> {
+    let files = std::env::args().nth(1).map_or(10_000_000, |word| word.parse().expect("a number"));
+    let directory = std::env::temp_dir().join(format!("quorate-scale-{}", std::process::id()));
+    let pool = Pool::open(Directory(directory), Options::default())?;
+    let mut namespace = Namespace::new(Some(pool.clone()));
+    let mut random = Random::new(1);
+    println!(
+        "| files | memory, MB | bytes per file on disk | create, µs | random status, µs | checkpoint after 1,000 random changes, MB |"
+    );
+    println!("|{}", " --: |".repeat(6));
+    for size in (5..).map(|power| 10_u64.pow(power)).take_while(|size| *size < files).chain([files])
     {
         let create = microseconds_each(namespace.usage().files..size, |file| {
             let extents = upload(&mut namespace, file, FILE_BYTES);
-            change(
-                &mut namespace,
-                file,
-                Change::Create { options: CreateOptions::default(), extents },
-            );
+            let options = CreateOptions::default();
+            change(&mut namespace, file, Change::Create { options, extents });
         });
+        checkpoint(&mut namespace)?;
         let status = microseconds_each(0..100_000, |_| {
             let (caller, path) = (Caller::superuser("alice"), path(random.below(size)));
             namespace.query(&Query { caller, path, ask: Ask::Status }).expect("the file exists");
         });
-        println!("{size:9} {:13} {create:12.1} {status:19.1}", (resident_bytes() - idle) / size);
+        let before = pool.statistics();
+        for _ in 0..1_000 {
+            change(&mut namespace, random.below(size), Change::SetPermission { permission: 0o600 });
+        }
+        let written =
+            checkpoint(&mut namespace)? + pool.statistics().written_bytes - before.written_bytes;
+        let [memory, written] = [resident_bytes(), written].map(|bytes| bytes as f64 / 1e6);
+        let each = before.disk_bytes / size;
+        println!("| {size} | {memory:.0} | {each} | {create:.1} | {status:.1} | {written:.1} |");
     }
-    let (before, chunks) = (resident_bytes(), files / 4);
-    for chunk in 0..chunks {
-        let extents = upload(&mut namespace, chunk, CHUNK_BYTES);
-        change(&mut namespace, chunk / 16, Change::Append { record: None, extents });
-    }
-    println!("{} bytes a chunk, including its extent", (resident_bytes() - before) / chunks);
-    let pause = microseconds_each(0..1, |_| namespace.begin_snapshot());
-    println!(
-        "a snapshot has {} MB and starts in {pause:.0} us",
-        namespace.snapshot_bytes_estimate() / 1_000_000
-    );
+    Ok(())
 }

@@ -58,10 +58,10 @@ pub struct Config {
     pub scrub_pause_ms: Option<u64>,
     /// The limit on client connections. The service's share of the node may lower it.
     pub connections_max: usize,
-    /// The memory for the namespace. For this and the next key, 0 means a part of the service's share
-    /// of the node.
+    /// The size of the namespace. With 0, only the voters' disks limit it.
     pub namespace_bytes_max: u64,
-    /// The memory for the data and listings that clients are sending or reading.
+    /// The memory for the data and listings that clients are sending or reading. 0 means a part of
+    /// the service's share of the node.
     pub buffer_bytes_max: u64,
     /// A token file, in the format that `quorate token` writes.
     pub tokens: Option<PathBuf>,

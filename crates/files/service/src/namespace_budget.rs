@@ -92,22 +92,22 @@ impl NamespaceBudget {
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {
         let pages = self.pool.statistics();
         metrics.gauge(
-            "quorate_files_page_disk_bytes",
+            "quorate_fs_page_disk_bytes",
             "size of the namespace's files",
             pages.disk_bytes,
         );
         metrics.gauge(
-            "quorate_files_page_cache_bytes",
+            "quorate_fs_page_cache_bytes",
             "memory of the namespace's clean pages",
             pages.cached_bytes,
         );
         metrics.counter(
-            "quorate_files_page_reads_total",
+            "quorate_fs_page_reads_total",
             "pages read from the namespace's files",
             pages.reads,
         );
         metrics.counter(
-            "quorate_files_page_written_bytes_total",
+            "quorate_fs_page_written_bytes_total",
             "bytes written to the namespace's files",
             pages.written_bytes,
         );
