@@ -10,7 +10,8 @@ use std::process::ExitCode;
 
 use quorate_scenarios::{
     Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, clocks,
-    divergence, files, isolation, jobs, kv, labs, lessons, management, raft, roster, views, zk,
+    divergence, files, isolation, jobs, kv, labs, lessons, management, namespace, pages, raft,
+    roster, views, zk,
 };
 
 fn main() -> ExitCode {
@@ -85,6 +86,8 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         files::NAME => files::run(seed, &options),
         files::WORKERS => files::run_with_workers(seed, &options),
         files::OBJECTS => files::run_with_objects(seed, &options),
+        pages::NAME => pages::run(seed, &options),
+        namespace::NAME => namespace::run(seed, &options),
         kv::NAME => kv::run(seed, &options),
         kv::locks::NAME => kv::locks::run(seed, &options),
         jobs::NAME => jobs::run(seed, &options),

@@ -17,6 +17,8 @@
 //! | [`divergence`], [`chain::divergence`] | replicas whose state changes silently are noticed and rebuilt |
 //! | [`isolation`] | one group panics, stalls and is parked, while its neighbours continue |
 //! | [`files`] | the file system: masters, chunkservers and their disks, under all faults |
+//! | [`pages`] | one store of pages against a model, with a crash after every disk operation |
+//! | [`namespace`] | masters with different caches, whose pages are damaged or find no room |
 //! | [`views`] | the configuration service on Raft: no node acts on an obsolete view |
 //! | [`clocks`] | cluster time, under wrong and jumping wall clocks |
 //! | [`jobs`] | MapReduce jobs under all faults, MIT 6.824 lab 1, and the paper's experiments |
@@ -44,6 +46,8 @@ pub mod labs;
 pub mod ledger;
 pub mod lessons;
 pub mod management;
+pub mod namespace;
+pub mod pages;
 pub mod raft;
 mod report;
 pub mod roster;

@@ -48,7 +48,7 @@ pub struct WorldOptions {
     /// Whether every group but the system group runs as if on a thread of its own, and reports its
     /// failures and stalls.
     pub threads: bool,
-    /// Whether replicas survive panics. Otherwise a panic fails the run.
+    /// Whether replicas survive panics, and report them. Otherwise a panic fails the run.
     pub contains_panics: bool,
     /// The maximum clock drift, in parts per million.
     pub drift_ppm_max: u64,
@@ -164,7 +164,7 @@ impl Cluster {
             groups.push(make(Start { config, recovered, seed }, &mut self.env));
         }
         let mut node = Node::new(groups, self.start_tracker(id));
-        if self.env.options.threads {
+        if self.env.options.threads || self.env.options.contains_panics {
             let (now, report) = (self.clock(id), || quorate_node::Event::ReportFailures);
             let groups = self.group_ids().into_iter().filter(|group| *group != GroupId::SYSTEM);
             groups.for_each(|group| node.step(now, group, report(), &mut self.env));

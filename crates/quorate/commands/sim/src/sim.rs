@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_scenarios::{
     CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, isolation,
-    jobs, kv, labs, lessons, management, raft, roster, views, zk,
+    jobs, kv, labs, lessons, management, namespace, pages, raft, roster, views, zk,
 };
 
 use campaign::{Campaign, Scenario, Seeds, Total};
@@ -63,6 +63,10 @@ pub enum Sim {
     S3(Storm),
     /// Test the repair of a lost rack in a large cluster, and measure its control traffic
     FilesScale(scale::Scale),
+    /// Test the store of pages against a model, with a crash after every disk operation
+    Pages(Storm),
+    /// Test masters with different caches, whose pages are damaged or find no room
+    Namespace(Storm),
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual
     /// repair
     Chain(Recorded),
@@ -198,6 +202,8 @@ impl Sim {
                 &quorate_scenarios::files::run_with_objects,
             ),
             Self::FilesScale(scale) => scale.run(),
+            Self::Pages(storm) => storm.run(pages::NAME, None, &pages::run),
+            Self::Namespace(storm) => storm.run(namespace::NAME, None, &namespace::run),
             Self::Views(storm) => storm.run(views::NAME, None, &views::run),
             Self::Clocks(storm) => storm.run(clocks::NAME, None, &clocks::run),
             Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),

@@ -137,7 +137,6 @@ impl Case {
 /// GFS-2, GFS-6, GFS-9, GFS-11: runs a sample of seeds. Use `quorate sim` to run thousands.
 #[test]
 fn files_stay_consistent_and_durable_under_random_faults() {
-    // Seed 33 makes a master place a chunk while it is restarting.
     for seed in [1, 2, 3, 4, 12, 33] {
         super::run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }

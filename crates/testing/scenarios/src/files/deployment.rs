@@ -124,12 +124,22 @@ pub(super) fn quick_config() -> Config {
 impl Deployment {
     /// The workers must come last among the hosts.
     pub(super) fn new(seed: u64, options: WorldOptions, hosts: Vec<Host>) -> Self {
+        Self::with_states(seed, options, hosts, |_, _| State::default())
+    }
+
+    /// `state` gets a node and a seed at each start of a master.
+    pub(super) fn with_states(
+        seed: u64,
+        options: WorldOptions,
+        hosts: Vec<Host>,
+        state: impl Fn(NodeId, u64) -> State + 'static,
+    ) -> Self {
         let configs: Vec<Config> = hosts.iter().map(|host| host.config.clone()).collect();
         let nodes = hosts.iter().filter(|host| !host.is_worker).count() as u64;
         let options = WorldOptions { nodes, ..options };
         let world = World::new(seed, options, move |node, seed| {
             let config = configs[node.0 as usize - 1].clone();
-            (State::default(), Master::new(node, config, RequestId(seed & !0xffff_ffff)))
+            (state(node, seed), Master::new(node, config, RequestId(seed & !0xffff_ffff)))
         });
         let hosts: BTreeMap<NodeId, Host> = (1..).map(NodeId).zip(hosts).collect();
         let nodes = hosts.iter().map(|(node, host)| (*node, describe(*node, host))).collect();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::{Config, Knowledge, Liveness};
-use quorate_sim::MessageFault;
+use quorate_sim::{CoveragePoint, MessageFault};
 
 use super::audit;
 use super::clients::Clients;
@@ -15,6 +15,7 @@ use super::deployment::{Deployment, quick_config};
 use super::faults::Faults;
 use super::host::Host;
 use super::objects::Objects;
+use crate::namespace::disks::{Disks, allow_checkpoints};
 use crate::raft::STORM;
 use crate::raft::plan::{Action, Planned, TICK};
 use crate::script::{Keep, Script, Scripted};
@@ -34,6 +35,8 @@ pub(super) struct Run {
     objects: Option<Objects>,
     faults: Faults,
     ticks: u32,
+    /// When checkpoints become allowed.
+    level_at: Time,
 }
 
 /// Generates a random configuration. Leases are short, so that a fault can make one expire at any
@@ -69,7 +72,14 @@ impl Run {
         // Use larger snapshot pieces than the ledger scenario does. Otherwise, sending a namespace
         // would take too long.
         options.limits.snapshot_piece_bytes *= 16;
-        let mut site = Deployment::new(script.seed, options, hosts.collect());
+        options.wall_clock = true;
+        options.contains_panics = script.profile.loss_of_file_ppm() > 0;
+        let hosts = hosts.collect();
+        let mut pages = random.derive("pages");
+        let disks = Disks::new(&mut pages, members);
+        let level_at = Time::ZERO + Duration::from_millis(pages.below(STORM.as_millis() as u64));
+        let state = move |node, seed| disks.start(node, seed);
+        let mut site = Deployment::with_states(script.seed, options, hosts, state);
         site.message_fault_ppm = (random.below(2) * random.below(30_000)) as u32;
         let mut gateways = site.ids();
         if workers > 0 {
@@ -82,7 +92,7 @@ impl Run {
         let clients = Clients::new(random.derive("clients"), gateways);
         let faults = Faults::draw(random.derive("faults"), &site);
         let objects = has_objects.then(|| Objects::new(random.derive("objects")));
-        Self { script, site, clients, objects, faults, ticks: 0 }
+        Self { script, site, clients, objects, faults, ticks: 0, level_at }
     }
 
     fn run_until(&mut self, end: Time) -> Result<(), Failure> {
@@ -100,6 +110,10 @@ impl Run {
 
     fn tick(&mut self) -> Result<(), Failure> {
         self.ticks += 1;
+        self.check_masters()?;
+        if self.level_at <= self.now() {
+            allow_checkpoints(&self.site.world);
+        }
         if self.ticks.is_multiple_of(8) {
             audit::check_durability(&self.site, &self.faults)?;
         }
@@ -108,6 +122,19 @@ impl Run {
         let Clients { gateways, start_ppm, .. } = &self.clients;
         self.objects.iter_mut().try_for_each(|it| it.tick(&mut self.site, gateways, *start_ppm))?;
         self.clients.tick(&mut self.site)
+    }
+
+    /// After the loss of a snapshot file, a master may find an older one whose pages are gone. It then
+    /// needs the leader's state. Nothing else may fail it.
+    fn check_masters(&self) -> Result<(), Failure> {
+        let world = &self.site.world;
+        let is_excused = |cause: &str| {
+            cause.ends_with("is missing or too short")
+                && world.situations().count(CoveragePoint::SnapshotLost) > 0
+        };
+        let failed =
+            world.up().map(|it| it.failures()).find(|it| it.count > 0 && !is_excused(&it.cause));
+        failed.map_or(Ok(()), |it| Err(Failure::safety("no master fails", it.cause.clone())))
     }
 
     fn harm(&mut self, action: &Action) -> Result<(), Failure> {
