@@ -294,7 +294,7 @@ fn take_frames(
             return Ok(());
         }
         buffer.advance(8);
-        let mut body = buffer.split_to(length).freeze();
+        let mut body = take_body(buffer, length);
         if crc32c::crc32c(&body) != checksum {
             return Err(Refused::Malformed("it fails its checksum"));
         }
@@ -308,6 +308,17 @@ fn take_frames(
         events.push(MemberEvent::Message { inbound: inbound.clone(), group, body });
     }
     Ok(())
+}
+
+/// A small frame is copied. Otherwise each entry that a quiet group keeps in memory would hold on to a
+/// whole buffer of a busy group's traffic.
+fn take_body(buffer: &mut BytesMut, length: usize) -> Bytes {
+    if length >= READ_BYTES / 4 {
+        return buffer.split_to(length).freeze();
+    }
+    let body = Bytes::copy_from_slice(&buffer[..length]);
+    buffer.advance(length);
+    body
 }
 
 #[cfg(test)]
@@ -335,6 +346,17 @@ mod tests {
     }
 
     /// RAFT-23: an idle connection times out unless it receives keepalives.
+    #[test]
+    fn a_small_frame_does_not_keep_the_read_buffer_alive() {
+        for (length, is_shared) in [(100, false), (READ_BYTES / 2, true)] {
+            let mut buffer = BytesMut::zeroed(READ_BYTES);
+            let memory = buffer.as_ptr_range();
+            let body = take_body(&mut buffer, length);
+            assert_eq!((body.len(), buffer.len()), (length, READ_BYTES - length));
+            assert_eq!(memory.contains(&body.as_ptr()), is_shared);
+        }
+    }
+
     #[test]
     fn a_silent_connection_times_out() {
         assert!(!passes(None, 60_000));
