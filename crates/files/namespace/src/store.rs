@@ -9,10 +9,13 @@ use quorate_pages::{Pool, Row, Totals};
 use smallvec::SmallVec;
 
 use crate::codec::{Ordered, encode_number};
+use crate::hot_rows::HotRows;
 
 pub(crate) const TABLES: usize = 20;
 /// Later tables count towards the digest only if they have rows, so older checksums stay valid.
 const FIRST_TABLES: usize = 16;
+/// The table of directory entries, which alone has hot rows.
+const HOT_TABLE: usize = 0;
 
 /// The key of a row with a value of type `V`, or a prefix of such keys.
 pub(crate) struct Key<V> {
@@ -97,13 +100,18 @@ fn stored<V: WireFormat<Ordered>>(bytes: &[u8]) -> V {
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     pub(crate) pages: quorate_pages::Store,
+    hot: HotRows,
     /// A reusable buffer for encoding values.
     buffer: Vec<u8>,
 }
 
 impl Store {
     pub(crate) fn new(pool: Option<Arc<Pool>>) -> Self {
-        Self { pages: quorate_pages::Store::new(TABLES, pool), buffer: Vec::new() }
+        Self {
+            pages: quorate_pages::Store::new(TABLES, pool),
+            hot: HotRows::default(),
+            buffer: Vec::new(),
+        }
     }
 
     fn totals(&self) -> impl Iterator<Item = Totals> {
@@ -111,17 +119,35 @@ impl Store {
     }
 
     pub(crate) fn get<V: WireFormat<Ordered>>(&self, key: &Key<V>) -> Option<V> {
-        self.pages.get(key.table, &key.bytes, stored)
+        match (key.table == HOT_TABLE).then(|| self.hot.get(&key.bytes)).flatten() {
+            Some(value) => Some(stored(value)),
+            None => self.pages.get(key.table, &key.bytes, stored),
+        }
     }
 
     pub(crate) fn put<V: WireFormat<Ordered>>(&mut self, key: &Key<V>, value: &V) {
         self.buffer.clear();
         value.append_to(&mut self.buffer);
         self.pages.put(key.table, &key.bytes, &self.buffer);
+        self.forget_copy(key);
+    }
+
+    /// Like [`Self::put`], for a directory entry that will be read again soon.
+    pub(crate) fn put_hot<V: WireFormat<Ordered>>(&mut self, key: &Key<V>, value: &V) {
+        assert_eq!(key.table, HOT_TABLE);
+        self.put(key, value);
+        self.hot.insert(&key.bytes, &self.buffer);
+    }
+
+    fn forget_copy<V>(&mut self, key: &Key<V>) {
+        if key.table == HOT_TABLE {
+            self.hot.remove(&key.bytes);
+        }
     }
 
     pub(crate) fn remove<V>(&mut self, key: &Key<V>) {
         self.pages.remove(key.table, &key.bytes);
+        self.forget_copy(key);
     }
 
     pub(crate) fn take<V: WireFormat<Ordered>>(&mut self, key: &Key<V>) -> Option<V> {

@@ -62,8 +62,9 @@ impl Namespace {
     /// Writes or removes an entry. If it exists, the caller must `preserve` it first.
     pub(crate) fn set_entry(&mut self, directory: u64, name: &str, inode: Option<Inode>) {
         let key = schema::entries(directory).name(name);
-        match inode {
-            Some(inode) => self.store.put(&key, &Inode { born: self.counters.epoch, ..inode }),
+        match inode.map(|inode| Inode { born: self.counters.epoch, ..inode }) {
+            Some(inode) if inode.is_directory() => self.store.put_hot(&key, &inode),
+            Some(inode) => self.store.put(&key, &inode),
             None => self.store.remove(&key),
         }
     }
