@@ -164,3 +164,46 @@ impl Volume for PageFiles {
         space.map_or(0, |it| it.f_bavail * it.f_frsize).saturating_sub(self.reserve_bytes)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::{Progress, StateMachine};
+    use quorate_files::State;
+    use quorate_pages::{Options, Pool};
+    use quorate_storage::SnapshotContent;
+
+    use super::*;
+
+    /// The first build with checkpoints wrote these files, and they must never change.
+    const MANIFEST: &[u8] = include_bytes!("../fixtures/checkpoint/snapshot");
+    const PAGES: &[u8] = include_bytes!("../fixtures/checkpoint/00000001.pages");
+
+    fn load(data_dir: &Path, mut content: impl io::Read) -> State {
+        let pool = Pool::open(PageFiles::new(data_dir, 0), Options::default()).unwrap();
+        let mut state = State::with_pool(pool);
+        while state.restore_slice(&mut content, 1).unwrap() == Progress::More {}
+        state
+    }
+
+    fn paths(state: &State) -> Vec<String> {
+        state.namespace().everything().map(|(path, _)| path).collect()
+    }
+
+    #[test]
+    fn a_stored_checkpoint_opens_and_its_export_becomes_one_again() {
+        let root = std::env::temp_dir().join(format!("quorate-pages-{}", std::process::id()));
+        let [old, new] = ["old", "new"].map(|name| root.join(name));
+        PageFiles::new(&old, 0).append(1, 0, PAGES).unwrap();
+        let stored = load(&old, SnapshotContent::open(MANIFEST).unwrap().2);
+        let names = (0..46).map(|number| format!("/d/{number:0200}"));
+        let expected = Vec::from_iter(["", "/d"].map(String::from).into_iter().chain(names));
+        assert_eq!(paths(&stored), expected);
+
+        let mut converted = load(&new, stored.export().unwrap());
+        let mut checkpoint = converted.on_disk().unwrap().begin_checkpoint().unwrap();
+        let manifest = std::iter::repeat_with(|| checkpoint.poll().unwrap()).flatten().next();
+        let reopened = load(&new, &manifest.unwrap()[..]);
+        assert_eq!((paths(&reopened), reopened.digest()), (expected, stored.digest()));
+        fs::remove_dir_all(root).unwrap();
+    }
+}

@@ -160,3 +160,40 @@ fn merge(pager: &mut Pager, parent: &mut Page, index: usize) {
         parent.insert_child(index + 1, &bound, pager.add(Arc::new(upper)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use quorate_contracts::Random;
+
+    use crate::{Store, Totals};
+
+    #[test]
+    fn a_tall_tree_behaves_like_a_sorted_map_and_shrinks_to_one_leaf() {
+        let mut store = Store::new(1, None);
+        let empty_bytes = store.dirty_bytes();
+        let mut model = BTreeMap::new();
+        let mut random = Random::new(1);
+        let mut height_max = 0;
+        for step in 0..20_000 {
+            let key = format!("{:0700}", random.below(2_000)).into_bytes();
+            if random.below(100) < [90, 2][step / 5_000 % 2] {
+                let value = vec![step as u8; 5_000 >> random.below(14)];
+                store.put(0, &key, &value);
+                model.insert(key.clone(), value);
+            } else {
+                store.remove(0, &key);
+                model.remove(&key);
+            }
+            assert_eq!(store.get(0, &key, <[u8]>::to_vec).as_ref(), model.get(&key));
+            let keys = store.rows(0, &key).map(|row| row.key().to_vec()).take(9);
+            assert!(keys.eq(model.range(key..).map(|(key, _)| key.clone()).take(9)), "step {step}");
+            height_max = height_max.max(store.trees[0].height);
+        }
+        assert!(height_max >= 4, "{height_max}");
+        model.keys().for_each(|key| store.remove(0, key));
+        assert_eq!(store.totals(0), Totals::default());
+        assert_eq!((store.trees[0].height, store.dirty_bytes()), (0, empty_bytes));
+    }
+}
