@@ -35,6 +35,12 @@ pub trait Service: Sized {
         false
     }
 
+    /// Whether this leader must refuse writes for lack of disk space, and `voter` could accept them.
+    /// Only the leader of a state on disk is asked, about once a second.
+    fn should_hand_over_to(&self, _voter: NodeId, _machine: &Self::Machine) -> bool {
+        false
+    }
+
     /// Creates the service that replaces this one after a panic. It is as after a restart of the
     /// node, but has this one's settings and whatever else its host tells it only once. It must take
     /// nothing that a step could have left half changed, and must derive new request ids from `seed`.

@@ -149,6 +149,7 @@ impl<S: Service> Replica<S> {
         if is_due && is_current && self.snapshot_progress.is_idle() {
             self.snapshot_progress.want();
         }
+        self.hand_over_if(now, |it, voter| it.service.should_hand_over_to(voter, &it.machine));
     }
 
     /// Whether the snapshot file can be sent as it is. A checkpoint of the same index may be about to

@@ -135,6 +135,11 @@ impl<S: Service> Replica<S> {
 
     /// Transfers the leadership to a follower that is well, if this replica leads.
     pub(crate) fn hand_over(&mut self, now: Time) {
+        self.hand_over_if(now, |_, _| true);
+    }
+
+    /// Like [`Self::hand_over`], but only to a follower that is suitable.
+    pub(crate) fn hand_over_if(&mut self, now: Time, is_suitable: fn(&Self, NodeId) -> bool) {
         if !self.raft.is_leader() || now < self.parking.hand_over_at {
             return;
         }
@@ -143,6 +148,7 @@ impl<S: Service> Replica<S> {
             let is_up = it.feed == "asleep" || now < it.heard + timing.election_min;
             is_up && voters.contains(&it.node) && !self.parking.has_failed(it.node)
         });
+        let followers = followers.filter(|it| is_suitable(self, it.node));
         if let Some(best) = followers.max_by_key(|it| it.matched) {
             self.parking.hand_over_at = now + timing.election_max + REPEAT_EVERY;
             self.raft_step(now, Input::Requested(Request::Transfer(Some(best.node))));

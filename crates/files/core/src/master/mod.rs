@@ -277,6 +277,10 @@ impl Service for Master {
         }
     }
 
+    fn should_hand_over_to(&self, voter: NodeId, state: &State) -> bool {
+        room::own_room(state.namespace()) == Some(0) && self.room.could_grow_under(voter)
+    }
+
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let timers = [
             (self.proposals.deadline(), "proposals"),

@@ -13,7 +13,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Room {
-    /// The last report of each other voter.
+    /// The last report of each other voter, or `u64::MAX` before the first.
     of_others: BTreeMap<NodeId, u64>,
     /// The leader, if it is another node.
     leader: Option<NodeId>,
@@ -21,7 +21,7 @@ pub(super) struct Room {
 }
 
 /// An eighth of the namespace's size stays free for cleaning.
-fn own_room(names: &Namespace) -> Option<u64> {
+pub(super) fn own_room(names: &Namespace) -> Option<u64> {
     names.pages().pool().filter(|pool| pool.allows_checkpoints())?;
     let spare = names.pages().free_bytes()?.saturating_sub(names.memory_bytes() / 8);
     Some(spare / DISK_BYTES_PER_BYTE)
@@ -37,6 +37,13 @@ impl Room {
         self.of_others.values_mut().for_each(|room| *room = u64::MAX);
         self.leader = leader;
         self.report_at = Time::ZERO;
+    }
+
+    /// Whether a majority without this node has reported room, and includes `voter`.
+    pub(super) fn could_grow_under(&self, voter: NodeId) -> bool {
+        let has_room = |room: &&u64| (1..u64::MAX).contains(*room);
+        2 * self.of_others.values().filter(has_room).count() > self.of_others.len() + 1
+            && self.of_others.get(&voter).filter(has_room).is_some()
     }
 
     pub(super) fn record(&mut self, node: NodeId, room: u64) {
@@ -68,6 +75,21 @@ impl Room {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_leader_hands_over_only_to_a_majority_with_room() {
+        for (others, expected) in [
+            (&[9][..], false),
+            (&[9, 9], true),
+            (&[9, 0], false),
+            (&[9, u64::MAX], false),
+            (&[9, 9, 9, 0], true),
+            (&[0, 9, 9, 9], false),
+        ] {
+            let of_others = (1..).map(NodeId).zip(others.iter().copied()).collect();
+            assert_eq!(Room { of_others, ..Room::default() }.could_grow_under(NodeId(1)), expected);
+        }
+    }
 
     #[test]
     fn growth_needs_room_on_the_leader_and_on_a_majority() {

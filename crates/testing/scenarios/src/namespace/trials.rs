@@ -40,6 +40,7 @@ impl Run {
         self.fail_sync()?;
         self.transfer_with_loss()?;
         self.block_leader()?;
+        self.fill_leader()?;
         self.fill_followers()?;
         self.fill_logs()?;
         self.world.ids().into_iter().for_each(|node| self.reboot(node));
@@ -159,19 +160,37 @@ impl Run {
         self.advance(2 * SECOND)
     }
 
-    /// The leader cannot write any page.
+    /// The leader cannot write any page. At first, the others have no more room for growth than it has.
     fn block_leader(&mut self) -> Result<(), Failure> {
+        for node in self.world.ids() {
+            self.disks.of(node).lock().fill(0, 1 << 30);
+        }
+        self.advance(2 * SECOND)?;
+        self.elect(self.other_than(SMALLEST))?;
         self.elect(SMALLEST)?;
         self.disks.of(SMALLEST).lock().faults.capacity = Some(0);
         self.wait_for("a blocked leader hands over", Load::Delete, |run| {
             run.world.leader().is_some_and(|leader| leader != SMALLEST)
         })?;
+        self.mend_volumes();
+        self.disks.of(SMALLEST).lock().faults.capacity = Some(0);
         let applied = |run: &Self| run.world.replica(SMALLEST).map(|it| it.applied());
         let before = applied(self);
         self.wait_for(PROGRESS, Load::Create, |run| run.clients.counts.created >= 40)?;
         require(applied(self) == before, "memory is bounded", "a blocked replica applies entries")?;
         self.mend_volumes();
         self.converge("a blocked replica continues")
+    }
+
+    fn fill_leader(&mut self) -> Result<(), Failure> {
+        self.elect(SMALLEST)?;
+        self.disks.of(SMALLEST).lock().fill(0, 1 << 30);
+        self.wait_for("one full disk does not stop growth", Load::Create, |run| {
+            run.world.leader().is_some_and(|leader| leader != SMALLEST)
+                && run.clients.counts.created >= 10
+        })?;
+        self.mend_volumes();
+        self.converge(PROGRESS)
     }
 
     /// The leader has room, so only the followers' reports can stop the growth.
