@@ -14,6 +14,7 @@ import argparse
 import base64
 import contextlib
 import json
+import os
 import re
 import shutil
 import sys
@@ -294,6 +295,7 @@ def main() -> int:
     load_generator()
     # The usual temporary directory is in memory here, and would count against the caps.
     is_temporary, options.dir = not options.dir, Path(options.dir or tempfile.mkdtemp(prefix="many-objects-", dir=TARGET)).resolve()
+    os.environ["TMPDIR"] = str(options.dir)
     with Voters(options.quorate, options.dir / "cluster", 0, NODE_BYTES, options.cgroup, 120 + options.objects / 5_000) as cluster:
         drill = Drill(cluster, options)
         drill.begin()
