@@ -14,7 +14,7 @@ use quorate_contracts::Random;
 use quorate_namespace::{
     Ask, Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent, Namespace, Query,
 };
-use quorate_pages::{Options, PendingSync, Pool, SegmentId, Volume};
+use quorate_pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
 
 const FILE_BYTES: u32 = 1 << 10;
 const CHUNK_BYTES: u32 = 64 << 20;
@@ -34,7 +34,7 @@ impl Drop for Directory {
     }
 }
 
-impl Volume for Directory {
+impl PageVolume for Directory {
     fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
         fs::create_dir(&self.0).map(|()| Vec::new())
     }

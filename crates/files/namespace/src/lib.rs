@@ -21,7 +21,7 @@
 //! | backups and restores | `backups/` |
 //! | paths and permissions | `resolve.rs`, `access.rs`, `acl.rs` |
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `chunks.rs` |
-//! | sorted tables of packed rows | `schema.rs`, `store.rs`, `hot_rows.rs`, `codec.rs`, and the crate `pages` |
+//! | sorted tables of packed rows | `schema.rs`, `store.rs`, `hot_rows.rs`, `codec.rs` |
 //! | snapshots and checkpoints | `snapshot.rs` |
 
 mod access;

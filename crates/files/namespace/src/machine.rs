@@ -91,12 +91,9 @@ impl StateMachine for Namespace {
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         let stream = self.saving.as_mut().expect("a snapshot has begun");
-        let read = stream.take(bytes.max(1) as u64).read_to_end(out);
-        if read.unwrap_or_else(|error| panic!("{error}")) == bytes.max(1) {
-            return Progress::More;
-        }
-        self.saving = None;
-        Progress::Done
+        let progress = stream.write_slice(bytes, out).unwrap_or_else(|error| panic!("{error}"));
+        self.saving.take_if(|_| progress == Progress::Done);
+        progress
     }
 
     fn cancel_snapshot(&mut self) {

@@ -60,6 +60,20 @@ impl SnapshotStream {
         Self { pages: pages.for_streaming(), table: 0, cursor: None, frame }
     }
 
+    /// Appends whole frames, of about `bytes` in all. Do not mix this with reads.
+    pub(crate) fn write_slice(
+        &mut self,
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<Progress, ReadError> {
+        out.append(self.frame.get_mut());
+        let end = out.len().saturating_add(bytes.max(1));
+        while self.table <= TABLES && out.len() < end {
+            self.write_next(out)?;
+        }
+        Ok(if self.table <= TABLES { Progress::More } else { Progress::Done })
+    }
+
     fn write_next(&mut self, out: &mut Vec<u8>) -> Result<(), ReadError> {
         if self.table == TABLES {
             self.table += 1;

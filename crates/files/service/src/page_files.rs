@@ -11,7 +11,7 @@ use std::sync::mpsc::{Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_pages::{PendingSync, SegmentId, Volume};
+use quorate_pages::{PageVolume, PendingSync, SegmentId};
 use quorate_runtime::supervision::spawn_essential_thread;
 use quorate_runtime::sync::lock;
 use quorate_storage::is_shortage;
@@ -104,7 +104,7 @@ fn despite_shortages<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T
     }
 }
 
-impl Volume for PageFiles {
+impl PageVolume for PageFiles {
     fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
         let entries = match fs::read_dir(self.directory()) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

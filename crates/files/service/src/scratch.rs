@@ -11,7 +11,7 @@ use std::sync::Mutex;
 
 use quorate_contracts::{Progress, StateMachine};
 use quorate_files::State;
-use quorate_pages::{Options, PendingSync, Pool, SegmentId, Volume};
+use quorate_pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::sync::lock;
 use quorate_storage::SnapshotContent;
@@ -116,7 +116,7 @@ impl Scratch {
     }
 }
 
-impl Volume for Scratch {
+impl PageVolume for Scratch {
     /// A pool asks only when it is opened.
     fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
         Ok(Vec::new())

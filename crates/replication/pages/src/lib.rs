@@ -39,4 +39,4 @@ pub use cursor::{Cursor, Row};
 pub use pool::{Options, Pool, ReadError, Statistics};
 pub use store::Store;
 pub use totals::{Totals, hash};
-pub use volume::{PendingSync, SegmentId, Volume};
+pub use volume::{PageVolume, PendingSync, SegmentId};

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use crate::cache::Cache;
 use crate::page::{Address, Page};
-use crate::{SegmentId, Volume};
+use crate::{PageVolume, SegmentId};
 
 /// Dirty pages are written all at once, so this bounds that pause.
 const DIRTY_BYTES_MAX: usize = 32 << 20;
@@ -66,7 +66,7 @@ pub(crate) type Pin = Arc<()>;
 
 /// A directory of segments, and its cache.
 pub struct Pool {
-    pub(crate) volume: Box<dyn Volume>,
+    pub(crate) volume: Box<dyn PageVolume>,
     pub(crate) options: Options,
     cache_bytes: AtomicUsize,
     free_bytes: AtomicU64,
@@ -106,7 +106,7 @@ pub(crate) enum Durability {
 
 impl Pool {
     /// Opens a directory. All its segments stay until it is known which checkpoint is the newest.
-    pub fn open(volume: impl Volume + 'static, options: Options) -> io::Result<Arc<Self>> {
+    pub fn open(volume: impl PageVolume + 'static, options: Options) -> io::Result<Arc<Self>> {
         let found = |(id, bytes)| (id, File { bytes, is_protected: true, ..File::default() });
         let files: BTreeMap<_, _> = volume.list()?.into_iter().map(found).collect();
         let last_id = files.keys().next_back().copied().unwrap_or(0);

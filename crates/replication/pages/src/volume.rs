@@ -9,7 +9,7 @@ pub type SegmentId = u32;
 pub type PendingSync = Box<dyn FnMut() -> Option<io::Result<()>> + Send>;
 
 /// A directory of append-only files. Reads and appends block, because a command cannot pause.
-pub trait Volume: Send + Sync {
+pub trait PageVolume: Send + Sync {
     /// All segments, with their sizes.
     fn list(&self) -> io::Result<Vec<(SegmentId, u64)>>;
 

@@ -37,7 +37,7 @@ fn etcd_replicas_agree_on_odd_commands() {
 
 #[test]
 fn namespace_replicas_agree_on_odd_commands() {
-    run("namespace", 40);
+    run("namespace", 100);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_contracts::Random;
-use quorate_pages::{PendingSync, SegmentId, Volume};
+use quorate_pages::{PageVolume, PendingSync, SegmentId};
 
 /// Older removals are durable even without a sync.
 const UNDOABLE_REMOVALS: usize = 4;
@@ -179,7 +179,7 @@ impl SimVolume {
     }
 }
 
-impl Volume for SimVolume {
+impl PageVolume for SimVolume {
     fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
         Ok(self.lock().files.iter().map(|(id, file)| (*id, file.bytes.len() as u64)).collect())
     }
