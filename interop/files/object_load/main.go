@@ -261,10 +261,11 @@ func (c *client) list(position int) int {
 	return count
 }
 
-func (c *client) delete(position int) int {
-	body, count := []byte("<Delete><Quiet>true</Quiet>"), min(pageKeys, *objects-position)
+// delete removes objects in the order of their age, as a retention period does.
+func (c *client) delete(first int) int {
+	body, count := []byte("<Delete><Quiet>true</Quiet>"), min(pageKeys, *objects-first)
 	for i := 0; i < count; i++ {
-		body = fmt.Appendf(body, "<Object><Key>%s</Key></Object>", keyAt(position+i))
+		body = fmt.Appendf(body, "<Object><Key>%s</Key></Object>", keyOf(first+i))
 	}
 	c.call("POST", bucket, "delete=", append(body, "</Delete>"...))
 	return count

@@ -9,7 +9,7 @@ use super::disks::{SMALLEST, pool_of};
 use super::{DIRECTORIES, Load, Run};
 use crate::Failure;
 use crate::pages::require;
-use crate::pages::volume::Damage;
+use crate::pages::volume::{Damage, Faults};
 
 const ALWAYS: u32 = 1_000_000;
 const CONVERTS: &str = "the conversion survives kills";
@@ -168,12 +168,12 @@ impl Run {
         self.advance(2 * SECOND)?;
         self.elect(self.other_than(SMALLEST))?;
         self.elect(SMALLEST)?;
-        self.disks.of(SMALLEST).lock().faults.capacity = Some(0);
+        self.disks.of(SMALLEST).lock().faults = Faults { capacity: Some(0), ..Faults::default() };
         self.wait_for("a blocked leader hands over", Load::Delete, |run| {
             run.world.leader().is_some_and(|leader| leader != SMALLEST)
         })?;
         self.mend_volumes();
-        self.disks.of(SMALLEST).lock().faults.capacity = Some(0);
+        self.disks.of(SMALLEST).lock().faults = Faults { capacity: Some(0), ..Faults::default() };
         let applied = |run: &Self| run.world.replica(SMALLEST).map(|it| it.applied());
         let before = applied(self);
         self.wait_for(PROGRESS, Load::Create, |run| run.clients.counts.created >= 40)?;
