@@ -218,7 +218,7 @@ impl Run {
         Ok(())
     }
 
-    fn mend_volumes(&self) {
+    fn clear_volume_faults(&self) {
         for node in self.world.ids() {
             self.disks.of(node).lock().faults = Faults::default();
         }
@@ -239,7 +239,7 @@ impl Scripted for Run {
         }
         self.storm_until(Time::ZERO + STORM)?;
         self.world.stop_faults();
-        self.mend_volumes();
+        self.clear_volume_faults();
         self.advance(Duration::from_secs(5))?;
         self.world.ids().into_iter().for_each(|node| self.world.restart(node));
         self.converge("the group recovers")?;

@@ -136,7 +136,7 @@ impl Run {
         self.wait_for("a disk's fault is noticed", load, |run| {
             run.failure_of(node).is_some_and(|it| it.contains(cause))
         })?;
-        self.mend_volumes();
+        self.clear_volume_faults();
         self.converge("a damaged replica is repaired")?;
         self.victim = None;
         self.reboot(node);
@@ -172,13 +172,13 @@ impl Run {
         self.wait_for("a blocked leader hands over", Load::Delete, |run| {
             run.world.leader().is_some_and(|leader| leader != SMALLEST)
         })?;
-        self.mend_volumes();
+        self.clear_volume_faults();
         self.disks.of(SMALLEST).lock().faults = Faults { capacity: Some(0), ..Faults::default() };
         let applied = |run: &Self| run.world.replica(SMALLEST).map(|it| it.applied());
         let before = applied(self);
         self.wait_for(PROGRESS, Load::Create, |run| run.clients.counts.created >= 40)?;
         require(applied(self) == before, "memory is bounded", "a blocked replica applies entries")?;
-        self.mend_volumes();
+        self.clear_volume_faults();
         self.converge("a blocked replica continues")
     }
 
@@ -189,7 +189,7 @@ impl Run {
             run.world.leader().is_some_and(|leader| leader != SMALLEST)
                 && run.clients.counts.created >= 10
         })?;
-        self.mend_volumes();
+        self.clear_volume_faults();
         self.converge(PROGRESS)
     }
 
@@ -209,7 +209,7 @@ impl Run {
         })?;
         self.wait_for("space comes back", Load::Create, |run| run.clients.counts.created >= 10)?;
         self.converge("space comes back")?;
-        self.mend_volumes();
+        self.clear_volume_faults();
         Ok(())
     }
 
