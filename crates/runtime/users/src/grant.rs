@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::check_name;
+
 /// The grant that includes all others, and the management of users.
 pub const ADMIN: &str = "admin";
 /// The grant to download all data.
@@ -19,7 +21,7 @@ const SCOPE_BYTES_MAX: usize = 256;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Grant {
-    /// A service, or an administrative right.
+    /// A service, one of its instances as `SERVICE@INSTANCE`, or an administrative right.
     pub name: String,
     /// The part of the service's data, if not all of it.
     pub scope: Option<String>,
@@ -31,7 +33,7 @@ type ScopeCheck = fn(&str) -> Result<(), String>;
 /// A grant that a cluster can enforce.
 #[derive(Clone, Copy, Debug)]
 pub struct GrantKind {
-    /// The name of the grant.
+    /// The name of the grant. `SERVICE@INSTANCE` stands for those of all instances of a service.
     pub name: &'static str,
     /// Checks a scope. Without it, the grant has no scopes.
     pub check_scope: Option<ScopeCheck>,
@@ -55,9 +57,19 @@ impl Grant {
         Self { name: name.into(), scope: scope.map(Into::into) }
     }
 
+    /// The instance that the grant names, if it is for one of this service.
+    pub fn instance_of(&self, service: &str) -> Option<&str> {
+        self.name.strip_prefix(service)?.strip_prefix('@')
+    }
+
     /// Refuses a grant that none of `kinds` can enforce.
     pub fn check(&self, kinds: &[GrantKind]) -> Result<(), String> {
-        let Some(kind) = kinds.iter().find(|kind| kind.name == self.name) else {
+        let mut name = self.name.clone();
+        if let Some((service, instance)) = self.name.split_once('@') {
+            check_name(instance).map_err(|cause| format!("cannot grant {name:?}: {cause}"))?;
+            name = format!("{service}@INSTANCE");
+        }
+        let Some(kind) = kinds.iter().find(|kind| kind.name == name) else {
             let names: Vec<_> = kinds.iter().map(|kind| kind.name).collect();
             return Err(format!("there is no grant {:?}; use {}", self.name, names.join(", ")));
         };
