@@ -26,7 +26,7 @@ use crate::status::{GroupStatus, NodeStatus, ViewStatus};
 /// The Raft group that keeps the views.
 pub const GROUP: GroupId = GroupId(3);
 
-type Listener = Box<dyn Fn(ViewUpdate)>;
+type Listener = Box<dyn Fn(&ViewUpdate)>;
 
 /// The replicas' access to the group.
 #[derive(Clone)]
@@ -110,6 +110,11 @@ impl ViewService {
         self.latest.borrow().views.get(name).cloned()
     }
 
+    /// All views, as in [`Self::latest`].
+    pub(crate) fn all(&self) -> BTreeMap<String, View> {
+        self.latest.borrow().views.clone()
+    }
+
     /// Whether this node is a member that follows the group's leader.
     pub(crate) fn is_current(&self) -> bool {
         self.latest.borrow().is_current
@@ -123,12 +128,27 @@ impl ViewService {
         self.latest.borrow_mut().take(update.as_of, &update.views);
         let requests = self.lease.borrow_mut().receive(now(), update);
         requests.into_iter().for_each(|request| self.push(request));
-        self.replicas.borrow().iter().for_each(|listener| listener(update.clone()));
+        self.replicas.borrow().iter().for_each(|listener| listener(update));
     }
 
-    /// Passes every update to a replica.
-    pub(crate) fn listen(&self, listener: impl Fn(ViewUpdate) + 'static) {
+    /// Passes every update to a listener.
+    pub(crate) fn listen(&self, listener: impl Fn(&ViewUpdate) + 'static) {
         self.replicas.borrow_mut().push(Box::new(listener));
+    }
+
+    /// The part of an update that the replica of the view `name` must get.
+    pub(crate) fn part_for(&self, name: &str, update: &ViewUpdate) -> Option<ViewUpdate> {
+        self.lease.borrow().part_for(name, update)
+    }
+
+    /// Asks the leader to remove the view of a deleted chain.
+    pub(crate) fn remove(&self, name: &str) {
+        self.push(ViewServerRequest::Remove(name.into()));
+    }
+
+    /// Forgets the ended replica of a deleted chain.
+    pub(crate) fn forget(&self, name: &str) {
+        self.lease.borrow_mut().forget(name);
     }
 
     /// Takes a request from the replica of the view `name`.

@@ -79,6 +79,8 @@ impl<S: Service> LeasedReplica<S> {
                 let leased_view = LeasedView { view, silent, lease_until };
                 self.drive(now, Input::Requested(ChainRequest::Outlook(leased_view)), out);
             }
+            // The chain has been deleted. The replica's lease runs out.
+            None if self.replica.view().epoch > Epoch(0) => {}
             None if now >= self.found_at && now < self.holder.until() => {
                 self.found_at = now + FOUND_AGAIN;
                 let first = self.replica.founder();

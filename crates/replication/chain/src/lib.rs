@@ -85,7 +85,8 @@ pub use driver::{ChainEnvironment, Driver, DriverConfig, Durability, End, LogDir
 pub use message::{Body, Message};
 pub use outline::Outline;
 pub use placement::{
-    Assignment, ChainKey, LENGTH_DEFAULT, LENGTH_MAX, Planner, Published, StoredReplica,
+    Assignment, CHAINS_MAX, ChainKey, Cluster, Instance, InstancePlanner, Instances,
+    LENGTH_DEFAULT, LENGTH_MAX, NoRoom, Planner, Published, SHARDS_MAX, Shard, StoredReplica,
 };
 pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;

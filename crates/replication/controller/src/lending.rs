@@ -107,6 +107,21 @@ impl Pool {
         self.0.iter().map(grant).collect()
     }
 
+    /// Sets memory aside that no service can have. [`Self::grants`] lists it under `name`.
+    pub fn reserve(&mut self, name: &str, bytes: u64) {
+        self.0.insert(name.into(), Terms { floor: bytes, share: 0, most: 0 });
+    }
+
+    /// What no service has claimed or has been promised.
+    pub fn unclaimed(&self, claims: &Claims) -> u64 {
+        self.left(|service| Some(self.taken(claims, service)))
+    }
+
+    /// What a service has claimed or has been promised, and at least its floor.
+    pub fn taken(&self, claims: &Claims, service: &str) -> u64 {
+        self.held(claims, service).max(claims.0.get(service).map_or(0, |claim| claim.promised))
+    }
+
     /// Whether a wish is so far below the claim that memory should be given back.
     pub fn has_excess(&self, claims: &Claims, service: &str, wish: Wish) -> bool {
         let Some((terms, claim)) = self.0.get(service).zip(claims.0.get(service)) else {
@@ -137,7 +152,7 @@ impl Pool {
     /// What no other service can take from this one.
     fn held(&self, claims: &Claims, service: &str) -> u64 {
         let terms = self.0[service];
-        let Some(claim) = claims.0.get(service) else { return terms.share };
+        let Some(claim) = claims.0.get(service) else { return terms.share.max(terms.floor) };
         let least = if claim.keeps_share { terms.share } else { terms.floor };
         // The claim may come from larger hosts.
         let most = self.left(|other| (other != service).then(|| self.0[other].floor));
@@ -147,8 +162,7 @@ impl Pool {
     /// The most that a service can claim.
     fn most(&self, claims: &Claims, service: &str) -> u64 {
         let held = |other: &str| (other != service).then(|| self.held(claims, other));
-        let promised = |other: &str| claims.0.get(other).map_or(0, |claim| claim.promised);
-        let unpromised = self.left(|other| Some(held(other)?.max(promised(other))));
+        let unpromised = self.left(|other| (other != service).then(|| self.taken(claims, other)));
         let terms = self.0[service];
         self.left(held).min(unpromised.max(terms.share)).min(terms.most)
     }

@@ -38,6 +38,8 @@ impl Section {
     pub const CONTROLLER: Self = Self(6);
     /// The memory that each service has claimed.
     pub const MEMORY: Self = Self(7);
+    /// The named instances, with the placement of their chains.
+    pub const INSTANCES: Self = Self(8);
     /// The authority's private keys.
     pub const KEYS: Self = Self(128);
     /// The tokens with which nodes join.

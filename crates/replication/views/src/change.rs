@@ -53,6 +53,8 @@ pub(crate) enum Command {
     /// Records that these nodes have stopped serving the view. Each node has either acknowledged
     /// its removal or let its lease expire. `left` maps each node to the entry that removed it.
     Settle { name: String, left: BTreeMap<NodeId, LogIndex> },
+    /// Removes the view of a system that has been deleted.
+    Remove(String),
 }
 
 /// All views.
@@ -148,6 +150,12 @@ impl StateMachine for Views {
                 self.settle(at, &name, &left);
                 Ok(self.views.get(&name).map_or(Epoch(0), |view| view.epoch))
             }
+            Command::Remove(name) => {
+                if self.views.remove(&name).is_some() {
+                    self.advance(at);
+                }
+                Ok(Epoch(0))
+            }
         }
     }
 
@@ -194,7 +202,7 @@ impl WireFormat for Views {
 }
 
 wire_format!(struct Change { name, from, members });
-wire_format!(enum Command { 1 => Change(change), 2 => Settle { name, left } });
+wire_format!(enum Command { 1 => Change(change), 2 => Settle { name, left }, 3 => Remove(name) });
 
 #[cfg(test)]
 mod tests {

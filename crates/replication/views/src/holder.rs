@@ -103,12 +103,13 @@ impl Holder {
         self.update = update;
     }
 
-    /// A node that returned to an older view could serve in a role that it has given up.
+    /// A node that returned to an older view could serve in a role that it has given up. A view that
+    /// has been removed gives no role.
     fn check_epochs(&self, update: &ViewUpdate) {
         for (name, View { epoch: old, .. }) in &self.update.views {
             let new = update.views.get(name).map(|view| view.epoch);
             assert!(
-                new >= Some(*old),
+                new.is_none_or(|new| new >= *old),
                 "Ordered views: {name} has reached {old}, and update {} has {new:?}",
                 update.as_of
             );

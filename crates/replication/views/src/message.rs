@@ -14,6 +14,13 @@ use crate::view::View;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Nonce(pub u64);
 
+impl Nonce {
+    /// The part that all nonces of one holder share.
+    pub(crate) fn holder(self) -> u64 {
+        self.0 >> 32
+    }
+}
+
 /// A request for a lease and the current views.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
@@ -47,6 +54,8 @@ pub enum Message {
     Change(Change),
     /// An update from the leader.
     News(ViewUpdate),
+    /// Asks the leader to remove a view.
+    Remove(String),
 }
 
 impl WireFormat for ViewUpdate {
@@ -67,7 +76,7 @@ impl WireFormat for ViewUpdate {
 
 wire_format!(struct Nonce { 0 });
 wire_format!(struct Ask { nonce, seen });
-wire_format!(enum Message { 1 => Ask(ask), 2 => Change(change), 3 => News(update) });
+wire_format!(enum Message { 1 => Ask(ask), 2 => Change(change), 3 => News(update), 4 => Remove(name) });
 
 #[cfg(test)]
 mod tests {

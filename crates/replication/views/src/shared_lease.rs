@@ -3,7 +3,8 @@
 //! The leader knows only nodes. It takes an [`Ask`](crate::Ask) as the word of the whole node, and a
 //! node is silent only if none of its replicas asks. Each replica therefore has its own
 //! [`Holder`](crate::Holder), and all their requests pass through one [`SharedLease`], which runs
-//! where no replica can stall it. Every update goes to every replica.
+//! where no replica can stall it. A replica gets the grants of its own requests and the leader's
+//! announcements, each with only its own view. So its work does not grow with the other replicas.
 //!
 //! - The node acknowledges a change only after each replica has adopted it, has ended, or has let
 //!   its lease expire.
@@ -32,6 +33,8 @@ pub struct SharedLease {
     replicas: BTreeMap<String, Liveness>,
     views: BTreeMap<String, View>,
     as_of: LogIndex,
+    /// The holder that has last asked for each replica.
+    holders: BTreeMap<String, u64>,
     /// The members that are not silent, and since when.
     present_since: BTreeMap<NodeId, Time>,
 }
@@ -66,6 +69,7 @@ impl SharedLease {
             replicas: BTreeMap::new(),
             views: BTreeMap::new(),
             as_of: LogIndex::ZERO,
+            holders: BTreeMap::new(),
             present_since: BTreeMap::new(),
         }
     }
@@ -79,6 +83,7 @@ impl SharedLease {
         mut request: ViewServerRequest,
     ) -> ViewServerRequest {
         if let ViewServerRequest::Ask(ask) = &mut request {
+            self.holders.insert(name.into(), ask.nonce.holder());
             let until = now + self.terms.wait();
             let replica =
                 Liveness { seen: ask.seen, until, present_until: until, has_ended: false };
@@ -114,8 +119,25 @@ impl SharedLease {
         self.removals(now)
     }
 
-    /// Takes note of an update, which the caller passes on to all replicas. Returns requests for the
-    /// view server.
+    /// Forgets an ended replica of a view that has been removed.
+    pub fn forget(&mut self, name: &str) {
+        self.replicas.remove(name);
+        self.holders.remove(name);
+    }
+
+    /// Returns the part of an update that the replica of the view `name` must get, if any.
+    pub fn part_for(&self, name: &str, update: &ViewUpdate) -> Option<ViewUpdate> {
+        let holder = *self.holders.get(name)?;
+        if update.granted.is_some_and(|nonce| nonce.holder() != holder) {
+            return None;
+        }
+        let own = update.views.get(name).map(|view| (name.to_owned(), view.clone()));
+        let silent = update.silent.clone();
+        Some(ViewUpdate { views: own.into_iter().collect(), silent, ..*update })
+    }
+
+    /// Takes note of an update. The caller then passes each replica [its part](Self::part_for).
+    /// Returns requests for the view server.
     pub fn receive(&mut self, now: Time, update: &ViewUpdate) -> Vec<ViewServerRequest> {
         if update.as_of < self.as_of {
             return Vec::new();
@@ -216,6 +238,19 @@ mod tests {
         assert_eq!(ask(&mut ending, 5_100, "b", 7), 7);
         assert_eq!(ask(&mut stalling, 6_000, "b", 7), 3);
         assert_eq!(ask(&mut stalling, 6_010, "b", 7), 7);
+    }
+
+    #[test]
+    fn a_replica_gets_its_own_grants_and_all_announcements_with_only_its_view() {
+        let mut lease = node();
+        ask(&mut lease, 5_000, "b", 3);
+        let views = |name, granted| {
+            let part = lease.part_for(name, &ViewUpdate { granted, ..update(&[]) });
+            part.map(|it| it.views.len())
+        };
+        assert_eq!([views("a", None), views("b", None)], [Some(1), Some(0)]);
+        assert_eq!([views("a", Some(Nonce(2))), views("a", Some(Nonce(1 << 32)))], [Some(1), None]);
+        assert_eq!(views("not running", None), None);
     }
 
     #[test]

@@ -22,6 +22,9 @@ pub enum ViewServerRequest {
     Ask(Ask),
     /// Changes a view's members.
     Change(Change),
+    /// Removes the view of a system that has been deleted. Its name must never be used again. Send
+    /// this only if all members understand it.
+    Remove(String),
 }
 
 impl From<ViewServerRequest> for Message {
@@ -29,6 +32,7 @@ impl From<ViewServerRequest> for Message {
         match request {
             ViewServerRequest::Ask(ask) => Self::Ask(ask),
             ViewServerRequest::Change(change) => Self::Change(change),
+            ViewServerRequest::Remove(name) => Self::Remove(name),
         }
     }
 }
@@ -132,6 +136,7 @@ impl ViewServer {
                 out.push(ServiceOutput::ReadBarrier { id });
             }
             (Some(_), Message::Change(change)) => self.propose(&Command::Change(change), out),
+            (Some(_), Message::Remove(name)) => self.propose(&Command::Remove(name), out),
             (Some(_), Message::News(_)) => {}
         }
     }
@@ -140,7 +145,7 @@ impl ViewServer {
         match input {
             ViewServerInput::Local(request) => {
                 if let ViewServerRequest::Ask(ask) = request {
-                    self.last_asks.insert(ask.nonce.0 >> 32, ask);
+                    self.last_asks.insert(ask.nonce.holder(), ask);
                 }
                 self.ask(self.node, request.into(), out);
             }

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use quorate_contracts::{
-    GroupId, Incarnation, LogIndex, Record, Recovered, SnapshotOutput, Time, WriteMark,
+    GroupId, Incarnation, LogIndex, Record, Recovered, SnapshotOutput, Time, WriteMark, wire_format,
 };
 use quorate_storage::{Completion, Disk, OpenError, Storage, StorageEvent, StorageOptions};
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,8 @@ pub enum Durability {
     /// lost.
     Memory,
 }
+
+wire_format!(enum Durability { 1 => Always, 2 => Everysec, 3 => Memory });
 
 pub(super) struct LogStore<D> {
     storage: Storage<D>,

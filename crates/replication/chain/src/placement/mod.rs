@@ -17,7 +17,9 @@
 //! | `planner` | creates the row and keeps it: finds dead replicas |
 //! | `selection` | chooses the nodes |
 //! | `leaving` | rules 2 and 3 |
+//! | `instances` | the chains of named instances, which have their rows in a record and are placed together |
 
+mod instances;
 mod leaving;
 mod planner;
 mod selection;
@@ -29,6 +31,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_contracts::{GroupId, NodeId, wire_format};
 use quorate_roster::{Placement, Replicas};
 
+pub use instances::{
+    CHAINS_MAX, Cluster, Instance, InstancePlanner, Instances, NoRoom, SHARDS_MAX, Shard,
+};
 pub use planner::Planner;
 
 /// The length of a new chain.

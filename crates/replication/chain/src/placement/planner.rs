@@ -32,10 +32,10 @@ pub struct Planner {
 
 /// What a planner knows.
 #[derive(Clone, Copy)]
-struct Facts<'a> {
-    placement: &'a Placement,
-    view: Option<&'a View>,
-    reachable: &'a BTreeSet<NodeId>,
+pub(super) struct Facts<'a> {
+    pub(super) placement: &'a Placement,
+    pub(super) view: Option<&'a View>,
+    pub(super) reachable: &'a BTreeSet<NodeId>,
 }
 
 impl Facts<'_> {
@@ -49,7 +49,7 @@ impl Facts<'_> {
     }
 
     /// Whether the chain waits for a member of its last view. No other node can join until then.
-    fn is_down(&self) -> bool {
+    pub(super) fn is_down(&self) -> bool {
         self.view.is_some() && !self.members(Role::Serving).any(|it| self.reachable.contains(&it))
     }
 
@@ -91,7 +91,7 @@ impl Planner {
         reachable: &BTreeSet<NodeId>,
     ) -> Option<TableEdit> {
         let facts = Facts { placement, view, reachable };
-        let step = now.since(self.planned_at.replace(now).unwrap_or(now)).min(STEP_MAX);
+        let step = self.advance(now);
         let Some((length, nodes)) = self.chain.row(placement) else {
             return self.create(now, facts);
         };
@@ -105,6 +105,11 @@ impl Planner {
             return self.record_holders(facts, nodes);
         }
         Some(self.place(placement, new_length, new_nodes))
+    }
+
+    /// Returns the time since the last plan.
+    pub(super) fn advance(&mut self, now: Time) -> Duration {
+        now.since(self.planned_at.replace(now).unwrap_or(now)).min(STEP_MAX)
     }
 
     /// Makes the first row. A chain that is older than the table keeps a replica on every member.
@@ -138,7 +143,7 @@ impl Planner {
         published().map(|it| it.length_min).fold(set.unwrap_or(current), u32::max)
     }
 
-    fn count_absences(
+    pub(super) fn count_absences(
         &mut self,
         now: Time,
         step: Duration,
@@ -160,7 +165,11 @@ impl Planner {
         }
     }
 
-    fn candidates<'a>(&self, facts: Facts<'a>, placed: &BTreeSet<NodeId>) -> Vec<Candidate<'a>> {
+    pub(super) fn candidates<'a>(
+        &self,
+        facts: Facts<'a>,
+        placed: &BTreeSet<NodeId>,
+    ) -> Vec<Candidate<'a>> {
         let placement = facts.placement;
         let others = placement.table.nodes.keys().filter(|node| !placed.contains(node));
         let others = others.filter(|node| !placement.is_draining(**node));
@@ -169,7 +178,7 @@ impl Planner {
             let (is_placed, is_serving) = (placed.contains(&node), facts.is_serving(node));
             let (role, rack) = (placement.role(node)?, placement.rack(node));
             let fitness = self.fitness(facts, node, is_placed);
-            Some(Candidate { node, fitness, rack, role, is_placed, is_serving })
+            Some(Candidate { node, fitness, rack, role, is_placed, is_serving, load: 0 })
         };
         nodes.filter_map(candidate).collect()
     }

@@ -28,6 +28,8 @@ pub(super) struct Candidate<'a> {
     pub(super) role: Role,
     pub(super) is_placed: bool,
     pub(super) is_serving: bool,
+    /// How full the node is with this replica. Only the order matters.
+    pub(super) load: u64,
 }
 
 /// Returns the best `length` nodes. While some of them do not serve yet, as many placed replicas
@@ -45,7 +47,7 @@ pub(super) fn select(mut candidates: Vec<Candidate<'_>>, length: usize) -> BTree
 fn take_best<'a>(candidates: &mut Vec<Candidate<'a>>, chosen: &mut Vec<Candidate<'a>>) -> bool {
     let rank = |it: &Candidate<'_>| {
         let in_rack = chosen.iter().filter(|other| !it.rack.is_empty() && other.rack == it.rack);
-        (it.fitness, in_rack.count(), !it.is_placed, !it.is_serving, it.role, it.node)
+        (it.fitness, in_rack.count(), !it.is_placed, !it.is_serving, it.load, it.role, it.node)
     };
     let best = (0..candidates.len()).min_by_key(|at| rank(&candidates[*at]));
     chosen.extend(best.map(|at| candidates.swap_remove(at)));

@@ -10,7 +10,7 @@ use quorate_contracts::{NodeId, Time};
 use quorate_roster::{Placement, Role, TableEdit};
 use quorate_views::View;
 
-use crate::{Assignment, ChainKey, Planner};
+use crate::{Assignment, ChainKey, Planner, Shard};
 
 /// The first clients wait this long for the chain's row, which says who must accept them.
 const ROW_WAIT: Duration = Duration::from_secs(5);
@@ -107,8 +107,8 @@ impl Placer {
         has_files: impl FnOnce() -> bool,
     ) {
         let PlacerConfig { chain, node, had_files, .. } = self.config;
-        self.assignment = chain.assignment(placement, node, had_files);
-        let Some(Assignment { nodes, .. }) = &self.assignment else {
+        let Some(assignment) = chain.assignment(placement, node, had_files) else {
+            self.assignment = None;
             self.must_run = self.used_since.is_some() && self.runs_everywhere();
             self.peers = None;
             let has_waited = self.used_since.is_some_and(|since| since + ROW_WAIT <= now);
@@ -116,6 +116,29 @@ impl Placer {
             self.route = ChainRoute { is_local, replicas: Vec::new() };
             return;
         };
+        self.adopt(assignment, view);
+    }
+
+    /// Like [`Self::follow`], for the chain of a named instance.
+    pub fn follow_shard(
+        &mut self,
+        placement: &Placement,
+        length: u32,
+        shard: &Shard,
+        view: Option<&View>,
+    ) {
+        let PlacerConfig { chain, node, had_files, .. } = self.config;
+        let may_create = shard.may_create(node, had_files, |it| chain.can_run(placement, it));
+        self.adopt(Assignment { nodes: shard.nodes.clone(), length, may_create }, view);
+        self.peers.iter_mut().for_each(|peers| peers.extend(&shard.serving));
+        if view.is_none() && !shard.serving.is_empty() {
+            self.route.replicas = shard.serving.iter().copied().filter(|it| *it != node).collect();
+        }
+    }
+
+    fn adopt(&mut self, assignment: Assignment, view: Option<&View>) {
+        let node = self.config.node;
+        let Assignment { nodes, .. } = self.assignment.insert(assignment);
         self.must_run = nodes.contains(&node);
         let in_view = view.iter().flat_map(|view| &view.members).map(|it| it.node);
         self.peers = Some(nodes.iter().copied().chain(in_view).collect());

@@ -149,8 +149,8 @@ impl<W: Workload> Node<W> {
 
     fn receive_update(&mut self, now: Time, update: &ViewUpdate, out: &mut Outputs<W>) {
         self.lease.receive(now, update).into_iter().for_each(|it| self.ask_views(it, out));
-        for slot in &mut self.slots {
-            slot.updates.push(update.clone());
+        for (slot, name) in self.slots.iter_mut().zip(CHAINS) {
+            slot.updates.extend(self.lease.part_for(name, update));
             slot.is_woken = true;
         }
     }

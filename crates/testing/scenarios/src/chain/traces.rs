@@ -20,6 +20,7 @@ pub(super) fn describe<M: std::fmt::Debug>(message: &Message<quorate_chain::Mess
         Message::Views(ViewsMessage::Change(change)) => format!("ChangeView from {}", change.from),
         Message::Views(ViewsMessage::News(news)) if news.granted.is_some() => "Lease".into(),
         Message::Views(ViewsMessage::News(_)) => "View".into(),
+        Message::Views(ViewsMessage::Remove(name)) => format!("RemoveView {name}"),
         Message::Chain(_, message) => match &message.body {
             Body::Append { prev, entries, synced, .. } => {
                 format!("Append after {prev} +{} synced {synced}", entries.len())

@@ -1,0 +1,215 @@
+//! Named instances of a service. Each is a record in the system group, and each of its shards is a
+//! chain.
+//!
+//! The record holds the rows of the instance's chains. So one compare-and-set creates an instance,
+//! places its replicas and reserves their memory. The rules of the parent module protect the data.
+//!
+//! A chain's name ends with its instance's random id, so an instance that is created again shares no
+//! view and no file with the old one. A node deletes a chain's files only if the id is listed as
+//! deleted. A missing record is no reason, because the node's copy of the records may be old.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | the records |
+//! | `admission` | places a new or changed instance, or says why it does not fit |
+//! | `planner` | keeps the rows: records the views, and replaces failed and draining nodes |
+//! | `balancing` | evens out the nodes' memory and heads |
+
+mod admission;
+mod balancing;
+mod planner;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_contracts::{NodeId, WireFormat, wire_format};
+use quorate_roster::{RecordEdit, Records, Section};
+use quorate_views::Epoch;
+
+use crate::Durability;
+pub use admission::{Cluster, NoRoom};
+pub use planner::InstancePlanner;
+
+/// The most shards of one instance.
+pub const SHARDS_MAX: usize = 64;
+/// The most chains of all instances. It is limited because every lease is sent with all views.
+pub const CHAINS_MAX: usize = 128;
+
+/// The key of the record with the deleted ids. No instance can have this name.
+const DELETED: &str = ".deleted";
+/// A node that is down while more instances are deleted keeps the files of the oldest.
+const DELETED_MAX: usize = 4_096;
+const VERSION: u8 = 1;
+
+/// A named instance.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Instance {
+    /// A random number that no other instance has had.
+    pub id: u32,
+    /// The number of replicas that each chain keeps, as far as the cluster has nodes for them.
+    pub replicas: u32,
+    /// The memory that each replica reserves on its node.
+    pub replica_bytes: u64,
+    /// When a write counts as durable.
+    pub durability: Durability,
+    /// The rows of its chains.
+    pub shards: Vec<Shard>,
+    /// The service's own settings.
+    pub settings: String,
+}
+
+/// The row of one chain.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Shard {
+    /// The nodes that must run a replica.
+    pub nodes: BTreeSet<NodeId>,
+    /// The serving members of the last view that a planner has seen, from head to tail.
+    pub serving: Vec<NodeId>,
+    /// The node that clients are sent to, which is the head if that is up. It creates a new chain.
+    pub primary: NodeId,
+    /// The replicas that a write needs.
+    pub writes_min: u32,
+    /// The node whose replica moves to a node with more room.
+    pub leaving: Option<NodeId>,
+    /// The head of the view with this epoch must leave, and join again as the tail.
+    pub step_down: Option<Epoch>,
+}
+
+wire_format!(struct Instance { id, replicas, replica_bytes, durability, shards, settings });
+wire_format!(struct Shard { nodes, serving, primary, writes_min, leaving, step_down });
+
+/// All named instances.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Instances {
+    /// The instances, by name.
+    pub live: BTreeMap<String, Instance>,
+    /// The ids of deleted instances, oldest first.
+    deleted: Vec<u32>,
+}
+
+impl Instance {
+    /// The name of a shard's chain, which is also that of its view and of its directories.
+    pub fn chain(&self, name: &str, shard: usize) -> String {
+        format!("{name}-{shard}-{:08x}", self.id)
+    }
+}
+
+impl Shard {
+    /// Whether a node may create the chain, if that has no view. The recovery of a cluster discards
+    /// the views, and the chain must then start from a node that has served in it.
+    pub(crate) fn may_create(
+        &self,
+        node: NodeId,
+        had_files: bool,
+        is_in_cluster: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let holders = Vec::from_iter(self.serving.iter().copied().filter(|it| is_in_cluster(*it)));
+        match holders[..] {
+            [] => had_files || node == self.primary,
+            [only] => only == node,
+            _ => had_files && holders.contains(&node),
+        }
+    }
+}
+
+impl Instances {
+    /// Reads the records.
+    pub fn read(records: &Records) -> Self {
+        let instances = records.list(Section::INSTANCES).filter(|(name, _)| *name != DELETED);
+        let live = instances.filter_map(|(name, it)| Some((name.to_owned(), decode(&it.value)?)));
+        let deleted = records.get(Section::INSTANCES, DELETED).and_then(|it| decode(&it.value));
+        Self { live: live.collect(), deleted: deleted.unwrap_or_default() }
+    }
+
+    /// Returns the edits that turn `records` into these instances, unless they have changed since.
+    ///
+    /// Edits that reserve more memory also rewrite the services' claims. So they conflict with each
+    /// other, and with a service that borrows the same bytes.
+    pub fn edits(&self, records: &Records) -> Vec<RecordEdit> {
+        let old = Self::read(records);
+        let changed = self.live.iter().filter(|(name, it)| old.live.get(*name) != Some(it));
+        let put = |(name, it): (&String, _)| records.put(Section::INSTANCES, name, encode(it));
+        let gone = old.live.keys().filter(|name| !self.live.contains_key(*name));
+        let mut edits = Vec::from_iter(changed.map(put));
+        edits.extend(gone.map(|name| records.delete(Section::INSTANCES, name)));
+        if self.deleted != old.deleted {
+            edits.push(records.put(Section::INSTANCES, DELETED, encode(&self.deleted)));
+        }
+        let before = old.reserved();
+        if self.reserved().iter().any(|(node, bytes)| before.get(node) < Some(bytes)) {
+            let claims = records.list(Section::MEMORY);
+            edits.extend(
+                claims.map(|(key, it)| records.put(Section::MEMORY, key, it.value.clone())),
+            );
+        }
+        edits
+    }
+
+    /// Deletes an instance, and returns it.
+    pub fn delete(&mut self, name: &str) -> Option<Instance> {
+        let instance = self.live.remove(name)?;
+        self.deleted.drain(..self.deleted.len().saturating_sub(DELETED_MAX - 1));
+        self.deleted.push(instance.id);
+        Some(instance)
+    }
+
+    /// Whether an instance has or has had this id.
+    pub fn has_used(&self, id: u32) -> bool {
+        self.deleted.contains(&id) || self.live.values().any(|it| it.id == id)
+    }
+
+    /// Whether a chain's instance is known to have been deleted.
+    pub fn is_deleted(&self, chain: &str) -> bool {
+        Self::parse_chain(chain).is_some_and(|(.., id)| self.deleted.contains(&id))
+    }
+
+    /// Splits a chain's name into the instance's name, the shard and the instance's id.
+    pub fn parse_chain(chain: &str) -> Option<(&str, usize, u32)> {
+        let (rest, id) = chain.rsplit_once('-').filter(|(_, id)| id.len() == 8)?;
+        let (name, shard) = rest.rsplit_once('-')?;
+        Some((name, shard.parse().ok()?, u32::from_str_radix(id, 16).ok()?))
+    }
+
+    /// Each chain's name, with its instance and its row.
+    pub fn chains(&self) -> impl Iterator<Item = (String, &Instance, &Shard)> {
+        self.live.iter().flat_map(|(name, instance)| {
+            let shards = instance.shards.iter().enumerate();
+            shards.map(move |(number, shard)| (instance.chain(name, number), instance, shard))
+        })
+    }
+
+    /// The memory that the replicas reserve on each node. One that moves out counts while it serves.
+    pub fn reserved(&self) -> BTreeMap<NodeId, u64> {
+        let mut reserved = BTreeMap::new();
+        for instance in self.live.values() {
+            for shard in &instance.shards {
+                let leaving = shard.serving.iter().filter(|node| !shard.nodes.contains(node));
+                for node in shard.nodes.iter().chain(leaving) {
+                    let bytes: &mut u64 = reserved.entry(*node).or_default();
+                    *bytes = bytes.saturating_add(instance.replica_bytes);
+                }
+            }
+        }
+        reserved
+    }
+
+    /// The number of shards of which each node is the primary.
+    fn primaries(&self) -> BTreeMap<NodeId, usize> {
+        let mut counts = BTreeMap::new();
+        for shard in self.live.values().flat_map(|instance| &instance.shards) {
+            *counts.entry(shard.primary).or_default() += 1;
+        }
+        counts
+    }
+}
+
+fn encode(value: &impl WireFormat) -> Vec<u8> {
+    let mut bytes = vec![VERSION];
+    value.append_to(&mut bytes);
+    bytes
+}
+
+fn decode<T: WireFormat>(bytes: &[u8]) -> Option<T> {
+    T::from_slice(bytes.strip_prefix(&[VERSION])?).ok()
+}
