@@ -67,6 +67,11 @@ pub(crate) enum Entry<'a> {
     Batch(Batch<'a>),
     /// Switches the keyspace to the dialect of Redis 7.4.
     Upgrade,
+    /// Sets the eviction policy that an operator has given a named instance.
+    SetPolicy {
+        version: u32,
+        policy: &'a str,
+    },
 }
 
 /// The operations that a node collected from its clients in one round.
@@ -190,6 +195,11 @@ impl<'a> Entry<'a> {
             Self::Close { node, session } => begin(2, &[node.0, session.0]),
             Self::Expire => begin(3, &[]),
             Self::Upgrade => begin(5, &[]),
+            Self::SetPolicy { version, policy } => {
+                begin(6, &[]);
+                out.u32(*version);
+                out.bytes(policy.as_bytes());
+            }
             Self::Batch(batch) => {
                 begin(4, &[batch.node.0, batch.session.0, batch.number]);
                 out.bool(batch.touches_any);
@@ -220,6 +230,7 @@ impl<'a> Entry<'a> {
                 operations: input.rest(),
             }),
             5 => Self::Upgrade,
+            6 => Self::SetPolicy { version: input.u32()?, policy: input.str()? },
             _ => return Err(Malformed("unknown kind of entry")),
         };
         Ok((stamp, entry))

@@ -14,7 +14,9 @@
 //! | `store` | the state machine: applies each node's batches once and in order |
 //! | `skipping` | shows an entry to an operator, and removes commands from it |
 //! | `tags` | stores each client's last reply, for exactly-once retries |
-//! | `gateway` | the service of a node without a replica, which relays its clients |
+//! | `greeting` | finds the login that chooses a connection's instance |
+//! | `gateway` | relays a node's clients to a replica |
+//! | `router` | Redis Cluster's protocol: spreads a client's commands over the gateways of several shards |
 //! | `frames` | the protocol between a gateway and a replica |
 //! | `server` | the service of one node: connections, ordering, retries |
 //!
@@ -24,7 +26,9 @@
 mod entry;
 mod frames;
 mod gateway;
+mod greeting;
 mod request;
+mod router;
 mod server;
 mod skipping;
 mod store;
@@ -33,10 +37,13 @@ mod tags;
 pub use entry::Addresses;
 pub use frames::Guards;
 pub use gateway::{Gateway, GatewayAction, GatewayConfig};
-pub use quorate_keyspace::{Defragmentation, Granted};
+pub use greeting::{FirstRequest, Greeting};
+pub use quorate_keyspace::{Defragmentation, Granted, POLICIES, Slots, slot_of};
+pub use router::{Router, ShardNodes, SlotMap};
 pub use server::{
-    Accounts, Announcement, Config, ConnectionId, Counters, Limits, Message, Peer, Port, Position,
-    ProcessUsage, RELIEF_PERCENT, Request, Response, SentinelAccess, SentinelConfig, Server,
+    Accounts, Announcement, Config, ConnectionId, Counters, DEFAULT_INSTANCE, InstanceConfig,
+    LOADER, Limits, Master, Message, Peer, Port, Position, ProcessUsage, RELIEF_PERCENT, Request,
+    Response, SentinelAccess, SentinelConfig, Server, split_login,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};
 pub use store::{Applied, Store};

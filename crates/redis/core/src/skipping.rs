@@ -47,6 +47,7 @@ pub fn describe_entry(entry: &[u8]) -> Result<EntryText, Malformed> {
         Entry::Open { node, .. } => format!("opens a session of {node}"),
         Entry::Close { node, .. } => format!("closes a session of {node}"),
         Entry::Upgrade => "enables the commands of Redis 7.4".into(),
+        Entry::SetPolicy { policy, .. } => format!("sets the policy {}", policy.escape_debug()),
         Entry::Expire => "expires keys".into(),
         Entry::Batch(batch) => format!("batch {} of {}", batch.number, batch.node),
     };

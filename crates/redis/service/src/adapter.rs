@@ -15,6 +15,7 @@ use quorate_runtime::users::{Credential, Users};
 use tokio::sync::oneshot;
 
 use super::connections::Connections;
+use super::instances::grant_name;
 use super::refusals::Reported;
 use super::replica::{Settings, to_position};
 use super::status::Report;
@@ -66,9 +67,10 @@ impl ChainAdapter for RedisAdapter {
 
     fn set_users(&mut self, users: &Users) {
         let mut accounts = Accounts::default();
+        let grant = grant_name(&self.config.instance.name);
         for login in users.logins() {
             let Credential { id, token_sha256, .. } = login.credential();
-            let Some(scope) = login.user.scope(super::CHAIN.name) else {
+            let Some(scope) = login.user.scope(&grant) else {
                 accounts.add_outsider(&login.user.name, token_sha256);
                 continue;
             };
@@ -79,10 +81,14 @@ impl ChainAdapter for RedisAdapter {
     }
 
     fn set_limits(&mut self, replicas_min: usize, settings: &[u8]) {
-        let Ok(Settings { limits, .. }) = serde_json::from_slice(settings) else { return };
+        let Ok(Settings { limits, instance, .. }) = serde_json::from_slice(settings) else {
+            return;
+        };
         self.config.replicas_min = replicas_min;
         self.config.limits = limits.of_server();
+        self.config.instance = instance.into();
         let Connections { output, sockets, .. } = &self.connections;
+        sockets.push(Request::Instance(Box::new(self.config.instance.clone())));
         sockets.push(Request::Tune { replicas_min, limits: Box::new(self.config.limits) });
         output.set_limit(limits.output_bytes as usize);
         output.report_room(sockets);

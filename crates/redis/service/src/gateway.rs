@@ -1,264 +1,300 @@
-//! Runs `quorate_redis::Gateway` while this node has no replica for its clients. It has a thread of
-//! its own, which starts with the first such client, and restarts after a failure.
+//! Relays the clients of one instance to its replicas. It has a thread of its own, which starts with
+//! the instance's first client on this node, restarts after a failure, and ends with the instance.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_chain::Instance;
 use quorate_contracts::{NodeId, Time};
 use quorate_redis::{
-    ConnectionId, Gateway, GatewayAction, GatewayConfig, Guards, Port as PortKind, Request,
-    Response,
+    ConnectionId, DEFAULT_INSTANCE, GatewayAction, GatewayConfig, Guards, Peer, Request, Response,
+    ShardNodes, SlotMap,
 };
 use quorate_runtime::budget::{Budgets, Meter, Unit};
-use quorate_runtime::chains::{Chain, ChainRoute};
-use quorate_runtime::event_loop::RestartableThread;
+use quorate_runtime::chains::{ChainRoute, GatewayDialler, InstanceState};
+use quorate_runtime::event_loop::{Mailbox, RestartableThread};
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
-use quorate_runtime::members::{Connector, Lane, PlacementWatch};
-use quorate_runtime::net::{Limit, Port, PortOptions};
-use quorate_runtime::service::StartContext;
+use quorate_runtime::members::PlacementWatch;
+use quorate_runtime::net::{Detached, Slot};
 use quorate_runtime::tasks::{spawn_essential, spawn_local};
-use quorate_runtime::tls::Reloadable;
 use tokio::sync::{Notify, watch};
-use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{sleep_until, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::sleep_until;
 
 use super::CHAIN;
 use super::connections::Connections;
+use super::instances::{Stored, client_addresses};
 use super::limits::ProcessLimits;
-use super::replica::PORTS;
-use super::sockets::KEEPALIVE;
+use super::relay::Relay;
 
-/// The connections from gateways to replicas.
-const LANE: Lane = Lane(5);
-const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 const MEASURE_EVERY: Duration = Duration::from_millis(250);
-/// How long a node that stops waits for the replies to its clients.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the service gives its gateway.
-pub(super) struct GatewaySetup {
-    pub(super) ports: Vec<Port>,
-    pub(super) tls: Option<Reloadable<rustls::ServerConfig>>,
+/// What the acceptor and the gateways know of their node.
+#[derive(Clone)]
+pub(super) struct NodeFacts {
+    /// What the node demands of the default instance's clients, and that instance's limits and route.
     pub(super) guards: Guards,
     pub(super) limits: watch::Receiver<ProcessLimits>,
+    pub(super) route: watch::Receiver<ChainRoute>,
+    pub(super) instances: watch::Receiver<Arc<InstanceState>>,
+    pub(super) placement: PlacementWatch,
+    pub(super) dialler: GatewayDialler,
+    pub(super) budgets: Budgets,
+    pub(super) level: ClusterLevel,
+    pub(super) is_stopping: watch::Receiver<bool>,
 }
 
-/// The control thread's handle to the gateway.
-pub(super) struct GatewayHandle {
-    is_stopping: watch::Sender<bool>,
+/// A client that the acceptor has admitted.
+pub(super) struct Arrival {
+    pub(super) channel: Detached,
+    pub(super) peer: Peer,
+    pub(super) slot: Slot,
+    /// What has been read from it.
+    pub(super) input: Vec<u8>,
 }
 
-/// All that the gateway's thread starts with.
-struct Parts {
-    setup: GatewaySetup,
-    connector: Connector,
-    route: watch::Receiver<ChainRoute>,
-    placement: PlacementWatch,
-    budgets: Budgets,
-    level: ClusterLevel,
-    is_stopping: watch::Receiver<bool>,
+/// A named instance's name and id, or `None` for the default instance.
+type Served = Option<(String, u32)>;
+
+/// The acceptor's handle to a gateway.
+#[derive(Clone)]
+pub(super) struct GatewayThread {
+    /// Each client comes with a receiver of `clients`, which counts them.
+    arrivals: Mailbox<(Arrival, watch::Receiver<()>)>,
+    waker: Arc<Notify>,
+    clients: watch::Sender<()>,
+    /// The thread's supervisor holds a receiver.
+    running: watch::Sender<()>,
 }
 
-impl GatewayHandle {
-    pub(super) fn start(node: &mut StartContext<'_>, chain: &Chain, setup: GatewaySetup) -> Self {
-        let is_stopping = watch::Sender::new(false);
-        let parts = Parts {
-            setup,
-            connector: chain.open_gateway_lane(node, LANE),
-            route: chain.route(),
-            placement: node.placement.clone(),
-            budgets: node.budgets.clone(),
-            level: node.level.clone(),
-            is_stopping: is_stopping.subscribe(),
+impl GatewayThread {
+    pub(super) fn start(node: NodeFacts, served: Served) -> Self {
+        let waker = Arc::<Notify>::default();
+        let (running, is_running) = watch::channel(());
+        let handle = Self {
+            arrivals: Mailbox::new(waker.clone()),
+            waker,
+            clients: watch::Sender::new(()),
+            running,
         };
-        spawn_essential("redis gateway supervisor", parts.start_on_demand(chain.clone()));
-        Self { is_stopping }
+        let own = handle.clone();
+        spawn_essential("redis gateway supervisor", async move {
+            let _is_running = is_running;
+            let mut thread = RestartableThread::new("redis gateway");
+            loop {
+                let (node, served, own) = (node.clone(), served.clone(), own.clone());
+                let main = async || {
+                    if let Some(driver) = Driver::new(node, served, own) {
+                        driver.run().await;
+                    }
+                    Ok(())
+                };
+                let Err(failure) = thread.run(main).await else { return };
+                failure.wait().await;
+            }
+        });
+        handle
     }
 
-    pub(super) fn close(&self) {
-        self.is_stopping.send_replace(true);
+    pub(super) fn adopt(&self, arrival: Arrival) {
+        self.arrivals.push((arrival, self.clients.subscribe()));
     }
 
-    /// Waits briefly until the clients have their replies.
-    pub(super) async fn flush(&self) {
-        _ = timeout(FLUSH_TIMEOUT, self.is_stopping.closed()).await;
+    pub(super) fn clients(&self) -> usize {
+        self.clients.receiver_count()
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.running.is_closed()
     }
 }
 
-impl Parts {
-    async fn start_on_demand(mut self, chain: Chain) {
-        loop {
-            let mut clients = JoinSet::new();
-            if !self.route.borrow_and_update().is_local {
-                for port in self.setup.ports.iter().map(Port::try_clone) {
-                    clients.spawn_local(async { port?.wait_for_client().await });
-                }
-            }
-            tokio::select! {
-                Some(_) = clients.join_next() => break,
-                Ok(()) = self.route.changed() => {}
-                _ = self.is_stopping.changed() => return,
-            }
-        }
-        chain.mark_used();
-        let mut is_stopping = self.is_stopping.clone();
-        tokio::select! {
-            () = self.supervise() => {}
-            _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
-        }
-    }
+/// What a gateway must know of its instance.
+struct Settings {
+    config: GatewayConfig,
+    map: Option<SlotMap>,
+    /// Each shard's route, with the name of its chain if the instance is named.
+    shards: Vec<(Option<String>, ChainRoute)>,
+}
 
-    /// While the thread is down, new clients wait in the ports' backlog. The node's own replica may
-    /// begin to accept them at any time.
-    async fn supervise(self) {
-        let mut thread = RestartableThread::new("redis gateway");
-        loop {
-            let parts = self.try_clone();
-            let main = async || {
-                Driver::new(parts?).run().await;
-                Ok(())
-            };
-            let Err(failure) = thread.run(main).await else { return };
-            failure.wait().await;
-        }
-    }
-
-    fn try_clone(&self) -> io::Result<Self> {
-        let GatewaySetup { ports, tls, guards, limits } = &self.setup;
-        let ports = ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?;
-        Ok(Self {
-            setup: GatewaySetup {
-                ports,
-                tls: tls.clone(),
-                guards: *guards,
-                limits: limits.clone(),
-            },
-            connector: self.connector.clone(),
-            route: self.route.clone(),
-            placement: self.placement.clone(),
-            budgets: self.budgets.clone(),
-            level: self.level.clone(),
-            is_stopping: self.is_stopping.clone(),
+impl NodeFacts {
+    /// Returns `None` once the instance has been deleted.
+    fn settings(&self, served: &Served) -> Option<Settings> {
+        // A transaction stays here until it has run, besides the requests that follow it.
+        let config = |guards, limits: ProcessLimits| GatewayConfig {
+            guards,
+            input_bytes: 2 * limits.input_bytes as usize,
+            reply_bytes: limits.output_bytes as usize,
+        };
+        let Some((name, id)) = served else {
+            let shards = vec![(None, self.route.borrow().clone())];
+            return Some(Settings {
+                config: config(self.guards, *self.limits.borrow()),
+                map: None,
+                shards,
+            });
+        };
+        let state = self.instances.borrow().clone();
+        let instance = state.instances.live.get(name).filter(|instance| instance.id == *id)?;
+        let stored = Stored::of(instance);
+        let shard = |number| {
+            let chain = instance.chain(name, number);
+            let unknown = ChainRoute { is_local: false, replicas: Vec::new() };
+            let route = state.routes.get(&chain).cloned().unwrap_or(unknown);
+            (Some(chain), route)
+        };
+        Some(Settings {
+            config: config(
+                Guards { needs_password: false, ..self.guards },
+                stored.limits(instance),
+            ),
+            map: stored.is_cluster.then(|| self.slot_map(instance, state.version)),
+            shards: (0..instance.shards.len()).map(shard).collect(),
         })
+    }
+
+    fn slot_map(&self, instance: &Instance, epoch: u64) -> SlotMap {
+        let shards = instance.shards.iter();
+        let shards =
+            shards.map(|it| ShardNodes { primary: it.primary, serving: it.serving.clone() });
+        SlotMap {
+            node: self.dialler.node(),
+            instance: instance.id,
+            epoch,
+            shards: shards.collect(),
+            addresses: client_addresses(&self.placement.borrow()),
+        }
     }
 }
 
 struct Driver {
-    gateway: Gateway,
-    limits: watch::Receiver<ProcessLimits>,
+    node: NodeFacts,
+    served: Served,
+    handle: GatewayThread,
+    relay: Relay,
+    /// The name of each shard's chain, if the instance is named.
+    chains: Vec<Option<String>>,
     connections: Connections,
-    waker: Arc<Notify>,
-    connector: Connector,
-    route: watch::Receiver<ChainRoute>,
-    placement: PlacementWatch,
-    is_stopping: watch::Receiver<bool>,
     /// The tasks that dial and serve the links.
     links: BTreeMap<ConnectionId, JoinHandle<()>>,
     input: Meter,
     output: Meter,
     started: Instant,
     measure_at: Time,
-    level: ClusterLevel,
     /// Whether the replicas are told how much output fits. Older builds would close the link.
     reports_room: bool,
 }
 
 impl Driver {
-    fn new(
-        Parts { setup, connector, route, placement, budgets, level, is_stopping }: Parts,
-    ) -> Self {
-        let GatewaySetup { ports, tls, guards, limits: changes } = setup;
-        let limits = *changes.borrow();
-        let meter = |name, unit, limit| budgets.meter(CHAIN.name, name, unit, limit);
-        let clients = meter("gateway_clients", Unit::Descriptors, limits.clients);
-        let limit = Some(Limit::metered(clients, TOO_MANY_CLIENTS));
-        let options = PortOptions { tls, keepalive: Some(KEEPALIVE), limit, ..Default::default() };
-        let ports = PORTS.iter().zip(ports).map(|(it, port)| (it.0, port.with(options.clone())));
-        let ports: Vec<(PortKind, Port)> = ports.collect();
-        // A transaction stays here until it has run, besides the requests that follow it.
-        let (input_bytes, output_bytes) = (2 * limits.input_bytes, limits.output_bytes as usize);
-        let config =
-            GatewayConfig { guards, input_bytes: input_bytes as usize, reply_bytes: output_bytes };
-        let waker = Arc::<Notify>::default();
-        Self {
-            gateway: Gateway::new(config, connector.identity().node.0),
-            limits: changes,
-            connections: Connections::new(ports, output_bytes, waker.clone()),
-            waker,
-            connector,
-            route,
-            placement,
-            is_stopping,
+    fn new(node: NodeFacts, served: Served, handle: GatewayThread) -> Option<Self> {
+        let Settings { config, map, .. } = node.settings(&served)?;
+        let meter = |name| match served {
+            None => node.budgets.meter(CHAIN.name, name, Unit::Bytes, 0),
+            Some(_) => Meter::unlisted(name, Unit::Bytes, 0),
+        };
+        Some(Self {
+            relay: Relay::new(config, node.dialler.node(), map),
+            chains: Vec::new(),
+            connections: Connections::new(Vec::new(), config.reply_bytes, handle.waker.clone()),
             links: BTreeMap::new(),
-            input: meter("gateway_input", Unit::Bytes, input_bytes),
-            output: meter("gateway_output", Unit::Bytes, limits.output_bytes),
+            input: meter("gateway_input"),
+            output: meter("gateway_output"),
             started: Instant::now(),
             measure_at: Time::ZERO,
-            level,
             reports_room: false,
-        }
+            node,
+            served,
+            handle,
+        })
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO + self.started.elapsed()
     }
 
     async fn run(mut self) {
-        self.follow_route();
-        while !*self.is_stopping.borrow() || self.gateway.is_busy() {
-            let deadline = self.gateway.deadline().map(|at| self.started + at.since(Time::ZERO));
+        let changes = Changes::follow(self.node.clone(), self.handle.waker.clone());
+        loop {
+            if changes.take() && !self.follow_settings() {
+                return;
+            }
+            self.round();
+            if *self.node.is_stopping.borrow() && !self.relay.is_busy() {
+                return;
+            }
+            let deadline = self.relay.deadline().map(|at| self.started + at.since(Time::ZERO));
             tokio::select! {
-                () = self.waker.notified() => {}
+                () = self.handle.waker.notified() => {}
                 () = sleep_until(deadline.unwrap_or(self.started).into()), if deadline.is_some() => {}
-                Ok(()) = self.route.changed() => self.follow_route(),
-                Ok(()) = self.limits.changed() => self.follow_limits(),
-                Ok(()) = self.is_stopping.changed() => self.connections.close_ports(),
             }
             // The other sockets that are ready add their input to this round.
             tokio::task::yield_now().await;
-            self.round();
         }
     }
 
-    fn follow_limits(&mut self) {
-        let bytes = self.limits.borrow().output_bytes;
-        self.gateway.set_reply_bytes(bytes as usize);
-        self.connections.output.set_limit(bytes as usize);
-        self.output.set_limit(bytes);
+    /// Returns false once the instance has been deleted.
+    fn follow_settings(&mut self) -> bool {
+        let Some(Settings { config, map, shards }) = self.node.settings(&self.served) else {
+            return false;
+        };
+        self.relay.set_config(config);
+        self.relay.set_map(self.now(), map);
+        self.chains.clear();
+        for (shard, (chain, route)) in shards.into_iter().enumerate() {
+            self.relay.set_route(shard, self.node.dialler.node(), route);
+            self.chains.push(chain);
+        }
+        self.connections.output.set_limit(config.reply_bytes);
+        self.input.set_limit(config.input_bytes as u64);
+        self.output.set_limit(config.reply_bytes as u64);
         // The next round reports the new room.
         self.reports_room = false;
-    }
-
-    /// The clients that are connected stay here when the node gets a replica.
-    fn follow_route(&mut self) {
-        let ChainRoute { is_local, replicas } = self.route.borrow_and_update().clone();
-        self.gateway.set_replicas(replicas);
-        self.connections.set_accepting(!is_local);
+        true
     }
 
     fn round(&mut self) {
-        let (now, mut actions) = (Time::ZERO + self.started.elapsed(), Vec::new());
-        let resumed = self.gateway.resumed();
+        let (now, mut actions) = (self.now(), Vec::new());
+        let resumed = self.relay.resumed();
+        self.handle
+            .arrivals
+            .take()
+            .into_iter()
+            .for_each(|(arrival, counted)| self.adopt(arrival, counted));
         self.report_room();
-        self.gateway.step(now, self.connections.sockets.take_requests(), &mut actions);
+        self.relay.step(now, self.connections.sockets.take_requests(), &mut actions);
         actions.into_iter().for_each(|action| self.act(action));
         self.connections.flush();
-        if let clients @ 1.. = self.gateway.resumed() - resumed {
-            let replica = self.gateway.replica().map(|node| node.0);
-            tracing::info!(clients, replica, "moved Redis clients to another replica");
+        if let clients @ 1.. = self.relay.resumed() - resumed {
+            let instance = self.served.as_ref().map_or(DEFAULT_INSTANCE, |(name, _)| name);
+            let replica = self.relay.replica().map(|node| node.0);
+            tracing::info!(clients, replica, instance, "moved Redis clients to another replica");
         }
         if self.measure_at <= now {
             self.measure_at = now + MEASURE_EVERY;
             let Connections { output, sockets, .. } = &self.connections;
-            self.input.set(self.gateway.input_bytes() as u64);
+            self.input.set(self.relay.input_bytes() as u64);
             self.output.set(output.enforce(sockets) as u64);
             self.output.set_refusals(output.disconnected());
         }
+    }
+
+    fn adopt(&self, Arrival { channel, peer, slot, input }: Arrival, counted: watch::Receiver<()>) {
+        let Ok(channel) = channel.attach() else { return };
+        let sockets = self.connections.sockets.clone();
+        spawn_local(async move {
+            sockets.adopt(channel, peer, input).await;
+            drop((slot, counted));
+        });
     }
 
     fn report_room(&mut self) {
         let Connections { output, sockets, .. } = &self.connections;
         if self.reports_room {
             output.report_new_room(sockets);
-        } else if self.level.get() >= SAFEGUARDS {
+        } else if self.node.level.get() >= SAFEGUARDS {
             self.reports_room = true;
             output.report_room(sockets);
         }
@@ -278,17 +314,46 @@ impl Driver {
     }
 
     fn dial(&mut self, id: ConnectionId, replica: NodeId) {
-        let address = self.placement.borrow().addresses().remove(&replica).unwrap_or_default();
-        let (connector, sockets) = (self.connector.clone(), self.connections.sockets.clone());
+        let chain = self.chains[id.shard().unwrap_or_default()].clone();
+        let (dialler, sockets) = (self.node.dialler.clone(), self.connections.sockets.clone());
         let link = spawn_local(async move {
-            match connector.connect(replica, &address).await {
+            match dialler.dial(chain.as_deref(), replica).await {
                 Ok(channel) => sockets.serve_link(id, channel).await,
                 Err(error) => {
-                    tracing::debug!(%replica, %error, "cannot reach a Redis replica");
+                    tracing::debug!(%replica, chain, %error, "cannot reach a Redis replica");
                     sockets.push(Request::Closed(id));
                 }
             }
         });
         self.links.insert(id, link);
+    }
+}
+
+/// Says whether any of the node's facts has changed. A task watches them, so a round need not.
+struct Changes(Rc<Cell<bool>>);
+
+impl Changes {
+    fn follow(mut node: NodeFacts, waker: Arc<Notify>) -> Self {
+        let has_changed = Rc::new(Cell::new(true));
+        let flag = has_changed.clone();
+        spawn_essential("redis gateway settings", async move {
+            loop {
+                tokio::select! {
+                    Ok(()) = node.route.changed() => {}
+                    Ok(()) = node.limits.changed() => {}
+                    Ok(()) = node.instances.changed() => {}
+                    Ok(()) = node.placement.changed() => {}
+                    Ok(()) = node.is_stopping.changed() => {}
+                    else => return,
+                }
+                flag.set(true);
+                waker.notify_one();
+            }
+        });
+        Self(has_changed)
+    }
+
+    fn take(&self) -> bool {
+        self.0.take()
     }
 }

@@ -1,4 +1,4 @@
-//! Serves the Redis protocol from a chain replica that runs in a child process of the node.
+//! Serves the Redis protocol from chain replicas that run in child processes of the node.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -8,27 +8,35 @@
 //! | `replica` | the entry point of the child process |
 //! | `sockets` | accepts clients and reads their bytes |
 //! | `connections` | writes, throttles and closes sockets |
-//! | `gateway` | relays the clients while the node holds no replica |
+//! | `instances` | named instances: their options, routes, processes and status |
+//! | `acceptor` | accepts the clients that no replica's process does, and finds their instances |
+//! | `logins` | the instance that a login chooses |
+//! | `gateway`, `relay` | relay the clients of one instance to its replicas |
 //! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `output` | bounds the unsent output of all clients |
 //! | `refusals` | tells the node what its users were denied |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page that shows the chain |
 
+mod acceptor;
 mod adapter;
 mod config;
 mod connections;
 mod gateway;
+mod instances;
 mod limits;
+mod logins;
 mod output;
 mod process;
 mod refusals;
+mod relay;
 mod replica;
 mod service;
 mod sockets;
 mod status;
 
 pub use config::Config;
+pub use instances::{Described, DescribedShard, InstanceStatus, Options};
 pub use replica::run_replica;
 pub use service::{CHAIN, DESCRIPTOR, WEB};
 pub use status::{State, Status};

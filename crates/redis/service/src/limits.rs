@@ -12,6 +12,13 @@ use crate::Config;
 pub(super) const SIZING: Sizing = Sizing::PACED;
 /// The descriptors for the log, for members, and for clients that are being refused.
 const RESERVED_DESCRIPTORS: u64 = 96;
+/// The bounds of the share that a named instance's buffers and requests follow. Beyond the upper one,
+/// that share is half of the data.
+const INSTANCE_SHARE_BYTES: (u64, u64) = (40_000_000, 320_000_000);
+/// What a process without data needs.
+const PROCESS_BYTES: u64 = 8 << 20;
+/// The clients of one replica of a named instance. They are relayed, and take no descriptor.
+const INSTANCE_CLIENTS: u64 = 10_000;
 
 /// The limits of the replica's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -30,6 +37,21 @@ pub(super) struct ProcessLimits {
 impl ProcessLimits {
     pub(super) fn new(config: &Config, share: Share) -> Self {
         Self::within(config, share, getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX))
+    }
+
+    /// The limits of a named instance's replica.
+    pub(super) fn for_data(data_bytes: u64) -> Self {
+        let (least, most) = INSTANCE_SHARE_BYTES;
+        let memory_bytes =
+            (data_bytes / SIZING.percent * 100).clamp(least, most.max(data_bytes / 2));
+        let granted_bytes = SIZING.grant_for(data_bytes, memory_bytes);
+        let share = Share { granted_bytes, ..Share::new(memory_bytes, INSTANCE_CLIENTS as usize) };
+        Self { data_bytes, ..Self::within(&Config::default(), share, u64::MAX) }
+    }
+
+    /// The memory that a named instance's replica reserves on its node.
+    pub(super) fn reserved_bytes(&self) -> u64 {
+        self.memory_bytes + PROCESS_BYTES
     }
 
     fn within(config: &Config, share: Share, open_files_max: u64) -> Self {
@@ -87,6 +109,19 @@ mod tests {
         assert!(most < SMALL.memory_bytes && it.reply_bytes < it.output_bytes, "{it:?}");
         assert_eq!((it.memory_bytes, it.clients), (SMALL.memory_bytes, 200));
         assert_eq!(ProcessLimits::within(&Config::default(), SMALL, 256).descriptors(), 256);
+    }
+
+    #[test]
+    fn a_replica_of_an_instance_reserves_its_data_and_its_buffers() {
+        for (data_mb, reserved_mb, input_mb) in
+            [(1, 48, 2), (16, 48, 2), (100, 258, 12), (500, 859, 16), (10_000, 16_436, 250)]
+        {
+            let it = ProcessLimits::for_data(data_mb * 1_000_000);
+            assert_eq!(
+                [it.reserved_bytes(), it.input_bytes].map(|it| it / 1_000_000),
+                [reserved_mb, input_mb]
+            );
+        }
     }
 
     #[test]

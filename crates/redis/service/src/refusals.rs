@@ -47,11 +47,11 @@ impl Reported {
 }
 
 impl Denied {
-    pub(super) fn record(&self, refusals: &Refusals) {
+    pub(super) fn record(&self, grant: &str, refusals: &Refusals) {
         let Self { user, reason, object, count } = self;
         // No grant allows this command.
         if reason != "command" || object != "acl|setuser" {
-            let grant = Grant::narrowed(CHAIN.name, pattern(reason, object).as_deref());
+            let grant = Grant::narrowed(grant, pattern(reason, object).as_deref());
             refusals.record_times(*count, user, CHAIN.name, &format!("{reason} {object}"), grant);
         }
     }

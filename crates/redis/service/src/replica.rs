@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use quorate_contracts::NodeId;
 use quorate_redis::{
-    Addresses, Config as ServerConfig, Guards, Port as PortKind, Position, SentinelAccess,
-    SentinelConfig,
+    Addresses, Config as ServerConfig, DEFAULT_INSTANCE, Guards, InstanceConfig, Master,
+    Port as PortKind, Position, SentinelAccess, SentinelConfig, Slots,
 };
 use quorate_runtime::chains::{self, Marker, Operation, ReplicaContext};
 use quorate_runtime::net::{Limit, Port, PortOptions};
@@ -29,6 +29,7 @@ pub(super) const PORTS: [(PortKind, &str); 2] =
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Settings {
     pub(super) node: u64,
+    pub(super) instance: InstanceSettings,
     pub(super) client_address: String,
     pub(super) sentinel_address: String,
     pub(super) master_name: Option<String>,
@@ -42,6 +43,42 @@ pub(super) struct Settings {
     pub(super) needs_certificate: bool,
     pub(super) is_durable: bool,
     pub(super) limits: ProcessLimits,
+}
+
+/// An [`InstanceConfig`] on its way to the process.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct InstanceSettings {
+    pub(super) name: String,
+    pub(super) slots: Option<[u16; 2]>,
+    pub(super) policy: Option<(u32, String)>,
+    pub(super) other_masters: Vec<KnownMaster>,
+}
+
+/// A [`Master`] on its way to the process.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KnownMaster {
+    pub(super) name: String,
+    pub(super) primary: (u64, String),
+    pub(super) replicas: Vec<(u64, String)>,
+}
+
+impl Default for InstanceSettings {
+    fn default() -> Self {
+        Self { name: DEFAULT_INSTANCE.into(), slots: None, policy: None, other_masters: Vec::new() }
+    }
+}
+
+impl From<InstanceSettings> for InstanceConfig {
+    fn from(InstanceSettings { name, slots, policy, other_masters }: InstanceSettings) -> Self {
+        let locate = |(node, address)| (NodeId(node), address);
+        let master = |KnownMaster { name, primary, replicas }| Master {
+            name,
+            primary: locate(primary),
+            replicas: replicas.into_iter().map(locate).collect(),
+        };
+        let slots = slots.map(|[first, last]| Slots { first, last });
+        Self { name, slots, policy, other_masters: other_masters.into_iter().map(master).collect() }
+    }
 }
 
 impl Settings {
@@ -90,6 +127,7 @@ fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
             access,
             shows_replica_role: settings.shows_replica_role,
         },
+        instance: settings.instance.into(),
         process_usage: process::usage,
         secret_bytes: process::secret_bytes,
         addresses: Addresses {

@@ -1,45 +1,56 @@
 //! Plugs the Redis service into the node: opens its ports and starts its chain.
 
 use std::any::Any;
+use std::cell::RefCell;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
-use quorate_redis::{Granted, Port as PortKind};
+use quorate_redis::{Granted, Port as PortKind, SentinelConfig};
 use quorate_roster::{Replicas, Role};
 use quorate_runtime::address::reachable;
 use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::budget::{Budgets, Weights};
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
-use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability};
+use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, InstanceChains};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::Port;
 use quorate_runtime::restore::read_snapshot;
-use quorate_runtime::service::{Holding, LocalFuture, NodeService, OpenContext, Running, Start};
+use quorate_runtime::service::{
+    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+};
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::Remote;
 use quorate_runtime::tls::ClientTls;
 use quorate_runtime::users::GrantKind;
 use tokio::sync::watch;
 
-use super::gateway::{GatewayHandle, GatewaySetup};
+use super::acceptor::{AcceptorHandle, AcceptorSetup};
+use super::gateway::NodeFacts;
+use super::instances::{self, Manager, Processes};
 use super::limits::{ProcessLimits, SIZING};
 use super::replica::{PORTS, Settings};
 use super::status::{Observer, meters};
 use crate::{Config, Status};
 
-/// The chain that holds the keyspace.
+/// The chain of the default instance.
 pub const CHAIN: ChainName = ChainName { name: "redis", group: GroupId(4), lane: Lane(1) };
 
+/// The connections from gateways to the default instance's replicas.
+const GATEWAY_LANE: Lane = Lane(5);
 const BACKUP_LANE: Lane = Lane(9);
+/// All connections of named instances.
+const INSTANCE_LANE: Lane = Lane(10);
 
 /// The fixed facts about the service.
 pub const DESCRIPTOR: Descriptor = Descriptor {
@@ -67,7 +78,13 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
-    grants: &[GrantKind { name: CHAIN.name, check_scope: Some(Granted::check_pattern) }],
+    admin_routes: instances::routes,
+    admin_only_paths: &["/redis/instances/"],
+    rules: instances::RULES,
+    grants: &[
+        GrantKind { name: CHAIN.name, check_scope: Some(Granted::check_pattern) },
+        GrantKind { name: "redis@INSTANCE", check_scope: Some(Granted::check_pattern) },
+    ],
     ..Web::new(Page {
         name: "redis",
         title: "Redis",
@@ -109,13 +126,7 @@ impl NodeService for Config {
         }
         let settings = settings(node, &config)?;
         Ok(Some(Box::new(move |node| {
-            let limits = watch::Sender::new(settings.limits);
-            let gateway = GatewaySetup {
-                ports: ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?,
-                tls: tls.clone(),
-                guards: settings.guards(),
-                limits: limits.subscribe(),
-            };
+            let gateway_ports = ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?;
             let observer = Observer::new(
                 &settings,
                 config.durability,
@@ -130,7 +141,7 @@ impl NodeService for Config {
                 backup_lane: BACKUP_LANE,
                 descriptors: settings.limits.descriptors(),
                 ports,
-                tls: config.tls.zip(tls),
+                tls: config.tls.clone().zip(tls.clone()),
             };
             let chain = Chain::start(node, setup, observer)?;
             if !node.is_worker() {
@@ -140,9 +151,27 @@ impl NodeService for Config {
                     report_while_unused(node.node(), placement, demand),
                 );
             }
-            let (gateway, budgets) =
-                (GatewayHandle::start(node, &chain, gateway), node.budgets.clone());
-            Ok(Box::new(RunningRedis { chain, gateway, settings, budgets, limits }))
+            let instances = host_instances(node, &chain, &settings);
+            let limits = watch::Sender::new(settings.limits);
+            let acceptor = AcceptorHandle { is_stopping: watch::Sender::new(false) };
+            let facts = NodeFacts {
+                guards: settings.guards(),
+                limits: limits.subscribe(),
+                route: chain.route(),
+                instances: instances.watch(),
+                placement: node.placement.clone(),
+                dialler: chain.open_gateway_lane(node, GATEWAY_LANE, &instances),
+                budgets: node.budgets.clone(),
+                level: node.level.clone(),
+                is_stopping: acceptor.is_stopping.subscribe(),
+            };
+            AcceptorSetup { ports: gateway_ports, tls, users: node.users.clone(), node: facts }
+                .start();
+            let default =
+                Rc::new(DefaultInstance { chain, state: RefCell::new((config, settings)) });
+            let masters = default.clone().follow_masters(instances, node.placement.clone());
+            spawn_essential("Redis' masters", masters);
+            Ok(Box::new(RunningRedis { default, acceptor, budgets: node.budgets.clone(), limits }))
         })))
     }
 
@@ -189,6 +218,25 @@ impl NodeService for Config {
     }
 }
 
+/// Runs the chains of named instances, and lets the admin port manage them.
+fn host_instances(
+    node: &mut StartContext<'_>,
+    chain: &Chain,
+    default: &Settings,
+) -> InstanceChains {
+    let address = default.client_address.clone();
+    node.published.send_modify(|all| _ = all.insert(instances::ADDRESS.into(), address));
+    let processes = Processes { default: default.clone(), refusals: node.users.refusals().clone() };
+    let chains = chain.host_instances(node, INSTANCE_LANE, processes);
+    node.exports.insert(Remote::new(Rc::new(Manager {
+        chains: chains.clone(),
+        level: node.level.clone(),
+        has_users: default.has_users,
+        master_name: default.master_name.clone().unwrap_or(SentinelConfig::default().master_name),
+    })));
+    chains
+}
+
 /// Until its first client connects, the chain has no head that could give up its memory. Any
 /// voter makes its first claim. Only one changes that, since voters with different settings would
 /// overwrite each other forever.
@@ -229,6 +277,7 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
     let needs_certificate = |tls: &ClientTls| tls.client_certificate.is_needed();
     Ok(Settings {
         node: node.config.node,
+        instance: Default::default(),
         client_address,
         sentinel_address,
         master_name: config.sentinel_master_name.clone(),
@@ -248,39 +297,75 @@ fn settings(node: &OpenContext<'_>, config: &Config) -> Result<Settings, ConfigE
     })
 }
 
-struct RunningRedis {
+/// The default instance's chain, and what its process is told.
+struct DefaultInstance {
     chain: Chain,
-    gateway: GatewayHandle,
-    settings: Settings,
+    state: RefCell<(Config, Settings)>,
+}
+
+impl DefaultInstance {
+    fn change(&self, change: impl FnOnce(&mut Config, &mut Settings)) {
+        let (config, settings) = &mut *self.state.borrow_mut();
+        change(config, settings);
+        self.chain.set_limits(config.chain_limits(settings));
+    }
+
+    /// Tells the process where the named instances are, for its Sentinel clients.
+    async fn follow_masters(
+        self: Rc<Self>,
+        instances: InstanceChains,
+        mut placement: PlacementWatch,
+    ) {
+        let mut state = instances.watch();
+        loop {
+            let masters = instances::masters(&state.borrow().instances, &placement.borrow());
+            if self.state.borrow().1.instance.other_masters != masters {
+                self.change(|_, settings| settings.instance.other_masters = masters);
+            }
+            tokio::select! {
+                Ok(()) = state.changed() => {}
+                Ok(()) = placement.changed() => {}
+                else => return,
+            }
+        }
+    }
+}
+
+struct RunningRedis {
+    default: Rc<DefaultInstance>,
+    acceptor: AcceptorHandle,
     budgets: Budgets,
-    /// Tells the gateway the limits.
+    /// Tells the default instance's gateway the limits.
     limits: watch::Sender<ProcessLimits>,
 }
 
 impl Running for RunningRedis {
     fn reconfigure(&self, table: &dyn Any) {
-        let Some(config) = table.downcast_ref::<Config>() else { return };
-        let limits = ProcessLimits::new(config, self.budgets.share(CHAIN.name));
+        let Some(new) = table.downcast_ref::<Config>() else { return };
+        let limits = ProcessLimits::new(new, self.budgets.share(CHAIN.name));
         meters(&self.budgets, &limits);
-        self.budgets.demand(CHAIN.name).set_configured(config.maxmemory);
-        self.chain.set_limits(config.chain_limits(&Settings { limits, ..self.settings.clone() }));
+        self.budgets.demand(CHAIN.name).set_configured(new.maxmemory);
+        self.default.change(|config, settings| {
+            config.clone_from(new);
+            settings.limits = limits;
+        });
         self.limits.send_replace(limits);
     }
 
     fn close(&self) {
-        self.gateway.close();
+        self.acceptor.close();
     }
 
     fn flush(&self) -> LocalFuture<'_, ()> {
-        Box::pin(self.gateway.flush())
+        Box::pin(self.acceptor.flush())
     }
 
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
-        Box::pin(self.chain.back_up(status))
+        Box::pin(self.default.chain.back_up(status))
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
-        let count = self.chain.replicas_on(node);
+        let count = self.default.chain.replicas_on(node);
         Box::pin(async move { vec![Holding { what: "Redis replicas", count }] })
     }
 }

@@ -95,7 +95,15 @@ impl Sockets {
         let Some((channel, peer, _slot)) = Box::pin(open(accepted, port)).await else { return };
         let id = self.next_id();
         self.push(Request::Connected(id, Box::new(peer)));
-        self.run(id, channel, false).await;
+        self.run(id, Rc::new(channel), false).await;
+    }
+
+    /// Serves a client that another thread has accepted. `input` is what that has read.
+    pub(super) async fn adopt(self: Rc<Self>, channel: Channel, peer: Peer, input: Vec<u8>) {
+        let id = self.next_id();
+        self.push(Request::Connected(id, Box::new(peer)));
+        self.push(Request::Received(id, input.into()));
+        self.run(id, Rc::new(channel), false).await;
     }
 
     pub(super) fn next_id(&self) -> ConnectionId {
@@ -170,10 +178,10 @@ impl Sockets {
     }
 }
 
-async fn open(accepted: Accepted, port: PortKind) -> Option<(Rc<Channel>, Peer, Slot)> {
+pub(super) async fn open(accepted: Accepted, port: PortKind) -> Option<(Channel, Peer, Slot)> {
     let remote = accepted.peer;
     let (channel, slot) = accepted.into_channel().await?;
     let local = channel.socket().local_addr().ok()?;
     let has_certificate = channel.peer_certificate().is_some();
-    Some((Rc::new(channel), Peer { remote, local, port, has_certificate }, slot))
+    Some((channel, Peer { remote, local, port, has_certificate }, slot))
 }

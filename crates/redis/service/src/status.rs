@@ -13,6 +13,7 @@ use quorate_runtime::users::Refusals;
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;
+use super::instances::{self, InstanceStatus};
 use super::limits::ProcessLimits;
 use super::refusals::Denied;
 use super::replica::Settings;
@@ -78,13 +79,45 @@ pub struct Status {
     /// The chain's length, and the nodes that must run a replica.
     #[serde(flatten)]
     pub row: RowStatus,
+    /// This node's replicas of named instances. The other fields are about the default instance.
+    pub instances: Vec<InstanceStatus>,
+    /// The chains of all named instances in the cluster, so that one that is wholly down is noticed.
+    pub instance_chains: Vec<String>,
     #[serde(skip)]
-    details: Details,
+    pub(super) details: Details,
+}
+
+impl Status {
+    /// Completes the last report of a node's replica, or says why there is none.
+    pub(super) fn of_replica(
+        last: Option<Self>,
+        process: &ProcessStatus,
+        row: &RowStatus,
+        node: u64,
+    ) -> Self {
+        let is_elsewhere = !row.placed.is_empty() && !row.placed.contains(&node);
+        let mut status = last.unwrap_or_else(|| {
+            let (state, writes_refused) = match (process.pid, &process.last_end) {
+                (Some(_), _) => (State::Joining, Some("the Redis process is starting".into())),
+                (None, Some(end)) => {
+                    (State::Failed, Some(format!("the Redis process is down: {end}")))
+                }
+                (None, None) if is_elsewhere => (State::Gateway, None),
+                (None, None) if row.placed.is_empty() => (State::Unused, None),
+                (None, None) => (State::Joining, Some("the Redis process is starting".into())),
+            };
+            Self { state, writes_refused, ..Self::default() }
+        });
+        if is_elsewhere && status.state == State::Joining {
+            (status.state, status.writes_refused) = (State::Leaving, None);
+        }
+        Self { row: row.clone(), process: process.clone(), ..status }
+    }
 }
 
 /// Statistics that appear only in the metrics.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Details {
+pub(super) struct Details {
     /// Whether the replica is a head that serves.
     leads: bool,
     /// The `maxmemory` of `CONFIG SET`.
@@ -100,11 +133,11 @@ struct Details {
     /// The clients that were disconnected because of unsent output.
     disconnected: u64,
     uptime_s: u64,
-    memory_max_bytes: u64,
+    pub(super) memory_max_bytes: u64,
     hits: u64,
     misses: u64,
     expired: u64,
-    evicted: u64,
+    pub(super) evicted: u64,
     /// For each database: its index, the number of keys, and the number of keys that have an expiry
     /// time.
     databases: Vec<(usize, usize, usize)>,
@@ -168,6 +201,13 @@ impl Report {
             calls: calls.collect(),
         };
         Self(status, details, Vec::new())
+    }
+
+    /// Reads a report, and records its denials. `grant` names the instance's grant.
+    pub(super) fn read(report: &[u8], grant: &str, refusals: &Refusals) -> Option<Status> {
+        let Self(status, details, denials) = serde_json::from_slice(report).ok()?;
+        denials.iter().for_each(|denied| denied.record(grant, refusals));
+        Some(Status { details, ..status })
     }
 
     pub(super) fn with(self, denials: Vec<Denied>) -> Self {
@@ -242,9 +282,7 @@ impl Observer {
 
 impl ChainObserver for Observer {
     fn receive(&self, report: &[u8]) {
-        let Ok(Report(status, details, denials)) = serde_json::from_slice(report) else { return };
-        denials.iter().for_each(|denied| denied.record(&self.denials));
-        let status = Status { details, ..status };
+        let Some(status) = Report::read(report, CHAIN.name, &self.denials) else { return };
         self.feed_meters(&status);
         self.last.replace(Some(status));
     }
@@ -260,28 +298,11 @@ impl ChainObserver for Observer {
     }
 
     fn report(&self, process: &ProcessStatus, row: &RowStatus, node: &mut NodeStatus) {
-        let is_elsewhere = !row.placed.is_empty() && !row.placed.contains(&node.id);
-        let mut status = self.last.borrow().clone().unwrap_or_else(|| {
-            let (state, writes_refused) = match (process.pid, &process.last_end) {
-                (Some(_), _) => (State::Joining, Some("the Redis process is starting".into())),
-                (None, Some(end)) => {
-                    (State::Failed, Some(format!("the Redis process is down: {end}")))
-                }
-                (None, None) if is_elsewhere => (State::Gateway, None),
-                (None, None) if row.placed.is_empty() => (State::Unused, None),
-                (None, None) => (State::Joining, Some("the Redis process is starting".into())),
-            };
-            Status { state, writes_refused, ..Status::default() }
-        });
-        if is_elsewhere && status.state == State::Joining {
-            (status.state, status.writes_refused) = (State::Leaving, None);
-        }
+        let status = Status::of_replica(self.last.borrow().clone(), process, row, node.id);
         node.services.set(Status {
-            row: row.clone(),
             address: self.address.clone(),
             durability: self.durability,
             min_replicas: self.min_replicas.get(),
-            process: process.clone(),
             ..status
         });
     }
@@ -318,10 +339,17 @@ impl ServiceStatus for Status {
     }
 
     fn shortfall(&self) -> Option<String> {
-        let is_away = matches!(self.state, State::Joining | State::NoLease | State::Failed);
         // Before the chain's first use, no replica serves.
-        let is_short = self.state == State::Serving && !self.row.missing.is_empty();
-        (is_away || is_short).then(|| "a Redis replica does not serve".into())
+        let lacks_replica = |state, row: &RowStatus| match state {
+            State::Serving => !row.missing.is_empty(),
+            _ => matches!(state, State::Joining | State::NoLease | State::Failed),
+        };
+        let named = self.instances.iter().find(|it| lacks_replica(it.state, &it.row));
+        let named = named
+            .map(|it| format!("a replica of the Redis instance {} does not serve", it.instance));
+        lacks_replica(self.state, &self.row)
+            .then(|| "a Redis replica does not serve".into())
+            .or(named)
     }
 
     fn writes_refused(&self) -> Option<&str> {
@@ -366,5 +394,6 @@ impl ServiceStatus for Status {
             metrics.counter(name, help, value);
         }
         details.add_labelled_metrics(metrics);
+        instances::add_metrics(&self.instances, metrics);
     }
 }

@@ -116,11 +116,13 @@ impl Access {
 
 /// The role of `[admin_access]` that a request requires.
 fn needed_role(method: &Method, path: &str, web: &[&Web]) -> Role {
-    let resets = web.iter().any(|web| web.admin_only_paths.contains(&path));
+    let covers =
+        |listed: &&str| *listed == path || (listed.ends_with('/') && path.starts_with(listed));
+    let is_listed = web.iter().any(|web| web.admin_only_paths.iter().any(covers));
     let is_private =
         path.starts_with("/backup") || matches!(path, "/dashboard/sign-in" | "/invitations");
     let changes = !is_read(method) && !matches!(path, "/dashboard/links" | "/dashboard/session");
-    if changes || resets || is_private { Role::Admin } else { Role::Viewer }
+    if changes || is_listed || is_private { Role::Admin } else { Role::Viewer }
 }
 
 /// Middleware that authorizes a request, and passes the user on to the handler.
@@ -278,7 +280,7 @@ mod tests {
     fn changes_and_backups_require_the_admin_role() {
         const PAGE: Page = Page { name: "", title: "", html: "", script: "" };
         const WEB: &[&Web] = &[&Web {
-            admin_only_paths: &["/commands/srst", "/commands/stat_reset"],
+            admin_only_paths: &["/commands/srst", "/commands/stat_reset", "/secrets/"],
             ..Web::new(PAGE)
         }];
         assert_eq!(needed_role(&Method::GET, "/status", WEB), Role::Viewer);
@@ -287,5 +289,7 @@ mod tests {
         assert_eq!(needed_role(&Method::DELETE, "/drain/2", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::POST, "/lead/2", WEB), Role::Admin);
         assert_eq!(needed_role(&Method::GET, "/commands/srst", WEB), Role::Admin);
+        assert_eq!(needed_role(&Method::GET, "/secrets/a/password", WEB), Role::Admin);
+        assert_eq!(needed_role(&Method::GET, "/secrets", WEB), Role::Viewer);
     }
 }

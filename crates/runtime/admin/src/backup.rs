@@ -75,7 +75,7 @@ fn unavailable(cause: &dyn std::fmt::Display) -> Response {
 }
 
 /// Sends a file, or status 204 if there is nothing to save.
-fn send(file: io::Result<Option<File>>) -> Response {
+pub fn send(file: io::Result<Option<File>>) -> Response {
     match file.and_then(|file| file.map(|file| FileStream::begin(vec![file])).transpose()) {
         Ok(Some(body)) => Body::new(body).into_response(),
         Ok(None) => StatusCode::NO_CONTENT.into_response(),

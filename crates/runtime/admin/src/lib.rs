@@ -69,7 +69,9 @@ use quorate_runtime::tls::ClientTls;
 use access::Access;
 
 pub use audit::AuditDetail;
-pub use backup::{refuse as refuse_backup, refuse_unless as refuse_backup_unless};
+pub use backup::{
+    refuse as refuse_backup, refuse_unless as refuse_backup_unless, send as send_backup,
+};
 pub use bodies::{BodyError, BodyReader, discard_body, read_body};
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
@@ -85,7 +87,8 @@ pub struct Web {
     pub dashboard_routes: fn() -> Router<Dashboard>,
     /// Returns further routes. `may_back_up` says whether admins can download all data.
     pub admin_routes: fn(may_back_up: bool) -> Router<AdminHandle>,
-    /// The paths at which even a `GET` changes something, and so needs the admin role.
+    /// The paths at which even a `GET` needs the admin role, because it changes something or shows a
+    /// secret. One that ends with `/` stands for all paths below it.
     pub admin_only_paths: &'static [&'static str],
     /// The service's routes that need less than the grant `admin`.
     pub rules: &'static [Rule],

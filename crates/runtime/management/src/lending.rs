@@ -1,12 +1,16 @@
 //! Claims memory for the services that this node leads, and gives all its services their grants.
-//! `quorate_controller::lending` decides.
+//! `quorate_controller::lending` decides. What no service has claimed is the room for named instances,
+//! and what those reserve on the fullest member leaves the pool.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
 use quorate_controller::lending::{Claims, Grant, Pool, Terms, Wish};
 use quorate_roster::{NodeRow, Placement, Replicas, Role};
-use quorate_runtime::budget::{Budgets, Demand, Granted, Plan};
+use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceRoom, Plan};
+use quorate_runtime::chains::Instances;
+use quorate_runtime::config::MemberAddress;
 use quorate_runtime::level::{ClusterLevel, MEMORY_POOL};
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::records::{ClusterRecords, RecordError, Records};
@@ -17,6 +21,8 @@ use tokio::time::{Instant, sleep};
 const EXCESS_FOR: Duration = Duration::from_secs(4);
 /// How soon a claim is looked at again while it has an excess, or after it has failed.
 const RETRY: Duration = Duration::from_millis(500);
+/// The name under which the pool holds what named instances reserve. No service has it.
+const INSTANCES: &str = "named instances";
 
 /// The pool, as a node sees it.
 #[derive(Clone)]
@@ -24,6 +30,7 @@ pub(crate) struct Lending {
     budgets: Budgets,
     records: ClusterRecords,
     placement: PlacementWatch,
+    node: NodeId,
     is_worker: bool,
 }
 
@@ -33,20 +40,35 @@ impl Lending {
         budgets: &Budgets,
         records: &ClusterRecords,
         placement: PlacementWatch,
-        is_worker: bool,
+        own: &MemberAddress,
     ) -> Self {
-        let lending =
-            Self { budgets: budgets.clone(), records: records.clone(), placement, is_worker };
+        let lending = Self {
+            budgets: budgets.clone(),
+            records: records.clone(),
+            placement,
+            node: NodeId(own.id),
+            is_worker: own.worker,
+        };
         lending.grant();
+        budgets.set_room_finder(room_for_instances);
         spawn_essential("grants of memory", lending.clone().follow());
         lending
     }
 
     fn grant(&self) {
-        let (own, claims) = (self.budgets.plan(), Claims::read(&self.records.current()));
-        let pool = pool(own, &self.placement.borrow());
-        let granted = pool.grants(&claims).into_iter().map(|(service, Grant { bytes, most })| {
-            let here = |bytes| on_this_node(own, self.is_worker, &service, &pool, bytes);
+        let own = self.budgets.plan();
+        let records = self.records.current();
+        let placement = self.placement.borrow().clone();
+        let reserved = Instances::read(&records).reserved();
+        let pool = pool(own, &placement, &reserved);
+        let mut grants = pool.grants(&Claims::read(&records));
+        grants.remove(INSTANCES);
+        let reserved_here = reserved.get(&self.node).copied().unwrap_or(0);
+        let granted = grants.into_iter().map(|(service, Grant { bytes, most })| {
+            let here = |bytes| match self.is_worker {
+                true => on_worker(own, &service, &pool, bytes, reserved_here),
+                false => on_member(own, &service, &pool, bytes),
+            };
             let granted = Granted { bytes: here(bytes), most: here(most) };
             (service, granted)
         });
@@ -72,7 +94,7 @@ impl Lending {
         let (mut records, mut excess_since) = (self.records.watch(), BTreeMap::new());
         loop {
             let plan = |records: &Records| {
-                let claims = self.adapt(Claims::read(records), &mut excess_since);
+                let claims = self.adapt(records, &mut excess_since);
                 Ok::<_, RecordError>((Vec::from_iter(claims.map(|it| it.put(records))), ()))
             };
             if self.records.update(plan).await.is_err() {
@@ -89,15 +111,21 @@ impl Lending {
     }
 
     /// Returns the new claims, if they differ.
-    fn adapt(&self, old: Claims, excess_since: &mut BTreeMap<String, Instant>) -> Option<Claims> {
+    fn adapt(
+        &self,
+        records: &Records,
+        excess_since: &mut BTreeMap<String, Instant>,
+    ) -> Option<Claims> {
         let (own, placement) = (self.budgets.plan(), self.placement.borrow().clone());
         // A worker's own plan lacks the services that run only on voters.
         if self.is_worker && smallest_voter(&placement).is_none() {
             return None;
         }
-        let (pool, mut claims) = (pool(own, &placement), old.clone());
+        let pool = pool(own, &placement, &Instances::read(records).reserved());
+        let old = Claims::read(records);
+        let mut claims = old.clone();
         let earlier = std::mem::take(excess_since);
-        for (service, terms) in &pool.0 {
+        for (service, terms) in pool.0.iter().filter(|(name, _)| *name != INSTANCES) {
             let demand = self.budgets.demand(service).get();
             let wish = wish(own, service, terms.share, demand);
             if demand.leads && pool.has_excess(&claims, service, wish) {
@@ -121,10 +149,8 @@ fn smallest_voter(placement: &Placement) -> Option<&NodeRow> {
 
 /// The pool of the smallest voter, by what it has last reported. A worker that holds a service's
 /// data limits its loan too.
-fn pool(own: &Plan, placement: &Placement) -> Pool {
-    let plan_of = |NodeRow { registration, .. }: &NodeRow| {
-        own.for_node(registration.memory_bytes, |service| registration.services.contains(service))
-    };
+fn pool(own: &Plan, placement: &Placement, reserved: &BTreeMap<NodeId, u64>) -> Pool {
+    let plan_of = |row| plan_of(own, row);
     let plan = smallest_voter(placement).map_or_else(|| own.clone(), plan_of);
     let terms = plan.shares().map(|(service, share)| {
         let groups = placement.table.groups.values().filter(|group| group.service == service);
@@ -137,18 +163,79 @@ fn pool(own: &Plan, placement: &Placement) -> Pool {
         let (floor, share) = (plan.floor(service), share.memory_bytes);
         (service.to_owned(), Terms { floor, share, most: most.max(share) })
     });
-    Pool(terms.collect())
+    let mut pool = Pool(terms.collect());
+    let on_members = placement.roster.members.keys().filter_map(|node| reserved.get(node));
+    pool.reserve(INSTANCES, on_members.max().copied().unwrap_or(0));
+    pool
 }
 
-/// Translates a grant on the smallest voter. A larger node has more to lend, and a worker holds too
-/// little of the borrowed data to lend at all.
-fn on_this_node(own: &Plan, is_worker: bool, service: &str, pool: &Pool, bytes: u64) -> u64 {
-    let (share, in_pool) = (own.share(service).memory_bytes, pool.0[service].share);
-    match in_pool.checked_sub(bytes) {
+fn plan_of(own: &Plan, NodeRow { registration, .. }: &NodeRow) -> Plan {
+    own.for_node(registration.memory_bytes, |service| registration.services.contains(service))
+}
+
+/// On a member, instances get what no service has claimed. On a worker, they get what the services that
+/// are at their floors can lend there.
+fn room_for_instances(
+    own: &Plan,
+    records: &Records,
+    placement: &Placement,
+    service: &str,
+) -> InstanceRoom {
+    let claims = Claims::read(records);
+    let mut pool = pool(own, placement, &BTreeMap::new());
+    pool.0.remove(INSTANCES);
+    let holds_chain = |node| {
+        let mut rows = placement.table.groups.values().filter(|group| group.service == service);
+        rows.any(
+            |row| matches!(&row.replicas, Replicas::Chain { nodes, .. } if nodes.contains(node)),
+        )
+    };
+    let on_worker = |node, row| {
+        let plan = plan_of(own, row);
+        let kept = |name: &str, share: u64| match pool
+            .0
+            .get(name)
+            .map(|it| (it, pool.taken(&claims, name)))
+        {
+            _ if name == service && !holds_chain(node) => plan.floor(name),
+            Some((terms, taken)) if taken <= terms.floor => plan.floor(name),
+            Some((_, taken)) if name == service => taken.max(plan.floor(name)),
+            _ => share,
+        };
+        let all: u64 = plan.shares().map(|(_, share)| share.memory_bytes).sum();
+        all.saturating_sub(plan.shares().map(|(name, share)| kept(name, share.memory_bytes)).sum())
+    };
+    let bytes = placement.table.nodes.iter().map(|(node, row)| match placement.role(*node) {
+        Some(Role::Worker) => (*node, on_worker(node, row)),
+        _ => (*node, pool.unclaimed(&claims)),
+    });
+    let is_final = pool.0.keys().all(|service| claims.contains(service));
+    InstanceRoom { bytes: bytes.collect(), is_final }
+}
+
+/// Translates a grant on the smallest voter. A larger node has more to lend.
+fn on_member(own: &Plan, service: &str, pool: &Pool, bytes: u64) -> u64 {
+    let share = own.share(service).memory_bytes;
+    match pool.0[service].share.checked_sub(bytes) {
         None => bytes.min(own.most(service)).max(share),
-        Some(_) if is_worker => share,
         Some(lent) => share.saturating_sub(lent).max(own.floor(service)),
     }
+}
+
+/// A worker holds too little of the borrowed data to lend to other services. But what its instances
+/// reserve comes out of the services that run programs, once it exceeds what the others can spare.
+fn on_worker(own: &Plan, service: &str, pool: &Pool, bytes: u64, reserved: u64) -> u64 {
+    let share = own.share(service).memory_bytes;
+    if own.sizing(service).is_some() {
+        return on_member(own, service, pool, bytes).max(share);
+    }
+    let spare = |stores_data: bool| -> u64 {
+        let shares = own.shares().filter(|(name, _)| own.sizing(name).is_some() == stores_data);
+        shares.map(|(name, share)| share.memory_bytes - own.floor(name)).sum()
+    };
+    let missing = u128::from(reserved.saturating_sub(spare(true)).min(spare(false)));
+    let part = missing * u128::from(share - own.floor(service)) / u128::from(spare(false).max(1));
+    share - part as u64
 }
 
 /// A service that runs programs wants its share as soon as it is used.
@@ -187,6 +274,7 @@ mod tests {
             budgets: Budgets::new(plan),
             records: ClusterRecords::fixed(Records::default()),
             placement: watch::channel(Placement::default()).1,
+            node: NodeId(1),
             is_worker: false,
         }
     }
@@ -194,13 +282,15 @@ mod tests {
     #[test]
     fn a_voter_that_stands_in_makes_only_the_first_claim() {
         let lending = lending();
-        let adapt = |claims| lending.adapt(claims, &mut BTreeMap::new());
-        assert_eq!(adapt(Claims::default()), None);
+        let adapt = |records: &Records| lending.adapt(records, &mut BTreeMap::new());
+        let mut records = Records::default();
+        assert_eq!(adapt(&records), None);
         let demand = lending.budgets.demand("cache");
         demand.set_stands_in(true);
-        let claims = adapt(Claims::default()).expect("a first claim");
+        let claims = adapt(&records).expect("a first claim");
         assert!(claims.contains("cache") && !claims.contains("other"));
+        records.apply(vec![claims.put(&records)]).unwrap();
         demand.set_configured(Some(100 << 20));
-        assert_eq!(adapt(claims), None);
+        assert_eq!(adapt(&records), None);
     }
 }

@@ -266,7 +266,7 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     let (file, changes) = (data_dir.records(), known.watch_records());
     keep_running("stored records", move || records::keep_stored(file.clone(), changes.clone()));
     let records = ClusterRecords::new(known.watch_records());
-    let lending = Lending::start(&budgets, &records.0, known.watch(), own.worker);
+    let lending = Lending::start(&budgets, &records.0, known.watch(), own);
     let users = UserWatch::new(config, records.0.clone());
     let mut node = OpenContext {
         config,

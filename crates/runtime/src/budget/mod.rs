@@ -18,9 +18,11 @@ mod resources;
 mod trimming;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
+use quorate_roster::{Placement, Records};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
@@ -74,6 +76,19 @@ pub struct Capacity {
     pub free_bytes: u64,
 }
 
+/// The memory that the nodes have for the replicas of named instances, including what those reserve
+/// already.
+#[derive(Clone, Debug, Default)]
+pub struct InstanceRoom {
+    /// The bytes on each node.
+    pub bytes: BTreeMap<NodeId, u64>,
+    /// Whether every service has said what it needs. In a new cluster, the room grows until then.
+    pub is_final: bool,
+}
+
+/// Derives the room for instances from a node's plan, the services' claims and the nodes.
+pub type RoomFinder = fn(&Plan, &Records, &Placement, service: &str) -> InstanceRoom;
+
 /// The services' shares, and all meters. Clones share the meters.
 #[derive(Clone)]
 pub struct Budgets(Arc<Registry>);
@@ -85,6 +100,7 @@ struct Registry {
     grants: watch::Sender<BTreeMap<String, Granted>>,
     demands: Mutex<BTreeMap<String, DemandGauge>>,
     demand_changed: Arc<Notify>,
+    find_room: OnceLock<RoomFinder>,
 }
 
 impl Budgets {
@@ -92,7 +108,8 @@ impl Budgets {
     pub fn new(plan: Plan) -> Self {
         let pool = Arc::new(Pool::new(plan.common_descriptors));
         let (meters, grants, demands, demand_changed) = Default::default();
-        Self(Arc::new(Registry { plan, pool, meters, grants, demands, demand_changed }))
+        let find_room = OnceLock::new();
+        Self(Arc::new(Registry { plan, pool, meters, grants, demands, demand_changed, find_room }))
     }
 
     /// How the node's resources are divided.
@@ -117,6 +134,22 @@ impl Budgets {
             let old = std::mem::replace(grants, new);
             old.values().map(|it| it.bytes).ne(grants.values().map(|it| it.bytes))
         });
+    }
+
+    /// Lets the pool's manager answer [`Self::room_for_instances`].
+    pub fn set_room_finder(&self, find: RoomFinder) {
+        _ = self.0.find_room.set(find);
+    }
+
+    /// The memory that the pool leaves for a service's named instances.
+    pub fn room_for_instances(
+        &self,
+        records: &Records,
+        placement: &Placement,
+        service: &str,
+    ) -> InstanceRoom {
+        let find = self.0.find_room.get();
+        find.map(|find| find(&self.0.plan, records, placement, service)).unwrap_or_default()
     }
 
     /// Reports changes of the grants.

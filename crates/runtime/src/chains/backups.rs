@@ -27,8 +27,9 @@ const PIECE_BYTES: u64 = 256 << 10;
 const ERROR_BYTES_MAX: u64 = 4 << 10;
 /// The time limit for one piece. The admin port limits the wait for the snapshot.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of snapshots that a node sends at once. Further connections are closed.
-const SENDS_MAX: usize = 4;
+
+/// Limits the snapshots that a node sends at once. Further connections are closed.
+static SENDS: Semaphore = Semaphore::const_new(4);
 
 impl Chain {
     /// Returns a snapshot that contains every acknowledged write, or `None` if the chain was never
@@ -39,24 +40,32 @@ impl Chain {
         if !supervisor.directory.exists() && status.views.iter().all(|view| view.name != name) {
             return Ok(None);
         }
-        let route = supervisor.route.borrow().clone();
-        if supervisor.has_replica() && (route.is_local || route.replicas.is_empty()) {
-            return take_snapshot(supervisor).await.map(Some);
+        supervisor.snapshot(&self.backups).await.map(Some)
+    }
+}
+
+impl Supervisor {
+    /// Takes a snapshot, or fetches one through `connector`.
+    pub(super) async fn snapshot(&self, connector: &Connector) -> io::Result<File> {
+        let name = &self.chain;
+        let route = self.route.borrow().clone();
+        if self.has_replica() && (route.is_local || route.replicas.is_empty()) {
+            return take_snapshot(self).await;
         }
         let mut message =
             format!("this node has no replica of {name}, and got no snapshot from one");
         for node in route.replicas {
-            match self.fetch(node).await {
-                Ok(file) => return Ok(Some(file)),
+            match self.fetch(node, connector).await {
+                Ok(file) => return Ok(file),
                 Err(error) => message += &format!("; {node}: {error}"),
             }
         }
         Err(io::Error::other(message))
     }
 
-    async fn fetch(&self, node: NodeId) -> io::Result<File> {
-        let address = self.supervisor.state.borrow().members.get(&node).cloned();
-        let channel = self.backups.connect(node, &address.ok_or(io::ErrorKind::NotFound)?).await?;
+    async fn fetch(&self, node: NodeId, connector: &Connector) -> io::Result<File> {
+        let address = self.state.borrow().members.get(&node).cloned();
+        let channel = connector.connect(node, &address.ok_or(io::ErrorKind::NotFound)?).await?;
         let (mut is_snapshot, mut length) = ([0], [0; 8]);
         channel.read_exact(&mut is_snapshot).await?;
         channel.read_exact(&mut length).await?;
@@ -65,7 +74,7 @@ impl Chain {
             let text = read(&channel, length.min(ERROR_BYTES_MAX)).await?;
             return Err(io::Error::other(String::from_utf8_lossy(&text)));
         }
-        let file = Arc::new(self.supervisor.directory.create_unnamed()?);
+        let file = Arc::new(self.directory.create_unnamed()?);
         for offset in (0..length).step_by(PIECE_BYTES as usize) {
             let (piece, file) =
                 (read(&channel, PIECE_BYTES.min(length - offset)).await?, file.clone());
@@ -85,24 +94,23 @@ pub(super) fn open_lane(
     lane: Lane,
     supervisor: Rc<Supervisor>,
 ) -> Connector {
-    let sends = Arc::new(Semaphore::new(SENDS_MAX));
     node.open_lane(lane, move |peer, channel| {
-        let (Ok(permit), Ok(channel)) = (sends.clone().try_acquire_owned(), channel.attach())
-        else {
-            return;
-        };
-        let supervisor = supervisor.clone();
-        spawn_local(async move {
-            if let Err(error) = send(&channel, take_snapshot(&supervisor).await).await {
-                tracing::warn!(%peer, %error, "could not send a snapshot for a backup");
-            }
-            drop(permit);
-        });
+        if let Ok(channel) = channel.attach() {
+            spawn_local(serve(supervisor.clone(), peer, channel));
+        }
     })
 }
 
+/// Sends a snapshot to a node that has connected for one.
+pub(super) async fn serve(supervisor: Rc<Supervisor>, peer: NodeId, channel: Channel) {
+    let Ok(_permit) = SENDS.try_acquire() else { return };
+    if let Err(error) = send(&channel, take_snapshot(&supervisor).await).await {
+        tracing::warn!(%peer, %error, "could not send a snapshot for a backup");
+    }
+}
+
 async fn take_snapshot(supervisor: &Supervisor) -> io::Result<File> {
-    let (name, (answer, file)) = (supervisor.name.name, oneshot::channel());
+    let (name, (answer, file)) = (&supervisor.chain, oneshot::channel());
     if !supervisor.has_replica() {
         return Err(io::Error::other(format!("this node has no replica of {name}")));
     }

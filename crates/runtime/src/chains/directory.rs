@@ -4,11 +4,12 @@
 //! The directory has its own incarnation number, so a replica that loses its directory is treated
 //! as a new replica. This prevents it from restarting the chain with an empty state.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use quorate_chain::StoredReplica;
+use quorate_chain::{Instances, StoredReplica};
 use quorate_contracts::{ClusterId, Incarnation};
 use quorate_storage::Identity;
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,29 @@ impl Directory {
     /// Like [`Self::new`], by the name of the chain's service.
     pub fn of_service(data_dir: &Path, service: &str) -> Self {
         Self(data_dir.join(service))
+    }
+
+    /// Locates the directory of a named instance's chain.
+    pub fn of_instance(data_dir: &Path, service: &str, chain: &str) -> Self {
+        Self(data_dir.join(format!("{service}-{chain}")))
+    }
+
+    /// The chains of named instances that have left any files in a data directory.
+    pub fn instance_chains(data_dir: &Path, service: &str) -> BTreeSet<String> {
+        let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+        let chain = |entry: fs::DirEntry| {
+            let path = entry.path();
+            let chain = path.file_stem()?.to_str()?.strip_prefix(service)?.strip_prefix('-')?;
+            Instances::parse_chain(chain).map(|_| chain.to_owned())
+        };
+        entries.filter_map(chain).collect()
+    }
+
+    /// The directories of a service's own chain and of its instances' chains.
+    pub fn all_of_service(data_dir: &Path, service: &str) -> Vec<Self> {
+        let named = Self::instance_chains(data_dir, service).into_iter();
+        let named = named.map(|chain| Self::of_instance(data_dir, service, &chain));
+        [Self::of_service(data_dir, service)].into_iter().chain(named).collect()
     }
 
     pub(crate) fn exists(&self) -> bool {
@@ -119,6 +143,15 @@ impl Directory {
         self.finish_deleting()?;
         fs::rename(&self.0, self.0.with_extension("deleted"))?;
         self.finish_deleting()
+    }
+
+    /// Deletes all that is left of a deleted chain, including files that were moved aside.
+    pub(super) fn delete_all(&self) -> io::Result<()> {
+        let aside = self.0.with_extension("discarded");
+        if aside.exists() {
+            fs::remove_dir_all(aside)?;
+        }
+        if self.exists() { self.delete() } else { self.finish_deleting() }
     }
 
     pub(super) fn is_being_deleted(&self) -> bool {

@@ -21,17 +21,17 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::certificates::Configurations;
 use super::environment::Environment;
+use super::instances::Purpose;
 use super::memory::Memory;
 use super::protocol::{NodeMessage, Report, Start};
 use super::upkeep::Upkeep;
 use super::watchdog::Watchdog;
 use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
-use crate::child::Link;
+use crate::child::{Link, into_channel};
 use crate::disk::SECTOR_BYTES;
 use crate::event_loop::{self, EventLoop, Mailbox, Next, local_runtime};
 use crate::level::{BOUNDED_WORK, SAFEGUARDS};
-use crate::members::{Inbound, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
-use crate::net::Channel;
+use crate::members::{Inbound, Lane, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
 use crate::os::{
     fit_allocator_to_limits, raise_open_files, random_u64, set_cluster_time, since_boot,
 };
@@ -90,15 +90,8 @@ fn standard_input() -> io::Result<OwnedFd> {
     io::stdin().as_fd().try_clone_to_owned()
 }
 
-/// A Unix socket from a relay is used like a TCP socket.
-fn into_channel(socket: OwnedFd) -> io::Result<Channel> {
-    let socket = std::net::TcpStream::from(socket);
-    socket.set_nonblocking(true)?;
-    Ok(Channel::plain(tokio::net::TcpStream::from_std(socket)?))
-}
-
 async fn run<F: ChainAdapter>(
-    name: ChainName,
+    mut name: ChainName,
     node: Rc<Link>,
     adapter: fn(ReplicaContext) -> io::Result<F>,
 ) -> io::Result<()> {
@@ -112,8 +105,15 @@ async fn run<F: ChainAdapter>(
     std::mem::forget(lock);
     let span = tracing::info_span!("node", n = start.credentials.node.0);
     std::mem::forget(span.entered());
-    let (waker, connector) =
-        (commands.waker.clone(), start.credentials.connector(name.lane, tls.members.clone()));
+    let waker = commands.waker.clone();
+    let mut connector = start.credentials.connector(name.lane, tls.members.clone());
+    let mut directory = Directory::new(start.data_dir(), name);
+    if let Some((chain, lane)) = &start.instance {
+        connector = Purpose::Replica.connector(&connector.on_lane(Lane(*lane)), chain);
+        directory = Directory::of_instance(start.data_dir(), name.name, chain);
+        // The process serves this one chain.
+        name.name = chain.clone().leak();
+    }
     let context = ReplicaContext {
         settings: start.service.clone(),
         replicas_min: start.replicas_min as usize,
@@ -130,7 +130,7 @@ async fn run<F: ChainAdapter>(
     let env = Environment {
         name,
         identity: connector.identity(),
-        directory: Directory::new(start.data_dir(), name),
+        directory,
         node,
         waker: waker.clone(),
         members: Members::new(connector, SILENCE, false, random_u64()?, Traffic::default()),
@@ -187,6 +187,11 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
         ((start.memory_bytes / divisor) as usize).clamp(most / 16, most)
     };
     let storage = StorageOptions::default();
+    // Segments are allocated ahead, and a node may have many small replicas.
+    let segment_bytes = match start.instance {
+        Some(_) => start.segment_bytes.min((start.memory_bytes / 16).next_power_of_two()),
+        None => start.segment_bytes,
+    };
     DriverConfig {
         name: name.name,
         group: name.group,
@@ -202,9 +207,9 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
             snapshot_log_bytes: start.snapshot_log_bytes.min(start.memory_bytes / 4) as usize,
             ..defaults
         },
-        durability: start.durability(),
+        durability: start.durability,
         storage: StorageOptions {
-            segment_bytes: start.segment_bytes,
+            segment_bytes,
             reserve_bytes: start.reserve_bytes,
             free_bytes_min: start.free_bytes_min,
             free_bytes_of_others: start.free_bytes_of_others,

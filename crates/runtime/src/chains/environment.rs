@@ -90,7 +90,7 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
     }
 
     fn ask_views(&mut self, request: ViewServerRequest) {
-        self.node.offer(&Report::from(request), Vec::new());
+        Report::of_request(request).inspect(|report| self.node.offer(report, Vec::new()));
     }
 
     fn finish_backup(&mut self, answer: Self::Backup, file: &str) {

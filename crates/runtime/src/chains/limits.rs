@@ -8,7 +8,6 @@ use quorate_roster::Roster;
 use tokio::sync::watch;
 
 use super::Chain;
-use super::protocol::NodeMessage;
 use crate::service::StartContext;
 use crate::tasks::spawn_essential;
 
@@ -85,11 +84,7 @@ impl Chain {
                     has_two_members(&cluster.roster, is_managed) && new.length != Some(1);
                 let had_one = key.had_one_replica(&cluster);
                 let needed = new.replicas_needed(growth.has_ended(may_need_two, had_one, serving));
-                if supervisor.start.borrow_mut().set_limits(needed, &new) {
-                    let start = Box::new(supervisor.start.borrow().clone());
-                    supervisor.send(&NodeMessage::Limits(start));
-                }
-                supervisor.observer.set_replicas_min(needed);
+                supervisor.set_limits(needed, &new);
                 tokio::select! {
                     Ok(()) = limits.changed() => {}
                     Ok(()) = placement.changed() => {}

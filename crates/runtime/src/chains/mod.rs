@@ -13,7 +13,9 @@
 //! | `mod` | node | the interface for services |
 //! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::Supervisor` decides |
 //! | `gateways` | node | who accepts clients; connections from nodes without a replica |
-//! | `proxy` | node | the replica's place in the node's event loop: the placement table, and notices between nodes |
+//! | `proxy` | node | the replica's place in the node's event loop, where it follows the placement table |
+//! | `notices` | node | tells the other nodes that a replica is busy or has died of a command |
+//! | `instances` | node | the chains of the service's named instances, which come and go |
 //! | `holdings` | node | whether the chain still needs a node |
 //! | `limits` | node | the settings that change while the chain runs |
 //! | `backups` | node | takes a snapshot, or fetches one |
@@ -33,9 +35,11 @@ mod driver;
 mod environment;
 mod gateways;
 mod holdings;
+mod instances;
 mod limits;
 mod marker;
 mod memory;
+mod notices;
 mod protocol;
 mod proxy;
 mod supervisor;
@@ -44,6 +48,7 @@ mod users;
 mod watchdog;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -69,9 +74,11 @@ use supervisor::{Lifecycle, Supervisor, Task};
 
 pub use directory::Directory;
 pub use driver::{ReplicaContext, run_replica};
+pub use gateways::GatewayDialler;
+pub use instances::{InstanceChains, InstanceService, InstanceState, ReplicaSettings};
 pub use limits::ChainLimits;
 pub use marker::{Marker, Operation};
-pub use quorate_chain::{ChainRoute, Durability, LENGTH_MAX};
+pub use quorate_chain::{ChainRoute, Durability, Instances, LENGTH_MAX};
 
 /// A chain's identifiers, which must not change between versions.
 #[derive(Clone, Copy, Debug)]
@@ -223,9 +230,10 @@ impl ChainSetup {
         Start {
             node_pid: std::process::id(),
             credentials: node.connector.credentials(),
+            instance: None,
             data_dir: bytes(node.data_dir.path()),
             disk_delay_file: node.config.disk_delay_file.as_deref().map(bytes),
-            durability: self.durability as u32,
+            durability: self.durability,
             replicas_min: self.limits.replicas_needed(has_two_members) as u64,
             memory_bytes: self.limits.memory_bytes,
             descriptors: self.descriptors,
@@ -244,6 +252,8 @@ impl ChainSetup {
 #[derive(Clone)]
 pub struct Chain {
     supervisor: Rc<Supervisor>,
+    /// The supervisors of the named instances' chains, by their names.
+    named: Rc<RefCell<BTreeMap<String, Rc<Supervisor>>>>,
     backups: Connector,
 }
 
@@ -266,6 +276,7 @@ impl Chain {
         let lifecycle = Lifecycle::new(directory.is_being_deleted());
         let supervisor = Rc::new(Supervisor {
             name,
+            chain: name.name.into(),
             arguments: [setup.command.to_owned()].into_iter().chain(log_arguments).collect(),
             start: RefCell::new(setup.start_order(node)),
             lock: Rc::new(node.data_dir.share_lock()?),
@@ -285,7 +296,7 @@ impl Chain {
         let listeners = setup.ports.into_iter().map(|port| Rc::new(port.into_descriptor()));
         supervisor.state.borrow_mut().listeners = listeners.collect();
         let backups = backups::open_lane(node, setup.backup_lane, supervisor.clone());
-        let chain = Self { supervisor, backups };
+        let chain = Self { supervisor, named: Rc::default(), backups };
         if let Some((tls, loaded)) = setup.tls {
             chain.share_certificates(Peers::clients(&tls), tls, loaded)?;
         }
@@ -306,9 +317,10 @@ impl Chain {
         self.supervisor.route.subscribe()
     }
 
-    /// Tells the cluster that a client has arrived at this node, so that the replicas start.
-    pub fn mark_used(&self) {
-        self.supervisor.tasks.push(Task::MarkUsed);
+    /// Calls `visit` for the service's own chain, and for those of its instances.
+    fn for_each(&self, mut visit: impl FnMut(&Supervisor)) {
+        visit(&self.supervisor);
+        self.named.borrow().values().for_each(|supervisor| visit(supervisor));
     }
 
     /// Passes members' connections and messages, views and the cluster's level to the replica.
@@ -318,20 +330,20 @@ impl Chain {
             Ok(socket) => supervisor.pass_connection(member, socket),
             Err(error) => tracing::warn!(%member, %error, "closed a member's data connection"),
         });
-        let supervisor = self.supervisor.clone();
-        node.views.listen(move |update| supervisor.pass_update(update));
+        let chain = self.clone();
+        node.views.listen(move |update| chain.for_each(|it| it.pass_update(update)));
         if node.users.is_enforced() {
-            let (watch, supervisor) = (node.users.clone(), self.supervisor.clone());
-            keep_running("chain users", move || users::share(watch.clone(), supervisor.clone()));
+            let (watch, chain) = (node.users.clone(), self.clone());
+            keep_running("chain users", move || users::share(watch.clone(), chain.clone()));
         }
-        let (supervisor, level) = (self.supervisor.clone(), node.level.clone());
-        supervisor.set_level(level.get());
+        let (chain, level) = (self.clone(), node.level.clone());
+        chain.supervisor.set_level(level.get());
         spawn_essential("chain level", async move {
             loop {
-                let known = supervisor.state.borrow().level;
+                let known = chain.supervisor.state.borrow().level;
                 level.reached(known + 1).await;
-                supervisor.set_level(level.get());
-                supervisor.tasks.push(Task::Refresh);
+                chain.for_each(|supervisor| supervisor.set_level(level.get()));
+                chain.supervisor.tasks.push(Task::Refresh);
             }
         });
     }
@@ -359,13 +371,17 @@ impl Chain {
         tls: ClientTls,
         loaded: Reloadable<ServerConfig>,
     ) -> io::Result<()> {
-        let supervisor = self.supervisor.clone();
-        supervisor.pass_certificates(peers, certificates::copy(peers, &tls)?);
+        let chain = self.clone();
+        let pass = move |copies: Vec<_>| match peers {
+            Peers::Members => chain.for_each(|it| it.pass_certificates(peers, copies.clone())),
+            _ => chain.supervisor.pass_certificates(peers, copies),
+        };
+        pass(certificates::copy(peers, &tls)?);
         spawn_essential("chain certificates", async move {
             loop {
                 loaded.reloaded().await;
                 match certificates::copy(peers, &tls) {
-                    Ok(copies) => supervisor.pass_certificates(peers, copies),
+                    Ok(copies) => pass(copies),
                     Err(error) => {
                         tracing::error!(%error, "the replica's process keeps its old certificate");
                     }

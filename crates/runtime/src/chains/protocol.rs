@@ -63,10 +63,11 @@ wire_format!(enum NodeMessage {
 pub(super) struct Start {
     pub(super) node_pid: u32,
     pub(super) credentials: Credentials,
+    /// The name of the chain and the number of its lane, if it belongs to a named instance.
+    pub(super) instance: Option<(String, u8)>,
     pub(super) data_dir: Vec<u8>,
     pub(super) disk_delay_file: Option<Vec<u8>>,
-    /// A position in [`DURABILITIES`].
-    pub(super) durability: u32,
+    pub(super) durability: Durability,
     pub(super) replicas_min: u64,
     pub(super) memory_bytes: u64,
     pub(super) descriptors: u64,
@@ -81,14 +82,10 @@ pub(super) struct Start {
 }
 
 wire_format!(struct Start {
-    node_pid, credentials, data_dir, disk_delay_file, durability, replicas_min, memory_bytes,
+    node_pid, credentials, instance, data_dir, disk_delay_file, durability, replicas_min, memory_bytes,
     descriptors, digest_interval_ms, snapshot_log_bytes, segment_bytes, reserve_bytes,
     free_bytes_min, free_bytes_of_others, service,
 });
-
-/// All durabilities, in the order of their declaration.
-const DURABILITIES: [Durability; 3] =
-    [Durability::Always, Durability::Everysec, Durability::Memory];
 
 impl Start {
     /// Returns whether anything has changed.
@@ -107,10 +104,6 @@ impl Start {
 
     pub(super) fn disk_delay_file(&self) -> Option<&Path> {
         self.disk_delay_file.as_deref().map(|path| Path::new(OsStr::from_bytes(path)))
-    }
-
-    pub(super) fn durability(&self) -> Durability {
-        DURABILITIES[self.durability as usize]
     }
 }
 
@@ -145,11 +138,13 @@ wire_format!(enum Report {
     7 => Retired,
 });
 
-impl From<ViewServerRequest> for Report {
-    fn from(request: ViewServerRequest) -> Self {
+impl Report {
+    /// A replica never removes a view.
+    pub(super) fn of_request(request: ViewServerRequest) -> Option<Self> {
         match request {
-            ViewServerRequest::Ask(ask) => Self::Ask(ask),
-            ViewServerRequest::Change(change) => Self::Change(change),
+            ViewServerRequest::Ask(ask) => Some(Self::Ask(ask)),
+            ViewServerRequest::Change(change) => Some(Self::Change(change)),
+            ViewServerRequest::Remove(_) => None,
         }
     }
 }
@@ -184,10 +179,5 @@ mod tests {
         assert_eq!(hex(&MemberNotice::BusyAt(NodeId(7)).to_bytes()), "040000000000000007");
         assert_eq!(hex(&fatal.to_bytes()), format!("02{:016x}{:016x}{:016x}{:016x}", 1, 2, 3, 4));
         assert_eq!(MemberNotice::from_bytes(&fatal.to_bytes()), Ok(fatal));
-    }
-
-    #[test]
-    fn a_durability_is_sent_as_its_position() {
-        assert_eq!(DURABILITIES.map(|it| it as u32), [0, 1, 2]);
     }
 }

@@ -6,15 +6,15 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_chain::{Path, ViewKnowledge};
+use quorate_chain::ViewKnowledge;
 use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat};
 use quorate_node::{Event, Hosted};
 use quorate_roster::{Placement, Replicas, TableEdit};
 
-use super::protocol::{MemberNotice, NodeMessage};
+use super::notices::Notices;
+use super::protocol::MemberNotice;
 use super::supervisor::{Supervisor, Task};
 use crate::groups::{Administered, Shared};
-use crate::level::{BOUNDED_WORK, WORKERS};
 use crate::members::{Link, LinkEvent, PlacementWatch};
 use crate::membership::MembershipHandle;
 use crate::service::StartContext;
@@ -43,7 +43,7 @@ impl Proxy {
 
     fn run_task(&mut self, now: Time, task: Task, shared: &Shared) {
         match task {
-            Task::Announce(notice) => self.announce(notice, shared),
+            Task::Announce(notice) => self.notices(shared).announce(notice),
             Task::MarkUsed => {
                 let is_new = self.supervisor.placer.borrow_mut().mark_used(now);
                 if is_new {
@@ -52,7 +52,7 @@ impl Proxy {
             }
             Task::Refresh => self.refresh(now, shared),
             Task::Link(LinkEvent::Message(from, body)) => match MemberNotice::from_bytes(&body) {
-                Ok(notice) => self.receive(now, from, notice, shared),
+                Ok(notice) => self.receive(from, notice, shared),
                 Err(_) => self.link.close(from),
             },
             Task::Link(_) => {}
@@ -66,7 +66,7 @@ impl Proxy {
             return;
         }
         if self.supervisor.placer.borrow().must_ask_for_row(&placement) {
-            self.announce(MemberNotice::Used, shared);
+            self.notices(shared).announce(MemberNotice::Used);
         }
         if !self.is_editing.get() {
             self.plan(now, &placement, shared);
@@ -77,13 +77,7 @@ impl Proxy {
         let Supervisor { placer, directory, .. } = &*self.supervisor;
         let view = self.supervisor.view();
         placer.borrow_mut().follow(now, placement, view.as_ref(), || directory.exists());
-        let mut members = shared.members.addresses();
-        if let Some(peers) = placer.borrow().peers() {
-            let find =
-                |it: &NodeId| Some((*it, members.get(it).or(address(placement, *it))?.clone()));
-            members = peers.iter().filter_map(find).collect();
-        }
-        self.supervisor.follow(members);
+        pass_decisions(&self.supervisor, placement, shared);
     }
 
     fn plan(&self, now: Time, placement: &Placement, shared: &Shared) {
@@ -109,38 +103,23 @@ impl Proxy {
         });
     }
 
-    /// Tells the other nodes about this node's replica.
-    fn announce(&self, notice: MemberNotice, shared: &Shared) {
-        let level = if notice == MemberNotice::Used { WORKERS } else { BOUNDED_WORK };
-        let is_understood = self.supervisor.state.borrow().level >= level;
-        let members: Vec<NodeId> =
-            shared.members.connected().into_iter().filter(|_| is_understood).collect();
-        let audience = self.supervisor.placer.borrow().audience(&members, &self.link.peers());
-        self.send(audience, notice, shared);
+    fn notices<'a>(&'a self, shared: &'a Shared) -> Notices<'a> {
+        Notices { supervisor: &self.supervisor, group: self.id(), link: &self.link, shared }
     }
 
-    fn receive(&mut self, now: Time, from: NodeId, notice: MemberNotice, shared: &Shared) {
-        match notice {
-            MemberNotice::Busy => {
-                self.receive(now, from, MemberNotice::BusyAt(from), shared);
-                return;
-            }
-            MemberNotice::BusyAt(node) => self.supervisor.offer(&NodeMessage::MemberIsBusy(node)),
-            MemberNotice::Fatal(operation) => self.supervisor.pass_fatal(operation),
-            MemberNotice::Used => return self.run_task(now, Task::MarkUsed, shared),
-        }
-        let relays = self.supervisor.placer.borrow().relays(&self.placement.borrow(), from);
-        self.send(relays, notice, shared);
+    fn receive(&self, from: NodeId, notice: MemberNotice, shared: &Shared) {
+        self.notices(shared).receive(from, notice, &self.placement.borrow());
     }
+}
 
-    fn send(&self, receivers: Vec<(NodeId, Path)>, notice: MemberNotice, shared: &Shared) {
-        for (to, path) in receivers {
-            match path {
-                Path::Members => _ = shared.members.push(to, self.id(), &notice),
-                Path::Link => _ = self.link.send(to, &notice),
-            }
-        }
+/// Passes what a chain's placer has decided to its process, with the addresses of its peers.
+pub(super) fn pass_decisions(supervisor: &Supervisor, placement: &Placement, shared: &Shared) {
+    let mut members = shared.members.addresses();
+    if let Some(peers) = supervisor.placer.borrow().peers() {
+        let find = |it: &NodeId| Some((*it, members.get(it).or(address(placement, *it))?.clone()));
+        members = peers.iter().filter_map(find).collect();
     }
+    supervisor.follow(members);
 }
 
 fn address(placement: &Placement, node: NodeId) -> Option<&String> {
@@ -174,12 +153,12 @@ impl Hosted<Shared> for Proxy {
 
     fn received(
         &mut self,
-        now: Time,
+        _: Time,
         from: NodeId,
         body: &Bytes,
         shared: &mut Shared,
     ) -> Result<(), Malformed> {
-        self.receive(now, from, MemberNotice::from_bytes(body)?, shared);
+        self.receive(from, MemberNotice::from_bytes(body)?, shared);
         Ok(())
     }
 

@@ -13,11 +13,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) use quorate_chain::Supervisor as Lifecycle;
-use quorate_chain::{Assignment, Chore, Deletion, Exit, Needs, Placer, Verdict};
+use quorate_chain::{Assignment, Chore, Deletion, Exit, Needs, Placer, PlacerConfig, Verdict};
 use quorate_clock::{Reading, Source};
 use quorate_contracts::NodeId;
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::process::{Child, Command};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
@@ -52,7 +52,9 @@ pub(super) enum Task {
 }
 
 pub(super) struct Supervisor {
+    /// The chain of the service, and the name of this chain's view. They differ for a named instance.
     pub(super) name: ChainName,
+    pub(super) chain: String,
     pub(super) arguments: Vec<String>,
     pub(super) start: RefCell<Start>,
     pub(super) lock: Rc<OwnedFd>,
@@ -75,6 +77,13 @@ pub(super) struct Supervisor {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) listeners: Vec<Rc<OwnedFd>>,
+    /// Whether the service has named instances. The node then accepts all clients itself.
+    shares_ports: bool,
+    /// The epoch in which the replica was last told to step down, and whether its process still is.
+    stepped_down_in: Option<Epoch>,
+    is_stepping_down: bool,
+    /// Whether the chain's instance is gone.
+    is_abandoned: bool,
     /// The nodes that the replica connects to.
     pub(super) members: BTreeMap<NodeId, String>,
     /// The assignment that the process was last told.
@@ -105,6 +114,49 @@ struct Ended {
 }
 
 impl Supervisor {
+    /// Creates the supervisor of a named instance's chain. It gets what all processes of the node are
+    /// told from this one, which is that of the service's own chain.
+    pub(super) fn sibling(
+        &self,
+        chain: &str,
+        start: Start,
+        tasks: RequestQueue<Task>,
+        observer: Box<dyn ChainObserver>,
+    ) -> Self {
+        let directory = Directory::of_instance(start.data_dir(), self.name.name, chain);
+        let limits = self.limits.borrow().clone();
+        let placer = Placer::new(PlacerConfig {
+            chain: self.name.key(),
+            node: start.credentials.node,
+            is_worker: self.is_worker,
+            had_files: directory.exists(),
+            replace_after: limits.replace_after,
+        });
+        let State { level, certificates, users, .. } = &*self.state.borrow();
+        let mut certificates = certificates.clone();
+        certificates.retain(|peers, _| *peers == Peers::Members);
+        let state = State { level: *level, certificates, users: users.clone(), ..State::default() };
+        Self {
+            name: self.name,
+            chain: chain.into(),
+            arguments: self.arguments.clone(),
+            start: RefCell::new(start),
+            lock: self.lock.clone(),
+            limits: watch::Sender::new(limits),
+            views: self.views.clone(),
+            lifecycle: RefCell::new(Lifecycle::new(directory.is_being_deleted())),
+            directory,
+            is_worker: self.is_worker,
+            tasks,
+            observer,
+            changed: Notify::new(),
+            stopped: Notify::new(),
+            route: watch::Sender::new(placer.route().clone()),
+            placer: RefCell::new(placer),
+            state: RefCell::new(state),
+        }
+    }
+
     pub(super) fn send(&self, order: &NodeMessage) {
         self.state.borrow().link.iter().for_each(|link| link.send(order, Vec::new()));
     }
@@ -146,11 +198,12 @@ impl Supervisor {
         state.users = Some(file);
     }
 
-    pub(super) fn pass_update(&self, update: ViewUpdate) {
-        let epoch = update.views.get(self.name.name).map(|view| view.epoch);
+    pub(super) fn pass_update(&self, update: &ViewUpdate) {
+        let epoch = update.views.get(&self.chain).map(|view| view.epoch);
         if std::mem::replace(&mut self.state.borrow_mut().epoch, epoch) != epoch {
             self.tasks.push(Task::Refresh);
         }
+        let Some(update) = self.views.part_for(&self.chain, update) else { return };
         // An update renews the lease, so a replica serves only with a current time. A node that has
         // not heard the voters' clocks yet would expire keys by its own.
         let time = cluster_time();
@@ -168,6 +221,55 @@ impl Supervisor {
             self.placer.borrow_mut().enable_table();
         }
         self.send(&NodeMessage::Level(level));
+    }
+
+    /// Passes on new limits, if they differ.
+    pub(super) fn set_limits(&self, replicas_min: usize, limits: &ChainLimits) {
+        if self.start.borrow_mut().set_limits(replicas_min, limits) {
+            self.send(&NodeMessage::Limits(Box::new(self.start.borrow().clone())));
+        }
+        self.observer.set_replicas_min(replicas_min);
+    }
+
+    pub(super) fn set_shares_ports(&self, shares_ports: bool) {
+        if std::mem::replace(&mut self.state.borrow_mut().shares_ports, shares_ports)
+            != shares_ports
+        {
+            self.send(&NodeMessage::Accept(self.accepts()));
+            self.changed.notify_one();
+        }
+    }
+
+    /// Whether the process accepts the clients on the ports.
+    pub(super) fn accepts(&self) -> bool {
+        self.route.borrow().is_local && !self.state.borrow().shares_ports
+    }
+
+    /// Restarts the process gracefully if it is the head of the view with this epoch. It then joins
+    /// again as the tail.
+    pub(super) fn step_down(&self, epoch: Epoch) {
+        let own = self.start.borrow().credentials.node;
+        let is_head = |view: View| view.epoch == epoch && view.members[0].node == own;
+        if self.has_process()
+            && self.view().is_some_and(is_head)
+            && self.state.borrow_mut().stepped_down_in.replace(epoch) != Some(epoch)
+        {
+            tracing::info!(
+                chain = self.chain,
+                "the head steps down, because this node has more heads than others"
+            );
+            self.state.borrow_mut().is_stepping_down = true;
+            self.send(&NodeMessage::Stop);
+        }
+    }
+
+    /// Ends the process at once, and starts no other.
+    pub(super) fn abandon(&self) {
+        self.state.borrow_mut().is_abandoned = true;
+        self.stop();
+        // The id is known only until the process has been reaped, so no other process can have it.
+        let pid = self.state.borrow().process.pid.and_then(|pid| Pid::from_raw(pid.cast_signed()));
+        pid.inspect(|pid| _ = kill_process(*pid, Signal::KILL));
     }
 
     /// Passes on what the placer has decided. `members` are the nodes that the replica connects to.
@@ -234,7 +336,7 @@ impl Supervisor {
 
     /// The chain's view, if this node follows it. A worker does so only while its replica runs.
     pub(super) fn view(&self) -> Option<View> {
-        self.views.latest(self.name.name).filter(|_| !self.is_worker || self.has_process())
+        self.views.latest(&self.chain).filter(|_| !self.is_worker || self.has_process())
     }
 
     /// Adds the service's status, and the process's use of resources to that of the node.
@@ -259,6 +361,8 @@ impl Supervisor {
 
     /// Keeps a process running whenever one is needed, until the node stops.
     pub(super) async fn supervise(self: Rc<Self>) {
+        // Another replica may keep the node's lease alive before this one asks, or if it never does.
+        self.views.ended(&self.chain);
         loop {
             match self.chore() {
                 Chore::Idle => self.wait_until_needed().await,
@@ -290,6 +394,8 @@ impl Supervisor {
         let delay = self.lifecycle.borrow_mut().ended(boot_clock(), ended.exit);
         match ended.exit {
             Exit::Retired => self.record_retirement(),
+            _ if self.state.borrow().is_abandoned => self.forget_process(),
+            Exit::Graceful if self.state.borrow().is_stepping_down => self.forget_process(),
             Exit::Graceful | Exit::Failed => self.record_end(ended, delay),
         }
         // Even without a delay, the removal of the replica is sent before the next process starts.
@@ -305,12 +411,13 @@ impl Supervisor {
     /// Waits until there is something to do, and reports the first client meanwhile.
     async fn wait_until_needed(&self) {
         let mut clients = JoinSet::new();
-        if self.state.borrow().assignment.is_none() {
+        let shares_ports = self.state.borrow().shares_ports;
+        if self.state.borrow().assignment.is_none() && !shares_ports {
             for port in self.ports() {
                 clients.spawn_local(async { port?.wait_for_client().await });
             }
         }
-        while self.chore() == Chore::Idle {
+        while self.chore() == Chore::Idle && self.state.borrow().shares_ports == shares_ports {
             tokio::select! {
                 Some(_) = clients.join_next() => self.tasks.push(Task::MarkUsed),
                 () = self.changed.notified() => {}
@@ -321,7 +428,7 @@ impl Supervisor {
 
     async fn pause(&self, delay: Duration, is_long: bool) {
         let mut refusals = JoinSet::new();
-        if is_long && self.route.borrow().is_local {
+        if is_long && self.accepts() {
             for port in self.ports().into_iter().flatten() {
                 refusals.spawn_local(port.accept(drop));
             }
@@ -364,7 +471,9 @@ impl Supervisor {
 
     /// Tells a new process all that it needs.
     fn introduce(&self, link: Rc<Link>, marker: Rc<OwnedFd>, pid: Option<u32>) {
+        let accepts = self.accepts();
         let mut state = self.state.borrow_mut();
+        state.is_stepping_down = false;
         state.time = cluster_time();
         state.time.iter().for_each(|time| link.send(&NodeMessage::Time(*time), Vec::new()));
         for (peers, copies) in &state.certificates {
@@ -382,7 +491,7 @@ impl Supervisor {
         let backups = state.backups.keys().copied().map(NodeMessage::BackUp);
         let orders = known.into_iter().chain(fatal).chain(backups);
         orders.for_each(|order| link.send(&order, Vec::new()));
-        link.send(&NodeMessage::Accept(self.route.borrow().is_local), Vec::new());
+        link.send(&NodeMessage::Accept(accepts), Vec::new());
         for (member, socket) in std::mem::take(&mut state.connections) {
             link.send(&NodeMessage::Connection(member), vec![socket]);
         }
@@ -391,7 +500,7 @@ impl Supervisor {
 
     /// Returns a reason if the process must end.
     fn handle(&self, report: Report, fd: Option<OwnedFd>) -> Option<String> {
-        let name = self.name.name;
+        let name = &self.chain;
         match report {
             Report::Ask(ask) => self.views.forward(name, ViewServerRequest::Ask(ask)),
             Report::Change(change) => self.views.forward(name, ViewServerRequest::Change(change)),
@@ -420,7 +529,7 @@ impl Supervisor {
         let busy_max = self.limits.borrow().busy_max;
         let verdict = Verdict::of(length, is_working, busy_max);
         if verdict == Verdict::Busy {
-            self.views.busy(name);
+            self.views.busy(&self.chain);
             self.tasks.push(Task::Announce(MemberNotice::Busy));
         }
         let seconds = busy_max.as_secs();
@@ -438,6 +547,9 @@ impl Supervisor {
             (Some(Signal::KILL), _) => {
                 "it was killed (SIGKILL), by an operator or by the kernel for lack of memory".into()
             }
+            (Some(Signal::ABORT), Some(limit)) if self.chain != name => {
+                format!("it aborted, probably at its memory limit of {limit} bytes")
+            }
             (Some(Signal::ABORT), Some(limit)) => format!(
                 "it aborted, probably at its memory limit of {limit} bytes (`memory_bytes` of \
                  `[budget.{name}]`)"
@@ -447,7 +559,7 @@ impl Supervisor {
     }
 
     fn record_end(&self, Ended { reason, exit, operation }: Ended, delay: Duration) {
-        let (service, mut state) = (self.name.name, self.state.borrow_mut());
+        let (service, mut state) = (&self.chain, self.state.borrow_mut());
         let (pid, delay_ms) = (state.process.pid, delay.as_millis());
         if !self.lifecycle.borrow().is_stopping() {
             tracing::error!(
@@ -477,15 +589,16 @@ impl Supervisor {
     fn forget_process(&self) {
         let mut state = self.state.borrow_mut();
         (state.link, state.cpu_ms) = (None, (state.cpu_ms.0 + state.cpu_ms.1, 0));
+        state.process.pid = None;
         state.backups.clear();
         drop(state);
         self.tasks.push(Task::Refresh);
-        self.views.ended(self.name.name);
+        self.views.ended(&self.chain);
         self.observer.reset();
     }
 
     fn record_retirement(&self) {
-        let service = self.name.name;
+        let service = &self.chain;
         tracing::info!(service, "the replica has moved to another node; deleting its files");
         let restarts = self.state.borrow().process.restarts;
         self.state.borrow_mut().process = ProcessStatus { restarts, ..Default::default() };
@@ -500,7 +613,7 @@ impl Supervisor {
         };
         let outcome = spawn_blocking(delete).await.unwrap_or(Ok(()));
         if let Err(error) = &outcome {
-            let service = self.name.name;
+            let service = &self.chain;
             tracing::error!(service, %error, "cannot delete the files of a replica that has moved");
         }
         self.lifecycle.borrow_mut().deleted(boot_clock(), outcome.is_ok());

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::supervisor::Supervisor;
+use super::Chain;
 use crate::users::{User, UserWatch, Users};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Passes the users to the process, now and whenever they change.
-pub(super) async fn share(watch: UserWatch, supervisor: Rc<Supervisor>) {
+/// Passes the users to the processes, now and whenever they change.
+pub(super) async fn share(watch: UserWatch, chain: Chain) {
     loop {
         let users = watch.current();
-        match write(&users) {
-            Ok(file) => supervisor.pass_users(Rc::new(file)),
+        match write(&users).map(Rc::new) {
+            Ok(file) => chain.for_each(|supervisor| supervisor.pass_users(file.clone())),
             Err(error) => {
                 tracing::error!(%error, "cannot pass the users to the replica's process");
                 tokio::time::sleep(RETRY_DELAY).await;

@@ -20,6 +20,7 @@ use tokio::net::UnixDatagram;
 use tokio::sync::Notify;
 
 pub use relay::descriptor;
+pub(crate) use relay::into_channel;
 
 const DESCRIPTORS_MAX: usize = 8;
 /// Linux's default send buffer takes no larger packet.

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::net::Detached;
+use crate::net::{Channel, Detached};
 use crate::supervision::spawn_temporary_thread;
 
 /// A relay closes its connection if the other member stops reading for this long.
@@ -31,6 +31,13 @@ pub fn descriptor(channel: Detached) -> io::Result<OwnedFd> {
             .block_on(relay(channel, near))
     })?;
     Ok(far.into())
+}
+
+/// Turns a descriptor into a connection. A Unix socket is used like a TCP socket.
+pub(crate) fn into_channel(socket: OwnedFd) -> io::Result<Channel> {
+    let socket = std::net::TcpStream::from(socket);
+    socket.set_nonblocking(true)?;
+    Ok(Channel::plain(tokio::net::TcpStream::from_std(socket)?))
 }
 
 async fn relay(channel: Detached, local: UnixStream) -> io::Result<()> {

@@ -29,7 +29,8 @@ impl Credentials {
         let Self { cluster, node, incarnation, joined, ref secret } = *self;
         let identity = Identity { cluster: ClusterId(cluster), node, incarnation };
         let auth = MemberAuth { secret: secret.as_deref().map(Secret::new), tls };
-        Connector { own: LocalMember { identity, joined, lane }, auth, moves: Default::default() }
+        let own = LocalMember { identity, joined, lane };
+        Connector { own, auth, moves: Default::default(), preamble: Vec::new() }
     }
 }
 

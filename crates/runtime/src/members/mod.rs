@@ -425,6 +425,8 @@ pub struct Connector {
     own: LocalMember,
     auth: MemberAuth,
     moves: Moves,
+    /// What each connection begins with, after the handshake.
+    preamble: Vec<u8>,
 }
 
 impl Connector {
@@ -435,6 +437,7 @@ impl Connector {
             own: LocalMember { identity, joined, lane: Lane::CONTROL },
             auth,
             moves: Moves::default(),
+            preamble: Vec::new(),
         }
     }
 
@@ -448,6 +451,11 @@ impl Connector {
         Self { own: LocalMember { lane, ..self.own }, ..self.clone() }
     }
 
+    /// Returns a connector whose connections begin with these bytes, for a lane with several uses.
+    pub(crate) fn with_preamble(&self, preamble: Vec<u8>) -> Self {
+        Self { preamble, ..self.clone() }
+    }
+
     /// This node's identity.
     pub fn identity(&self) -> Identity {
         self.own.identity
@@ -455,7 +463,7 @@ impl Connector {
 
     /// Connects to a member and runs the handshakes.
     pub async fn connect(&self, to: NodeId, address: &str) -> io::Result<Channel> {
-        let Self { own, auth, moves } = self;
+        let Self { own, auth, moves, preamble } = self;
         let address = &*moves.resolve(to, address);
         let handshakes = async {
             let stream = TcpStream::connect(address).await?;
@@ -469,6 +477,9 @@ impl Connector {
                 }
             };
             handshake::send_hello(&channel, *own, to, auth.secret.as_ref()).await?;
+            if !preamble.is_empty() {
+                channel.write_all(preamble).await?;
+            }
             Ok(channel)
         };
         tokio::time::timeout(HELLO_TIMEOUT, handshakes).await?

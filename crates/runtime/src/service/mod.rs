@@ -7,11 +7,12 @@ use std::fs::File;
 use std::io;
 use std::rc::Rc;
 
+use quorate_chain::Instances;
 use quorate_contracts::NodeId;
 
 use crate::edits::{Author, EditError, EditResult};
 use crate::error::ServeError;
-use crate::status::{Metrics, NodeStatus};
+use crate::status::{Metrics, NodeStatus, ViewStatus};
 
 pub use crate::tasks::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
@@ -69,7 +70,8 @@ impl Services {
         for service in self.running.iter().rev() {
             files.extend(service.back_up(status).await?);
         }
-        if files.len() < status.views.len() {
+        let is_own = |view: &&ViewStatus| Instances::parse_chain(&view.name).is_none();
+        if files.len() < status.views.iter().filter(is_own).count() {
             return Err(io::Error::other(
                 "a service of the cluster is off on this node; ask another node",
             ));

@@ -97,6 +97,12 @@ impl Client {
         self.opened.is_some()
     }
 
+    /// Whether the client would not notice a move to another replica.
+    pub(super) fn may_move(&self) -> bool {
+        let State { is_provisional, is_watching, is_blocked, .. } = self.state;
+        !is_provisional && !is_watching && (is_blocked || self.losses == 0)
+    }
+
     pub(super) fn has_unanswered(&self) -> bool {
         self.end() > self.checkpoint.answered
     }

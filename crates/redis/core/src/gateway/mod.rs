@@ -1,4 +1,4 @@
-//! Serves clients on a node that holds no replica (CR-11). The gateway never parses a request. It
+//! Relays clients to a chain (CR-11). The gateway never parses a request. It
 //! passes each client's bytes to one replica, and keeps them until a checkpoint says that they are
 //! answered. When it loses that replica, it opens all connections again at another one.
 //!
@@ -58,6 +58,7 @@ pub struct Gateway {
     now: Time,
     clients: BTreeMap<ConnectionId, Client>,
     uplinks: Uplinks,
+    is_wanted: bool,
     /// The sum of the clients' `counted_bytes`.
     input_bytes: usize,
     /// What the driver has last reported in [`Request::Room`].
@@ -69,22 +70,41 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway. `seed` spreads the gateways over the replicas.
     pub fn new(config: GatewayConfig, seed: u64) -> Self {
-        let (now, clients, input_bytes, tick_at, resumed) = Default::default();
+        Self::of_shard(config, seed, 0)
+    }
+
+    /// Creates the gateway to one of several chains, whose links have ids of their own.
+    pub(crate) fn of_shard(config: GatewayConfig, seed: u64, shard: usize) -> Self {
         Self {
             config,
-            now,
-            clients,
-            uplinks: Uplinks::new(seed),
-            input_bytes,
+            now: Time::ZERO,
+            clients: BTreeMap::new(),
+            uplinks: Uplinks::new(seed, shard),
+            is_wanted: false,
+            input_bytes: 0,
             room: None,
-            tick_at,
-            resumed,
+            tick_at: Time::ZERO,
+            resumed: 0,
         }
     }
 
-    /// Sets the nodes that may hold a replica.
+    /// Sets the other nodes that may hold a replica.
     pub fn set_replicas(&mut self, replicas: Vec<NodeId>) {
         self.uplinks.replicas = replicas;
+    }
+
+    /// Names this node, if it has a replica.
+    pub fn set_local(&mut self, node: Option<NodeId>) {
+        self.uplinks.local = node;
+    }
+
+    /// Makes the gateway keep a link even while it has no client.
+    pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
+        self.is_wanted = is_wanted;
+    }
+
+    fn needs_link(&self) -> bool {
+        self.is_wanted || !self.clients.is_empty()
     }
 
     /// The replica that serves the clients.
@@ -97,9 +117,9 @@ impl Gateway {
         self.input_bytes
     }
 
-    /// Changes [`GatewayConfig::reply_bytes`].
-    pub fn set_reply_bytes(&mut self, bytes: usize) {
-        self.config.reply_bytes = bytes;
+    /// Changes the settings.
+    pub fn set_config(&mut self, config: GatewayConfig) {
+        self.config = config;
     }
 
     /// How many connections have been moved to another replica.
@@ -114,7 +134,7 @@ impl Gateway {
 
     /// When [`Self::step`] must be called, if nothing arrives earlier.
     pub fn deadline(&self) -> Option<Time> {
-        let has_clients = !self.clients.is_empty();
+        let has_clients = self.needs_link();
         let tick_at = (has_clients || self.uplinks.is_open()).then_some(self.tick_at);
         tick_at.into_iter().chain(self.uplinks.dial_at(has_clients)).min()
     }
@@ -126,7 +146,7 @@ impl Gateway {
         if self.tick_at <= now {
             self.tick(out);
         }
-        self.uplinks.dial(now, !self.clients.is_empty(), out);
+        self.uplinks.dial(now, self.needs_link(), out);
         while self.input_bytes > self.config.input_bytes
             && let Some((id, _)) = self.clients.iter().max_by_key(|(_, it)| it.counted_bytes)
         {
@@ -205,7 +225,8 @@ impl Gateway {
             let id = ConnectionId(client);
             match message.map(|it| ToGateway::from_bytes(&it)) {
                 Some(Ok(ToGateway::Heartbeat(serving))) => {
-                    if self.uplinks.heartbeat(self.now, link, &serving, out) {
+                    let may_move = || self.clients.values().all(Client::may_move);
+                    if self.uplinks.heartbeat(self.now, link, &serving, may_move, out) {
                         self.send_room();
                         self.open_all(out);
                     }
@@ -236,7 +257,7 @@ impl Gateway {
     /// Gives up on the clients that have waited too long for a replica.
     fn tick(&mut self, out: &mut Actions) {
         self.tick_at = self.now + TICK;
-        self.uplinks.tick(self.now, !self.clients.is_empty(), out);
+        self.uplinks.tick(self.now, self.needs_link(), out);
         let Some(since) = self.uplinks.unserved_since() else { return };
         let is_late = |at: Time| self.now.since(at.max(since)) >= REPLICA_TIMEOUT;
         let late = self.clients.iter().filter(|(_, it)| it.waits_since().is_some_and(is_late));

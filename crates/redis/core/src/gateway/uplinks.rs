@@ -3,6 +3,9 @@
 //! A replica becomes the current one with its first heartbeat. When its heartbeats cease, the gateway
 //! dials a candidate, whose heartbeats say whether the chain has removed the current replica. So a
 //! replica that is only busy keeps its clients, up to a limit.
+//!
+//! The node's own replica is dialled first. Once that serves again after a failure, the gateway
+//! returns to it at a moment when no client would notice.
 
 use std::time::Duration;
 
@@ -15,6 +18,8 @@ use crate::{ConnectionId, Response};
 
 /// The ids of links begin here, far above those of the driver's clients.
 const FIRST_ID: u64 = 1 << 62;
+/// The links to each shard have this many ids.
+const IDS_PER_SHARD: u64 = 1 << 48;
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
 /// After this many ticks without a heartbeat, another replica is dialled. Ticks are counted, since
 /// this process may have been the one that was stalled.
@@ -24,9 +29,24 @@ const SILENT_TICKS_MAX: u32 = 40;
 const TICKS_PER_HEARTBEAT: u32 = 4;
 /// How many ticks a link stays open without a client.
 const LINGER_TICKS: u32 = 8;
+/// How often a gateway tries to return to its node's own replica.
+const RETURN_EVERY: Duration = Duration::from_secs(3);
 
+impl ConnectionId {
+    /// The shard that a link leads to, or `None` if this is a client's connection.
+    pub fn shard(self) -> Option<usize> {
+        self.0.checked_sub(FIRST_ID).map(|number| (number / IDS_PER_SHARD) as usize)
+    }
+}
+
+#[derive(Default)]
 pub(super) struct Uplinks {
     pub(super) replicas: Vec<NodeId>,
+    /// This node, if it has a replica.
+    pub(super) local: Option<NodeId>,
+    /// Whether that replica was the last one to be dialled. If another is needed, it has failed.
+    has_dialled_local: bool,
+    return_at: Time,
     current: Option<Link>,
     candidate: Option<Link>,
     /// Counts the dials, from a random number on.
@@ -52,11 +72,12 @@ struct Link {
 }
 
 impl Uplinks {
-    pub(super) fn new(seed: u64) -> Self {
-        let (replicas, current, candidate, dials, redial_at, served_at, ticks, idle_ticks) =
-            Default::default();
-        let turn = (seed % (1 << 16)) as usize;
-        Self { replicas, current, candidate, turn, dials, redial_at, served_at, ticks, idle_ticks }
+    pub(super) fn new(seed: u64, shard: usize) -> Self {
+        Self {
+            turn: (seed % (1 << 16)) as usize,
+            dials: shard as u64 * IDS_PER_SHARD,
+            ..Self::default()
+        }
     }
 
     pub(super) fn current(&self) -> Option<ConnectionId> {
@@ -145,15 +166,23 @@ impl Uplinks {
         now: Time,
         id: ConnectionId,
         serving: &[NodeId],
+        may_move: impl FnOnce() -> bool,
         out: &mut Actions,
     ) -> bool {
+        let is_returning = self.candidate.as_ref().is_some_and(|it| Some(it.node) == self.local);
         self.link(id).into_iter().for_each(|link| link.doubt_ticks = 0);
         if self.current() == Some(id) {
-            self.close_candidate(now, out);
-        } else if self.replica().is_none_or(|node| !serving.contains(&node)) {
+            if !is_returning {
+                self.close_candidate(now, out);
+            }
+        } else if self.replica().is_none_or(|node| !serving.contains(&node))
+            || (is_returning && may_move())
+        {
             self.close_current(now, out);
             self.current = self.candidate.take();
             return true;
+        } else if is_returning {
+            self.close_candidate(now, out);
         }
         false
     }
@@ -169,6 +198,7 @@ impl Uplinks {
             self.send(NO_CLIENT, &ToReplica::Heartbeat);
         }
         let is_idle = self.idle_ticks > LINGER_TICKS;
+        self.has_dialled_local &= !is_idle;
         if is_idle || self.current.as_ref().is_some_and(|it| it.silent_ticks > SILENT_TICKS_MAX) {
             self.close_current(now, out);
         }
@@ -181,19 +211,38 @@ impl Uplinks {
         self.replicas.iter().copied().filter(|node| Some(*node) != self.replica())
     }
 
+    /// The node's own replica, unless that is the current one.
+    fn other_local(&self) -> Option<NodeId> {
+        self.local.filter(|node| Some(*node) != self.replica())
+    }
+
+    fn has_doubt(&self) -> bool {
+        self.current.as_ref().is_none_or(|link| link.doubt_ticks > DOUBT_TICKS)
+    }
+
     /// When a candidate must be dialled.
     pub(super) fn dial_at(&self, has_clients: bool) -> Option<Time> {
-        let has_doubt = self.current.as_ref().is_none_or(|link| link.doubt_ticks > DOUBT_TICKS);
-        let is_due = has_clients && has_doubt && self.candidate.is_none();
-        (is_due && self.others().next().is_some()).then_some(self.redial_at)
+        if !has_clients || self.candidate.is_some() {
+            return None;
+        }
+        match self.has_doubt() {
+            true => self.others().chain(self.other_local()).next().map(|_| self.redial_at),
+            false => self.other_local().map(|_| self.return_at),
+        }
     }
 
     pub(super) fn dial(&mut self, now: Time, has_clients: bool, out: &mut Actions) {
         if self.dial_at(has_clients).is_none_or(|at| at > now) {
             return;
         }
-        (self.turn, self.dials) = (self.turn + 1, self.dials + 1);
-        let Some(node) = self.others().nth(self.turn % self.others().count()) else { return };
+        let count = self.others().count();
+        let is_turn_of_others = self.has_dialled_local && self.has_doubt() && count > 0;
+        let local = self.other_local().filter(|_| !is_turn_of_others);
+        self.has_dialled_local = local.is_some();
+        self.return_at = now + RETURN_EVERY;
+        self.turn += usize::from(local.is_none());
+        self.dials += 1;
+        let Some(node) = local.or_else(|| self.others().nth(self.turn % count)) else { return };
         let id = ConnectionId(FIRST_ID + self.dials);
         let (frames, output, doubt_ticks, silent_ticks) = Default::default();
         self.candidate =

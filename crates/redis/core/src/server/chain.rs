@@ -31,7 +31,7 @@ pub(super) struct Chain {
     opening: Option<(SessionId, Time)>,
     /// Whether every member knows the newest dialect.
     pub(super) may_upgrade: bool,
-    /// When to propose that dialect, while the keyspace lacks it.
+    /// When to propose that dialect or an operator's policy, while the keyspace lacks it.
     upgrade_at: Option<Time>,
     expire_at: Option<Time>,
     expire_not_before: Time,
@@ -67,16 +67,19 @@ impl Server {
         self.is_serving() && has_replicas && self.pipeline.has_room() && !self.is_upgrading()
     }
 
-    /// Whether the dialect is about to change. Writes wait for that, so that the first clients of a
-    /// new cluster get the newest.
+    /// Whether the dialect or the policy is about to change. Writes wait for that, so that the first
+    /// clients of a new chain get the newest.
     fn is_upgrading(&self) -> bool {
         self.chain.upgrade_at.is_some()
     }
 
+    fn lacks_dialect(&self, store: &Store) -> bool {
+        self.chain.may_upgrade && store.keyspace().dialect() < Dialect::Redis74
+    }
+
     pub(super) fn schedule_upgrade(&mut self, store: &Store) {
-        let is_due = self.chain.may_upgrade
-            && store.keyspace().dialect() < Dialect::Redis74
-            && self.is_serving();
+        let is_behind = self.lacks_dialect(store) || self.missing_policy(store).is_some();
+        let is_due = is_behind && self.is_serving();
         self.chain.upgrade_at = is_due.then(|| self.chain.upgrade_at.unwrap_or(self.now));
     }
 
@@ -171,7 +174,10 @@ impl Server {
         }
         if self.chain.upgrade_at.is_some_and(|at| at <= now) {
             self.chain.upgrade_at = Some(now + REPEAT_AFTER);
-            self.pipeline.propose_entry(&Entry::Upgrade, out);
+            if self.lacks_dialect(store) {
+                self.pipeline.propose_entry(&Entry::Upgrade, out);
+            }
+            self.propose_policy(store, out);
         }
         if self.chain.expire_at.take_if(|at| *at <= now).is_some() {
             self.pipeline.propose_entry(&Entry::Expire, out);

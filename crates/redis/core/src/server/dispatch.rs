@@ -34,6 +34,9 @@ impl Turn<'_> {
             _ if self.connection.peer.port == Port::Sentinel => self.run_sentinel(command, args),
             Ok(command) => self.route(command, args),
             Err(_) if is(args[0], "quorate") => self.run_extension(args),
+            Err(_) if is(args[0], "cluster") && self.server.config.instance.slots.is_some() => {
+                self.run_slot_query(args)
+            }
             // Close connections that look like HTTP. A malicious web page could otherwise make a
             // browser send commands in a request body.
             Err(_) if is(args[0], "post") || is(args[0], "host:") => {
@@ -64,10 +67,12 @@ impl Turn<'_> {
     /// The error for a request that the parser has discarded.
     pub(super) fn too_large(&self) -> Stop {
         let limit = self.server.request_bytes_max(self.store);
-        let hint = if limit >= self.server.config.limits.buffer_bytes / 8 * 7 {
+        let hint = if limit < self.server.config.limits.buffer_bytes / 8 * 7 {
+            ""
+        } else if self.server.config.instance.name == super::DEFAULT_INSTANCE {
             " (memory_bytes in [budget.redis])"
         } else {
-            ""
+            " (it grows with the instance's maxmemory)"
         };
         format!("ERR a request is limited to {limit} bytes{hint}").into()
     }
@@ -124,6 +129,7 @@ impl Turn<'_> {
         if !command.allows_no_auth() {
             self.require_authenticated()?;
             self.check_permissions(command, args)?;
+            self.check_slots(command, args)?;
         }
         if !self.store.keyspace().dialect().has(command) {
             if self.server.chain.may_upgrade {

@@ -6,11 +6,11 @@ use std::fmt::{Display, Write};
 use quorate_contracts::Time;
 use quorate_keyspace::{Args, Dialect};
 
-use super::Port;
 use super::denials::REASONS;
 use super::executor::Turn;
 use super::local::is;
 use super::sentinel::host_and_port;
+use super::{Master, Port};
 
 #[derive(Default)]
 struct Fields(String);
@@ -51,7 +51,7 @@ const SECTIONS: [Section; 13] = [
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
     ("Latencystats", latency_stats),
-    ("Cluster", |_, fields| fields.add("cluster_enabled", 0)),
+    ("Cluster", |turn, fields| fields.add("cluster_enabled", u8::from(turn.mode() == "cluster"))),
     ("Keyspace", keyspace),
 ];
 
@@ -100,7 +100,11 @@ impl Turn<'_> {
     }
 
     pub(super) fn mode(&self) -> &'static str {
-        if self.connection.peer.port == Port::Sentinel { "sentinel" } else { "standalone" }
+        match self.connection.peer.port {
+            Port::Sentinel => "sentinel",
+            Port::Data if self.server.config.instance.slots.is_some() => "cluster",
+            Port::Data => "standalone",
+        }
     }
 
     pub(super) fn role(&mut self) {
@@ -109,7 +113,8 @@ impl Turn<'_> {
         if self.connection.peer.port == Port::Sentinel {
             reply.array(2);
             reply.bulk(b"sentinel");
-            return reply.bulks([&self.server.config.sentinel.master_name]);
+            let masters = self.server.masters(self.store);
+            return reply.bulks(masters.iter().map(|master| &master.name));
         }
         if let Some((host, port)) = master.as_deref().map(host_and_port) {
             reply.array(5);
@@ -132,6 +137,7 @@ fn server(turn: &Turn<'_>, fields: &mut Fields) {
     let uptime_s = turn.server.now.since(Time::ZERO).as_secs();
     fields.add("redis_version", turn.version());
     fields.add("quorate_version", env!("CARGO_PKG_VERSION"));
+    fields.add("quorate_instance", &turn.server.config.instance.name);
     fields.add("redis_mode", turn.mode());
     fields.add("os", "Linux");
     fields.add("arch_bits", usize::BITS);
@@ -222,20 +228,21 @@ fn cpu(turn: &Turn<'_>, fields: &mut Fields) {
 }
 
 fn sentinel(turn: &Turn<'_>, fields: &mut Fields) {
-    let (master, address) = turn.server.locate(turn.server.chain.head, turn.store);
     let others = turn.server.replicas_except(turn.server.config.node, turn.store);
     let sentinels = 1 + others.iter().filter(|(_, at)| !at.sentinel.is_empty()).count();
-    let slaves = turn.server.replicas_except(master, turn.store).len();
-    let name = &turn.server.config.sentinel.master_name;
-    let status = if turn.server.chain.head.is_some() { "ok" } else { "odown" };
-    fields.add("sentinel_masters", 1);
+    let masters = turn.server.masters(turn.store);
+    fields.add("sentinel_masters", masters.len());
     fields.add("sentinel_tilt", 0);
-    fields.add(
-        "master0",
-        format_args!(
-            "name={name},status={status},address={address},slaves={slaves},sentinels={sentinels}"
-        ),
-    );
+    for (at, Master { name, primary: (_, address), replicas }) in masters.iter().enumerate() {
+        let status = if at > 0 || turn.server.chain.head.is_some() { "ok" } else { "odown" };
+        let slaves = replicas.len();
+        fields.add(
+            format_args!("master{at}"),
+            format_args!(
+                "name={name},status={status},address={address},slaves={slaves},sentinels={sentinels}"
+            ),
+        );
+    }
 }
 
 fn latency_stats(turn: &Turn<'_>, fields: &mut Fields) {

@@ -17,6 +17,8 @@ const ENTRY_BYTES: usize = 48 << 20;
 pub struct Config {
     /// This node.
     pub node: NodeId,
+    /// The instance that the server belongs to.
+    pub instance: super::InstanceConfig,
     /// The addresses at which clients reach this node.
     pub addresses: Addresses,
     /// If fewer replicas than this are serving, writes wait and are eventually refused.
@@ -142,6 +144,7 @@ impl Config {
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
+            instance: Default::default(),
             addresses: Addresses::default(),
             replicas_min: 1,
             password: None,
@@ -229,6 +232,8 @@ pub enum Request {
         /// The part of the process's share.
         percent: u64,
     },
+    /// The instance's policy or the other masters have changed.
+    Instance(Box<super::InstanceConfig>),
     /// The cluster's users have changed.
     Accounts(Box<super::Accounts>),
     /// A head died while it executed this operation, so the next head must not execute it.

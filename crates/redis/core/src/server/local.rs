@@ -246,6 +246,7 @@ impl Turn<'_> {
     }
 
     fn log_in(&mut self, user: &[u8], password: &[u8]) -> Handled {
+        let user = self.server.user_of(user);
         let users = self.store.keyspace().users();
         let is_valid = match &self.server.config.password {
             _ if self.sentinel_password().is_some() => {

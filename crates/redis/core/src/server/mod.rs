@@ -28,6 +28,7 @@
 //! | `transaction`, `blocking`, `pubsub` | `MULTI` and `WATCH`; blocking commands; subscriptions |
 //! | `remote_waiters` | lets the blocked clients of other nodes go first |
 //! | `accounts` | logins of the cluster's users |
+//! | `instance` | the logins, the policy and the slots of a named instance |
 //! | `tracking` | client-side caching |
 //! | `modes`, `saving` | `CLIENT REPLY` and `PAUSE`; `SYNC` and `SAVE` |
 //! | `local`, `clients`, `info`, `statistics`, `latency`, `denials`, `sentinel` | commands that are not replicated |
@@ -44,6 +45,7 @@ mod dispatch;
 mod executor;
 mod head;
 mod info;
+mod instance;
 mod interface;
 mod latency;
 mod local;
@@ -79,12 +81,14 @@ use crate::{Applied, Store};
 pub use accounts::Accounts;
 use connection::{Connection, Wait};
 use executor::Turn;
+pub use instance::{DEFAULT_INSTANCE, InstanceConfig, LOADER, Master, split_login};
 pub use interface::{
     Config, ConnectionId, Limits, Peer, Port, Position, ProcessUsage, Request, Response,
     SentinelAccess, SentinelConfig,
 };
 pub use pressure::RELIEF_PERCENT;
 pub use scripts::{Announcement, Message};
+pub(crate) use sentinel::host_and_port;
 pub use statistics::Counters;
 
 /// How long a write may wait for the chain. After this timeout, the server refuses the write or
@@ -155,10 +159,12 @@ impl Server {
     /// Creates a server. `seed` must be different each time the node starts.
     pub fn new(config: Config, seed: u64) -> Self {
         let mut random = Random::new(seed);
+        let mut scripts = scripts::Scripts::new(config.stopwatch_us);
+        scripts.engine.slots = config.instance.slots;
         Self {
             pipeline: pipeline::Pipeline::new(config.node, RequestId(random.next_u64() << 32)),
             chain: chain::Chain::new(random.next_u64()),
-            scripts: scripts::Scripts::new(config.stopwatch_us),
+            scripts,
             config,
             random,
             head: Default::default(),
@@ -257,6 +263,7 @@ impl Server {
                 self.close_links(out);
             }
             Request::Accounts(accounts) => self.set_accounts(*accounts),
+            Request::Instance(instance) => self.set_instance(*instance, store),
             Request::Tune { replicas_min, limits } => {
                 self.config.replicas_min = replicas_min;
                 self.config.limits = *limits;

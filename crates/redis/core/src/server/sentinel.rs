@@ -8,7 +8,7 @@ use quorate_keyspace::{Args, Command, Reply};
 
 use super::executor::{Stop, Turn, USERS};
 use super::local::is;
-use super::{Port, SentinelAccess, Server};
+use super::{Master, Port, SentinelAccess, Server};
 use crate::{Addresses, Store};
 
 pub(super) const FAILOVER_CHANNEL: &[u8] = b"+switch-master";
@@ -36,7 +36,7 @@ const COMMANDS: [&str; 20] = [
     "client|tracking",
 ];
 
-pub(super) fn host_and_port(address: &str) -> (&str, &str) {
+pub(crate) fn host_and_port(address: &str) -> (&str, &str) {
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     (host.trim_matches(['[', ']']), port)
 }
@@ -72,9 +72,34 @@ impl Server {
 
     pub(super) fn failover_message(&self, old: NodeId, new: NodeId, store: &Store) -> String {
         let [(_, old), (_, new)] = [old, new].map(|node| self.locate(Some(node), store));
-        let (old, new) = (host_and_port(&old), host_and_port(&new));
-        [&self.config.sentinel.master_name, old.0, old.1, new.0, new.1].join(" ")
+        switch_message(&self.config.sentinel.master_name, &old, &new)
     }
+
+    /// Publishes `+switch-master` for each other instance whose head has changed.
+    pub(super) fn announce_other_masters(&mut self, before: &[Master], store: &Store) {
+        for old in before {
+            let mut masters = self.config.instance.other_masters.iter();
+            let moved = masters.find(|new| new.name == old.name && new.primary != old.primary);
+            if let Some(new) = moved {
+                let message = switch_message(&old.name, &old.primary.1, &new.primary.1);
+                self.publish(Port::Sentinel, (FAILOVER_CHANNEL, message.as_bytes()), false, store);
+            }
+        }
+    }
+
+    /// The masters that Sentinel clients are told of. The server's own is the first.
+    pub(super) fn masters(&self, store: &Store) -> Vec<Master> {
+        let primary = self.locate(self.chain.head, store);
+        let replicas = self.replicas_except(primary.0, store).into_iter();
+        let replicas = replicas.map(|(node, addresses)| (node, addresses.client.clone())).collect();
+        let own = Master { name: self.config.sentinel.master_name.clone(), primary, replicas };
+        [own].into_iter().chain(self.config.instance.other_masters.iter().cloned()).collect()
+    }
+}
+
+fn switch_message(name: &str, old: &str, new: &str) -> String {
+    let [old, new] = [old, new].map(host_and_port);
+    [name, old.0, old.1, new.0, new.1].join(" ")
 }
 
 impl Turn<'_> {
@@ -118,22 +143,24 @@ impl Turn<'_> {
 
     fn answer_sentinel(&mut self, verb: &[u8], args: Args<'_>) -> Result<(), Stop> {
         let (server, reply) = (&*self.server, &mut self.connection.reply);
-        let (master, address) = server.locate(server.chain.head, self.store);
-        let replicas = server.replicas_except(master, self.store);
+        let masters = server.masters(self.store);
         let mut sentinels = server.replicas_except(server.config.node, self.store);
         sentinels.retain(|(_, addresses)| !addresses.sentinel.is_empty());
-        let [slaves, others] = [replicas.len(), sentinels.len()].map(|count| count.to_string());
-        let counts = [("num-slaves", &*slaves), ("num-other-sentinels", &*others)];
-        let own_name = &server.config.sentinel.master_name;
+        let describe_master = |reply: &mut Reply, Master { name, primary, replicas }: &Master| {
+            let [slaves, others] = [replicas.len(), sentinels.len()].map(|count| count.to_string());
+            let counts = [("num-slaves", &*slaves), ("num-other-sentinels", &*others)];
+            describe(reply, ("master", name), (primary.0, &primary.1), &counts);
+        };
+        let named = masters.iter().find(|master| args == [master.name.as_bytes()]);
+        let master = named.unwrap_or(&masters[0]);
+        let Master { primary: (_, address), replicas, .. } = master;
         match (verb, args) {
-            (b"get-master-addr-by-name", [name]) if *name != own_name.as_bytes() => {
-                reply.null_array()
-            }
-            (_, [name]) if *name != own_name.as_bytes() => {
-                return Err(format!(
-                    "ERR No such master with that name; Quorate's is '{own_name}'"
-                )
-                .into());
+            (b"get-master-addr-by-name", [_]) if named.is_none() => reply.null_array(),
+            (_, [_]) if named.is_none() => {
+                let own = &master.name;
+                return Err(
+                    format!("ERR No such master with that name; Quorate's is '{own}'").into()
+                );
             }
             (b"myid", []) => reply.bulk(format!("{:040x}", server.config.node.0).as_bytes()),
             // The read barrier has passed, so this node's lease shows that a majority was reachable.
@@ -142,22 +169,22 @@ impl Turn<'_> {
                 sentinels.len() + 1
             )),
             (b"get-master-addr-by-name", [_]) => {
-                let (host, port) = host_and_port(&address);
+                let (host, port) = host_and_port(address);
                 reply.bulks([host, port]);
             }
-            (b"master", [_]) => describe(reply, ("master", own_name), (master, &address), &counts),
+            (b"master", [_]) => describe_master(reply, master),
             (b"masters", []) => {
-                reply.array(1);
-                describe(reply, ("master", own_name), (master, &address), &counts);
+                reply.array(masters.len());
+                masters.iter().for_each(|master| describe_master(reply, master));
             }
             (b"replicas" | b"slaves", [_]) => {
-                let (host, port) = host_and_port(&address);
+                let (host, port) = host_and_port(address);
                 let link =
                     [("master-link-status", "ok"), ("master-host", host), ("master-port", port)];
                 reply.array(replicas.len());
-                replicas.iter().for_each(|(node, at)| {
-                    describe(reply, ("slave", &at.client), (*node, &at.client), &link)
-                });
+                replicas
+                    .iter()
+                    .for_each(|(node, at)| describe(reply, ("slave", at), (*node, at), &link));
             }
             (b"sentinels", [_]) => {
                 reply.array(sentinels.len());

@@ -122,6 +122,7 @@ impl Turn<'_> {
             self.end_transaction();
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
         }
+        self.check_transaction_slots(&transaction).inspect_err(|_| self.end_transaction())?;
         if self.connection.relay.as_ref().is_some_and(|relay| relay.has_lost_watch) {
             self.end_transaction();
             self.connection.reply.null_array();

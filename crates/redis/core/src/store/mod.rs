@@ -154,6 +154,10 @@ impl Store {
                 self.keyspace.upgrade();
                 Applied::Session
             }
+            Entry::SetPolicy { version, policy } => {
+                self.keyspace.set_policy(version, policy);
+                Applied::Session
+            }
             Entry::Batch(batch) if self.admit(&batch) => {
                 self.has_old_batches |= !self.has_switched;
                 Applied::Batch(Execution::new(stamp, &batch).replay(self, &batch, events)?)

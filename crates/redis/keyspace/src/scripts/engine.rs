@@ -8,7 +8,7 @@ use super::{Flags, NO_FUNCTION, NOT_CACHED, Script, header};
 use crate::error::{Error, Result};
 use crate::lua::sliced::{Task, Worker};
 use crate::lua::{Failure, sha1_hex};
-use crate::{Args, Caller, Command, Keyspace, Protocol};
+use crate::{Args, Caller, Command, Keyspace, Protocol, Slots};
 
 /// A Lua interpreter with its compiled scripts and the variables of function libraries. It is local
 /// to a replica, and is created when the first script starts.
@@ -17,6 +17,8 @@ pub struct ScriptEngine {
     /// A running script takes the worker, and gives it back when it ends.
     idle: Option<Worker>,
     stopwatch_us: Option<fn() -> u64>,
+    /// The slots that scripts are confined to, if the keyspace is a shard.
+    pub slots: Option<Slots>,
 }
 
 /// What one script may use. A script that exceeds a limit is stopped and undone.
@@ -40,7 +42,7 @@ impl Default for ScriptLimits {
 impl ScriptEngine {
     /// An engine whose `os.clock` reads `stopwatch_us`. In the default engine it returns 0.
     pub fn new(stopwatch_us: fn() -> u64) -> Self {
-        Self { idle: None, stopwatch_us: Some(stopwatch_us) }
+        Self { idle: None, stopwatch_us: Some(stopwatch_us), slots: None }
     }
 
     /// The size of Lua's heap between scripts, including uncollected garbage.
@@ -106,7 +108,8 @@ impl Keyspace {
     ) -> Result<RunningScript, String> {
         let (program, invocation) = self.find_program(command, args).map_err(text)?;
         let Program { script, function, flags, is_stored } = program;
-        let permissions = Permissions::admit(self, &invocation, flags).map_err(text)?;
+        let mut permissions = Permissions::admit(self, &invocation, flags).map_err(text)?;
+        permissions.slots = engine.slots;
         let (keys, arguments) = (invocation.keys.into(), invocation.arguments.into());
         let task = Task { script, function, keys, arguments, protocol, seed, limits };
         let session = Session::new(caller, permissions, &task);

@@ -7,7 +7,7 @@ use crate::command::flag::NO_SCRIPT;
 use crate::error::{OUT_OF_MEMORY, Result};
 use crate::number::parse_integer;
 use crate::table::resolve_in;
-use crate::{Args, Command, Keyspace};
+use crate::{Args, Command, Keyspace, Slots};
 
 /// Commands that lack the `write` flag but are still forbidden in read-only scripts.
 const HIDDEN_WRITES: [&str; 3] = ["publish", "spublish", "pfcount"];
@@ -41,6 +41,7 @@ impl<'a> Invocation<'a> {
 pub(crate) struct Permissions {
     pub(super) may_write: bool,
     may_grow: bool,
+    pub(super) slots: Option<Slots>,
 }
 
 impl Permissions {
@@ -60,6 +61,7 @@ impl Permissions {
             _ => Ok(Self {
                 may_write: !invocation.read_only && flags.is_none_or(Flags::may_write),
                 may_grow: !out_of_memory || flags.is_some(),
+                slots: None,
             }),
         }
     }
@@ -72,6 +74,7 @@ impl Permissions {
         args: Args,
     ) -> Result<&'static Command, String> {
         let command = callable(keyspace, args)?;
+        self.slots.map_or(Ok(()), |slots| slots.check_call(command, args))?;
         let writes = || command.is_write() || HIDDEN_WRITES.contains(&command.name);
         match keyspace.users.denial(user, command, args) {
             Some(denial) => Err(format!("ERR The user executing the script {}", reason(denial))),

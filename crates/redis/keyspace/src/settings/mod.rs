@@ -9,6 +9,8 @@ use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
 use crate::Keyspace;
 use crate::eviction::{Order, Policy};
 use crate::notify::Notifications;
+pub use parameters::POLICIES;
+use parameters::POLICY_VERSION;
 pub(crate) use parameters::Parameter;
 
 /// A hard limit on string length that applies regardless of `proto-max-bulk-len`, because snapshots
@@ -141,6 +143,21 @@ impl Keyspace {
         zero.cloned().or_else(|| self.setting(name))
     }
 
+    /// The version that [`Self::set_policy`] has last applied, or 0.
+    pub fn policy_version(&self) -> u64 {
+        let stored = self.settings.values.0.get(POLICY_VERSION.name);
+        stored.and_then(|text| text.parse().ok()).unwrap_or(0)
+    }
+
+    /// Sets `maxmemory-policy` for an operator. Each version is applied once, so a later CONFIG SET
+    /// stays in effect.
+    pub fn set_policy(&mut self, version: u32, policy: &str) {
+        if u64::from(version) > self.policy_version() && POLICIES.contains(&policy) {
+            let version = (POLICY_VERSION.name, version.to_string());
+            self.settings.update([version, ("maxmemory-policy", policy.into())].into());
+        }
+    }
+
     /// A version number that increases with each CONFIG SET, so that callers can cache parameters.
     pub fn settings_version(&self) -> u64 {
         self.settings.version
@@ -161,8 +178,10 @@ impl WireFormat for Settings {
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let mut values = Values::default();
         for _ in 0..input.count(8)? {
+            let name = input.bytes()?;
+            let hidden = (name == POLICY_VERSION.name.as_bytes()).then_some(&POLICY_VERSION);
             let parameter =
-                Parameter::named(input.bytes()?).ok_or(Malformed("unknown parameter"))?;
+                Parameter::named(name).or(hidden).ok_or(Malformed("unknown parameter"))?;
             let value = parameter
                 .normalize(input.bytes()?)
                 .or(Err(Malformed("invalid value of a parameter")))?;

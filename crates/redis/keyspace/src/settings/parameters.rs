@@ -26,7 +26,8 @@ const COUNT: Kind = Kind::Integer(0, i64::MAX);
 const SMALL_COUNT: Kind = Kind::Integer(0, INT_MAX);
 const BYTES: Kind = Kind::Bytes(0);
 const SWITCH: Kind = Kind::Choice(&["yes", "no"]);
-const POLICY: Kind = Kind::Choice(&[
+/// The values of `maxmemory-policy`.
+pub const POLICIES: &[&str] = &[
     "volatile-lru",
     "volatile-lfu",
     "volatile-random",
@@ -35,7 +36,9 @@ const POLICY: Kind = Kind::Choice(&[
     "allkeys-lfu",
     "allkeys-random",
     "noeviction",
-]);
+];
+/// The version of the policy that an operator has last set. It is stored, but no command knows it.
+pub(super) const POLICY_VERSION: Parameter = row("policy-version", "0", COUNT);
 
 const fn row(name: &'static str, default: &'static str, kind: Kind) -> Parameter {
     Parameter { name, default, kind }
@@ -44,7 +47,7 @@ const fn row(name: &'static str, default: &'static str, kind: Kind) -> Parameter
 const PARAMETERS: &[Parameter] = &[
     // Parameters that the keyspace uses.
     row("maxmemory", "0", BYTES),
-    row("maxmemory-policy", "noeviction", POLICY),
+    row("maxmemory-policy", "noeviction", Kind::Choice(POLICIES)),
     row("maxmemory-samples", "5", Kind::Integer(1, 64)),
     row("lfu-log-factor", "10", SMALL_COUNT),
     row("lfu-decay-time", "1", SMALL_COUNT),

@@ -4,13 +4,15 @@ import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 
 /**
  * @typedef {"epoch" | "min_replicas" | "applied" | "in_flight" | "version_queries" | "keys" | "memory_bytes" | "connections"} Figure
- * @typedef {Record<Figure, number> & { state: string, address: string, durability: string, placed?: number[] }} Replica
+ * @typedef {Record<Figure, number> & { state: string, address: string, durability: string, placed?: number[], instances?: ShardReplica[], instance_chains?: string[] }} Replica
+ * @typedef {Record<"shard" | "applied" | "keys" | "memory_bytes" | "maxmemory" | "evicted", number> & { chain: string, state: string, placed: number[], writes_refused: string | null }} ShardReplica
+ * @typedef {{ chain: string, state: string, serving: number[], newest?: ShardReplica }} Shard
  * @typedef {{ name: string, epoch: number, serving: number[], joining: number[], leaving: number[] }} View
  * @typedef {{ id: number, redis?: Replica, views?: View[], isDown?: boolean }} Member
  */
 
 /** @type {Record<string, string>} */
-const TONES = { serving: "good", joining: "warn", leaving: "warn", no_lease: "bad", failed: "bad", down: "bad" };
+const TONES = { serving: "good", joining: "warn", leaving: "warn", no_lease: "bad", failed: "bad", down: "bad", degraded: "warn", "read-only": "bad" };
 /** @type {Record<string, string>} */
 const DUTIES = { head: "orders writes", middle: "passes writes on", tail: "commits writes", "head and tail": "has the only copy", joining: "copies the data" };
 const WITHOUT_REPLICA = ["off", "unused", "gateway"];
@@ -28,7 +30,32 @@ export function updatePage({ nodes, unreachable }) {
   say(byId("redis-note"), summary(nodes, view));
   byId("redis-chain")?.replaceChildren(...order.map((id) => box(members.find((member) => member.id === id) ?? { id }, role(id, view))));
   fillTable(byId("redis-replicas"), columns(view), members, nodes.length ? "No node has a replica yet." : "No node answers.");
+  fillTable(byId("redis-instances"), SHARD_COLUMNS, shards(nodes), "There is none. “quorate redis create NAME” adds one.");
 }
+
+/** The chains of the named instances. @param {Member[]} nodes @returns {Shard[]} */
+function shards(nodes) {
+  const replicas = nodes.flatMap(({ id, redis }) => (redis?.instances ?? []).map((replica) => ({ id, replica })));
+  const chains = new Set(nodes.flatMap(({ redis }) => redis?.instance_chains ?? []));
+  return [...chains].map((chain) => {
+    const up = replicas.filter(({ replica }) => replica.chain === chain && ["serving", "leaving"].includes(replica.state));
+    const newest = up.map(({ replica }) => replica).sort((a, b) => a.applied - b.applied).at(-1);
+    const serving = up.map(({ id }) => id);
+    if (!newest) return { chain, state: "down", serving };
+    const whenWritable = newest.placed.every((id) => serving.includes(id)) ? "serving" : "degraded";
+    return { chain, state: newest.writes_refused ? "read-only" : whenWritable, serving, newest };
+  });
+}
+
+/** @type {[string, (shard: Shard) => string | Node, string?][]} */
+const SHARD_COLUMNS = [
+  ["Chain", ({ chain }) => chain],
+  ["State", ({ state }) => make("span", { class: `pill ${TONES[state]}`, text: state })],
+  ["Nodes", ({ serving }) => serving.map((id) => `n${id}`).join(", ") || "–"],
+  ["Keys", ({ newest }) => (newest ? whole(newest.keys) : "–"), "right"],
+  ["Memory", ({ newest }) => (newest ? `${bytes(newest.memory_bytes)} of ${bytes(newest.maxmemory)}` : "–"), "right"],
+  ["Evicted", ({ newest }) => (newest ? whole(newest.evicted) : "–"), "right"],
+];
 
 /** @param {Member[]} nodes */
 function newestView(nodes) {
@@ -47,6 +74,17 @@ function holders(nodes, unreachable) {
 
 /** @param {{ nodes: Member[], unreachable: number[] }} cluster */
 export function summarize({ nodes, unreachable }) {
+  const own = summarizeDefault(nodes, unreachable);
+  const named = shards(nodes);
+  if (!named.length || own.state === "failing") return own;
+  const text = `${named.filter(({ state }) => state === "serving").length} of ${named.length} chains of named instances have all replicas.`;
+  if (named.some(({ state }) => TONES[state] === "bad")) return { state: "failing", text, next: "Some refuse writes. Start their nodes." };
+  if (named.some(({ state }) => state === "degraded")) return { state: "degraded", text };
+  return own.state === "unused" ? { state: "healthy", text } : { ...own, text: `${own.text} ${text}` };
+}
+
+/** @param {Member[]} nodes @param {number[]} unreachable */
+function summarizeDefault(nodes, unreachable) {
   if (!nodes.some(({ redis }) => redis && redis.state !== "off")) return { state: "off", text: "It is off in the configuration." };
   if (!newestView(nodes)) return { state: "unused", text: "No client has connected yet." };
   const members = holders(nodes, unreachable).filter(({ redis }) => redis?.state !== "leaving");

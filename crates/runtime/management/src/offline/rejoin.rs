@@ -44,10 +44,9 @@ pub fn rejoin(
     }
     // A recovery starts the epochs of chains again, so equal ids no longer mean equal entries.
     for service in catalog.services() {
-        distrust_entries(
-            &Directory::of_service(data_dir.path(), service.name),
-            data_dir.identity(),
-        )?;
+        for directory in Directory::all_of_service(data_dir.path(), service.name) {
+            distrust_entries(&directory, data_dir.identity())?;
+        }
     }
     // Any former member may be the survivor, and its roster may have a lower version.
     let mut roster = catalog.roster(&config.members);

@@ -1,0 +1,198 @@
+//! Redis Cluster's protocol for a sharded instance, on any node.
+//!
+//! ```text
+//!   client ─▶ Router ── a session for each shard in use ──▶ that shard's Gateway ─▶ a replica
+//!               ▲                                                  │
+//!               └────────── replies, in the order of the requests ─┘
+//! ```
+//!
+//! A session is an ordinary connection of a [`Gateway`], so it survives its replica, and each of its
+//! writes is applied once. The replica checks logins, permissions and slots.
+//!
+//! Invariants:
+//!
+//! - A client's requests for one shard run in order. Those for different shards may overlap.
+//! - `MOVED` and `CLUSTERDOWN` are sent only for requests that no replica has seen.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | inputs and outputs |
+//! | `shards` | the gateways, and which shards are up |
+//! | `client` | one client's sessions, and the order of its replies |
+//! | `dispatch` | sends a request to its shards |
+//! | `targets` | the shards that each command needs |
+//! | `setup` | the login and the other state that each new session must get |
+//! | `subscriptions` | Pub/Sub across shards |
+//! | `replies` | splits and merges replies |
+//! | `map` | the slot map, and the `CLUSTER` commands that show it |
+
+mod client;
+mod dispatch;
+mod map;
+mod replies;
+mod setup;
+mod shards;
+mod subscriptions;
+mod targets;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_contracts::{NodeId, Time};
+
+use crate::{ConnectionId, Gateway, GatewayAction, GatewayConfig, Request, Response};
+use client::Client;
+pub use map::{ShardNodes, SlotMap};
+use shards::Shards;
+
+/// How often clients that wait for a shard look at it again.
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+
+type Actions = Vec<GatewayAction>;
+
+/// The router of one instance on one node.
+pub struct Router {
+    config: GatewayConfig,
+    shards: Shards,
+    clients: BTreeMap<ConnectionId, Client>,
+    runnable: BTreeSet<ConnectionId>,
+    /// The clients that wait for a link to a shard.
+    waiting: BTreeSet<ConnectionId>,
+    retry_at: Time,
+    /// The sum of the clients' `counted_bytes`.
+    input_bytes: usize,
+}
+
+impl Router {
+    /// Creates a router. The number of shards in the map never changes.
+    pub fn new(config: GatewayConfig, map: SlotMap) -> Self {
+        Self {
+            config,
+            shards: Shards::new(config, map),
+            clients: BTreeMap::new(),
+            runnable: BTreeSet::new(),
+            waiting: BTreeSet::new(),
+            retry_at: Time::ZERO,
+            input_bytes: 0,
+        }
+    }
+
+    /// Replaces the map.
+    pub fn set_map(&mut self, now: Time, map: SlotMap) {
+        self.shards.set_map(now, map);
+    }
+
+    /// See [`Gateway::set_replicas`] and [`Gateway::set_local`].
+    pub fn set_replicas(&mut self, shard: usize, others: Vec<NodeId>, local: Option<NodeId>) {
+        let gateway = self.shards.gateway(shard);
+        gateway.set_replicas(others);
+        gateway.set_local(local);
+    }
+
+    /// Changes the settings.
+    pub fn set_config(&mut self, config: GatewayConfig) {
+        self.config = config;
+        (0..self.shards.count()).for_each(|shard| self.shards.gateway(shard).set_config(config));
+    }
+
+    /// The memory that counts against [`GatewayConfig::input_bytes`].
+    pub fn input_bytes(&self) -> usize {
+        self.input_bytes + self.shards.gateways().map(Gateway::input_bytes).sum::<usize>()
+    }
+
+    /// How many sessions have been moved to another replica.
+    pub fn resumed(&self) -> u64 {
+        self.shards.gateways().map(Gateway::resumed).sum()
+    }
+
+    /// Whether any client has sent a request that is not answered.
+    pub fn is_busy(&self) -> bool {
+        self.clients.values().any(Client::is_busy)
+    }
+
+    /// When [`Self::step`] must be called, if nothing arrives earlier.
+    pub fn deadline(&self) -> Option<Time> {
+        let retry_at = (!self.waiting.is_empty()).then_some(self.retry_at);
+        self.shards.gateways().filter_map(Gateway::deadline).chain(retry_at).min()
+    }
+
+    /// Like [`Gateway::step`]. [`ConnectionId::shard`] tells where a link must lead.
+    pub fn step(&mut self, now: Time, requests: Vec<Request>, out: &mut Actions) {
+        self.shards.now = now;
+        requests.into_iter().for_each(|request| self.handle(request, out));
+        if self.retry_at <= now {
+            self.retry_at = now + RETRY_EVERY;
+            self.runnable.append(&mut self.waiting);
+        }
+        loop {
+            while let Some(id) = self.runnable.pop_first() {
+                self.run(id, out);
+            }
+            let linked = self.shards.linked();
+            for (session, response) in self.shards.step(out) {
+                if let Some(client) = self.clients.get_mut(&session.client) {
+                    client.receive(session.shard, response);
+                    self.runnable.insert(session.client);
+                }
+            }
+            if self.shards.linked() != linked {
+                self.runnable.append(&mut self.waiting);
+            }
+            if self.runnable.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn handle(&mut self, request: Request, out: &mut Actions) {
+        let id = match request {
+            Request::Room(bytes) => return self.shards.share_room(bytes),
+            Request::Connected(id, peer) => {
+                self.clients.insert(id, Client::new(id, *peer));
+                return;
+            }
+            Request::Received(id, _) | Request::Ended(id) => id,
+            Request::Closed(id) | Request::Writable(id) => id,
+            _ => return,
+        };
+        if let Some(shard) = id.shard() {
+            return self.shards.push(shard, request);
+        }
+        let Some(client) = self.clients.get_mut(&id) else { return };
+        match request {
+            Request::Received(_, bytes) => client.requests.push(&bytes),
+            Request::Ended(_) => client.has_ended = true,
+            Request::Writable(_) => client.writable(&mut self.shards),
+            _ => return self.close(id, out),
+        }
+        self.runnable.insert(id);
+    }
+
+    fn run(&mut self, id: ConnectionId, out: &mut Actions) {
+        let Some(client) = self.clients.get_mut(&id) else { return };
+        // Half of the input's limit is for the requests that the gateways keep.
+        let request_bytes = self.config.input_bytes / 2;
+        if client.run(&mut self.shards, request_bytes, out) {
+            self.waiting.insert(id);
+        }
+        let bytes = client.requests.memory_bytes() + client.held_bytes();
+        self.input_bytes += bytes;
+        self.input_bytes -= std::mem::replace(&mut client.counted_bytes, bytes);
+        if client.is_closing {
+            self.close(id, out);
+        }
+        while self.input_bytes > self.config.input_bytes
+            && let Some((id, _)) = self.clients.iter().max_by_key(|(_, it)| it.counted_bytes)
+        {
+            self.close(*id, out);
+        }
+    }
+
+    fn close(&mut self, id: ConnectionId, out: &mut Actions) {
+        if let Some(mut client) = self.clients.remove(&id) {
+            self.input_bytes -= client.counted_bytes;
+            client.close_sessions(self.shards.all(), &mut self.shards);
+            out.push(GatewayAction::Respond(Response::Close(id)));
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Splits a session's output into replies, and makes one reply of those of several shards.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_keyspace::Reply;
+
+use super::client::Client;
+use super::shards::ShardSet;
+use super::subscriptions::Change;
+use crate::request::integer;
+
+/// A cursor of `SCAN` is a position times this, plus the shard.
+const CURSOR_SHARDS: u64 = 64;
+
+/// How the shards' replies become the client's. If a shard has sent an error, the client gets that.
+pub(super) enum Merge {
+    /// The replies are equal.
+    Agree,
+    /// The reply to a command that may block.
+    Blocking,
+    Sum,
+    Concatenate,
+    /// Arrays of 0 and 1, of which each element is the least.
+    Least,
+    /// The first reply that is neither an error nor null.
+    AnyValue,
+    /// A page of one shard. The scan continues with the next one of `own`.
+    Scan {
+        own: ShardSet,
+    },
+    /// This command changes the connection's state, if it succeeds.
+    Setup(Vec<Vec<u8>>),
+    Subscription(Change),
+    /// The client has had its reply. An error ends the connection, since the session's state is wrong.
+    Replayed,
+    /// The client has had its reply, and the replica remembers an error.
+    Drop,
+    /// No shard is asked. This is the reply.
+    Own(Vec<u8>),
+    /// No shard is asked. The connection ends.
+    Close,
+}
+
+/// The place of a `SCAN` in an instance.
+pub(super) struct ScanCursor {
+    pub(super) shard: usize,
+    pub(super) position: u64,
+}
+
+impl ScanCursor {
+    /// A scan begins with the first of `own`. Later shards have a number above 0.
+    pub(super) fn parse(text: &[u8], own: ShardSet, count: usize) -> Result<Self, &'static str> {
+        let cursor = integer(text).and_then(|number| u64::try_from(number).ok());
+        let cursor = cursor.map(|cursor| match cursor {
+            0 => Self { shard: own.first().unwrap_or_default(), position: 0 },
+            _ => {
+                Self { shard: (cursor % CURSOR_SHARDS) as usize, position: cursor / CURSOR_SHARDS }
+            }
+        });
+        cursor.filter(|cursor| cursor.shard < count).ok_or("ERR invalid cursor")
+    }
+}
+
+/// Splits `bytes` after their first line, and returns its type and its number.
+fn header(bytes: &[u8]) -> Option<(u8, Option<i64>, &[u8])> {
+    let end = bytes.iter().position(|byte| *byte == b'\n')?;
+    let (kind, text) = bytes[..end].strip_suffix(b"\r")?.split_first()?;
+    Some((*kind, integer(text), &bytes[end + 1..]))
+}
+
+/// Returns what follows the first value.
+fn skip_value(mut rest: &[u8]) -> Option<&[u8]> {
+    let mut values = 1;
+    while values > 0 {
+        let (kind, number, after) = header(rest)?;
+        let count = number.and_then(|number| usize::try_from(number).ok());
+        rest = after;
+        values -= 1;
+        match (kind, count) {
+            (b'$' | b'=' | b'!', Some(bytes)) => rest = rest.get(bytes + 2..)?,
+            (b'*' | b'~' | b'>', Some(count)) => values += count,
+            (b'%', Some(pairs)) => values += 2 * pairs,
+            (b'|', Some(pairs)) => values += 2 * pairs + 1,
+            _ => {}
+        }
+    }
+    Some(rest)
+}
+
+/// Appends the replies in a session's output. Returns false if it does not end with a whole one.
+pub(super) fn split(mut output: Bytes, replies: &mut VecDeque<Bytes>) -> bool {
+    while let Some(rest) = skip_value(&output).map(<[u8]>::len) {
+        replies.push_back(output.split_to(output.len() - rest));
+    }
+    output.is_empty()
+}
+
+/// Whether a value was pushed, and answers no request. In RESP2, only a subscriber gets such values.
+pub(super) fn is_message(value: &[u8], is_subscribed: bool) -> bool {
+    let first_word = || {
+        let (_, length, rest) = header(header(value)?.2).filter(|(kind, ..)| *kind == b'$')?;
+        rest.get(..usize::try_from(length?).ok()?)
+    };
+    match value[0] {
+        b'>' => !first_word().is_some_and(|word| word.ends_with(b"subscribe")),
+        b'*' => is_subscribed && first_word().is_some_and(|word| word.ends_with(b"message")),
+        _ => false,
+    }
+}
+
+fn is_error(value: &[u8]) -> bool {
+    matches!(value[0], b'-' | b'!')
+}
+
+impl Client {
+    /// Writes the client's reply. `parts` are those of the shards in `from`.
+    pub(super) fn merge(&mut self, merge: Merge, from: ShardSet, parts: &[Bytes]) {
+        let error = parts.iter().find(|part| is_error(part));
+        let mut merged = Reply::default();
+        let number = |part: &Bytes| header(part).and_then(|(_, number, _)| number).unwrap_or(0);
+        match (merge, error) {
+            (Merge::Own(bytes), _) => merged.bytes = bytes,
+            (Merge::Close, _) | (Merge::Replayed, Some(_)) => self.is_closing = true,
+            (Merge::Replayed | Merge::Drop, _) => {}
+            (Merge::AnyValue, _) => {
+                let has_value =
+                    |it: &&Bytes| !is_error(it) && !matches!(&it[..], b"$-1\r\n" | b"_\r\n");
+                self.output
+                    .extend_from_slice(parts.iter().find(has_value).or(error).unwrap_or(&parts[0]));
+            }
+            (_, Some(error)) => self.output.extend_from_slice(error),
+            (Merge::Agree | Merge::Blocking, None) => self.output.extend_from_slice(&parts[0]),
+            (Merge::Sum, None) => merged.integer(parts.iter().map(number).sum()),
+            (Merge::Concatenate, None) => {
+                merged.array(parts.iter().map(number).sum::<i64>() as usize);
+                let items = parts.iter().filter_map(|part| header(part));
+                items.for_each(|(.., items)| merged.bytes.extend_from_slice(items));
+            }
+            (Merge::Least, None) => {
+                let least = |at| parts.iter().filter_map(|part| part.get(at).copied()).min();
+                merged.bytes.extend((0..parts[0].len()).filter_map(least));
+            }
+            (Merge::Scan { own }, None) => _ = write_page(&parts[0], from, own, &mut merged),
+            (Merge::Setup(words), None) => {
+                self.finish_setup(from, words);
+                self.output.extend_from_slice(&parts[0]);
+            }
+            (Merge::Subscription(change), None) => self.finish_subscription(change),
+        }
+        self.output.append(&mut merged.bytes);
+    }
+
+    fn finish_setup(&mut self, from: ShardSet, words: Vec<Vec<u8>>) {
+        let shard = from.first().unwrap_or_default();
+        let version = self.setup.record(shard, words);
+        self.sessions.entry(shard).and_modify(|session| session.setup = version);
+    }
+}
+
+/// Writes a shard's page of `SCAN` with the instance's cursor.
+fn write_page(page: &[u8], from: ShardSet, own: ShardSet, reply: &mut Reply) -> Option<()> {
+    let shard = from.first()?;
+    let cursor = header(page)?.2;
+    let keys = skip_value(cursor)?;
+    let digits = header(cursor)?.2.split(|byte| *byte == b'\r').next()?;
+    let next = match integer(digits)?.cast_unsigned() {
+        0 => own.iter().find(|next| *next > shard).unwrap_or(0) as u64,
+        position => position * CURSOR_SHARDS + shard as u64,
+    };
+    reply.array(2);
+    reply.bulk(next.to_string().as_bytes());
+    reply.bytes.extend_from_slice(keys);
+    Some(())
+}

@@ -1,0 +1,259 @@
+//! Accepts the clients that no replica's process does: all of them while the cluster has named
+//! instances, and otherwise those of a node without a replica. It reads a client's login, and hands the
+//! connection to the gateway of that instance.
+//!
+//! The acceptor has a thread, which starts with the first such client, and restarts after a failure.
+//! Each instance's gateway has another, so the clients of one instance delay no others.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use quorate_redis::{DEFAULT_INSTANCE, FirstRequest, Greeting, Port as PortKind};
+use quorate_runtime::budget::{Meter, Unit};
+use quorate_runtime::event_loop::RestartableThread;
+use quorate_runtime::net::{Accepted, Channel, Limit, Port, PortOptions};
+use quorate_runtime::tasks::{spawn_essential, spawn_local};
+use quorate_runtime::tls::Reloadable;
+use quorate_runtime::users::UserWatch;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::CHAIN;
+use super::gateway::{Arrival, GatewayThread, NodeFacts};
+use super::logins::{Choice, choose};
+use super::replica::PORTS;
+use super::sockets::{KEEPALIVE, open};
+
+const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
+/// How long a node that stops waits for the replies to its clients.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// In a cluster with users, a client that has not logged in after this long is disconnected.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_BYTES: usize = 4 << 10;
+
+/// What the service gives its acceptor.
+pub(super) struct AcceptorSetup {
+    pub(super) ports: Vec<Port>,
+    pub(super) tls: Option<Reloadable<rustls::ServerConfig>>,
+    pub(super) users: UserWatch,
+    pub(super) node: NodeFacts,
+}
+
+/// The control thread's handle to the acceptor and the gateways.
+pub(super) struct AcceptorHandle {
+    pub(super) is_stopping: watch::Sender<bool>,
+}
+
+impl AcceptorHandle {
+    pub(super) fn close(&self) {
+        self.is_stopping.send_replace(true);
+    }
+
+    /// Waits briefly until the clients have their replies.
+    pub(super) async fn flush(&self) {
+        _ = timeout(FLUSH_TIMEOUT, self.is_stopping.closed()).await;
+    }
+}
+
+impl AcceptorSetup {
+    pub(super) fn start(self) {
+        spawn_essential("redis acceptor supervisor", self.start_on_demand());
+    }
+
+    async fn start_on_demand(mut self) {
+        loop {
+            let mut clients = JoinSet::new();
+            if self.must_accept() {
+                for port in self.ports.iter().map(Port::try_clone) {
+                    clients.spawn_local(async { port?.wait_for_client().await });
+                }
+            }
+            tokio::select! {
+                Some(_) = clients.join_next() => break,
+                is_running = self.changed() => if !is_running { return },
+            }
+        }
+        let mut is_stopping = self.node.is_stopping.clone();
+        tokio::select! {
+            () = self.supervise() => {}
+            _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
+        }
+    }
+
+    fn must_accept(&self) -> bool {
+        !self.node.route.borrow().is_local
+            || !self.node.instances.borrow().instances.live.is_empty()
+    }
+
+    /// Waits until [`Self::must_accept`] may have changed. Returns false once the node stops.
+    async fn changed(&mut self) -> bool {
+        tokio::select! {
+            Ok(()) = self.node.route.changed() => true,
+            Ok(()) = self.node.instances.changed() => true,
+            _ = self.node.is_stopping.wait_for(|is_stopping| *is_stopping) => false,
+        }
+    }
+
+    /// While the thread is down, new clients wait in the ports' backlog. The node's own replica may
+    /// begin to accept them at any time.
+    async fn supervise(self) {
+        let mut thread = RestartableThread::new("redis acceptor");
+        loop {
+            let setup = self.try_clone();
+            let main = async || {
+                setup?.run().await;
+                Ok(())
+            };
+            let Err(failure) = thread.run(main).await else { return };
+            failure.wait().await;
+        }
+    }
+
+    fn try_clone(&self) -> io::Result<Self> {
+        let ports = self.ports.iter().map(Port::try_clone).collect::<io::Result<_>>()?;
+        Ok(Self {
+            ports,
+            tls: self.tls.clone(),
+            users: self.users.clone(),
+            node: self.node.clone(),
+        })
+    }
+
+    /// The clients that are connected stay with their gateways when the node ceases to accept.
+    async fn run(mut self) {
+        let most = self.node.limits.borrow().clients;
+        let clients =
+            self.node.budgets.meter(CHAIN.name, "gateway_clients", Unit::Descriptors, most);
+        let limit = Some(Limit::metered(clients.clone(), TOO_MANY_CLIENTS));
+        let options = PortOptions {
+            tls: self.tls.clone(),
+            keepalive: Some(KEEPALIVE),
+            limit,
+            ..Default::default()
+        };
+        let ports =
+            std::mem::take(&mut self.ports).into_iter().map(|it| Rc::new(it.with(options.clone())));
+        let ports = Vec::from_iter(PORTS.iter().map(|(kind, _)| *kind).zip(ports));
+        let acceptor = Rc::new(Acceptor {
+            node: self.node.clone(),
+            users: self.users.clone(),
+            clients,
+            gateways: RefCell::default(),
+        });
+        let mut tasks = Vec::new();
+        loop {
+            if !self.must_accept() {
+                tasks.drain(..).for_each(|task: tokio::task::JoinHandle<()>| task.abort());
+            } else if tasks.is_empty() {
+                tasks.extend(ports.iter().map(|(kind, port)| {
+                    spawn_essential("Redis port", acceptor.clone().accept(*kind, port.clone()))
+                }));
+            }
+            acceptor.gateways.borrow_mut().retain(|_, gateway| !gateway.has_ended());
+            if !self.changed().await {
+                return;
+            }
+        }
+    }
+}
+
+struct Acceptor {
+    node: NodeFacts,
+    users: UserWatch,
+    /// Counts the clients of all gateways.
+    clients: Meter,
+    /// The gateways, by their instances' ids. The default instance has none.
+    gateways: RefCell<BTreeMap<Option<u32>, GatewayThread>>,
+}
+
+impl Acceptor {
+    async fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>) {
+        let serve = |accepted| drop(spawn_local(self.clone().serve(accepted, kind)));
+        port.clone_when_possible().await.accept(serve).await;
+    }
+
+    async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) -> Option<()> {
+        let (channel, peer, slot) = Box::pin(open(accepted, port)).await?;
+        let mut greeting = Greeting::default();
+        let has_instances = !self.node.instances.borrow().instances.live.is_empty();
+        let name = {
+            let login = self.read_login(&channel, port, &mut greeting);
+            match self.users.is_enforced() {
+                _ if !has_instances => DEFAULT_INSTANCE.into(),
+                true => timeout(LOGIN_TIMEOUT, login).await.ok()?.ok()??,
+                false => login.await.ok()??,
+            }
+        };
+        let state = self.node.instances.borrow().clone();
+        let id =
+            if name == DEFAULT_INSTANCE { None } else { Some(state.instances.live.get(&name)?.id) };
+        let start = || GatewayThread::start(self.node.clone(), id.map(|id| (name, id)));
+        let gateway = self.gateways.borrow_mut().entry(id).or_insert_with(start).clone();
+        // No instance gets more clients than the others can still have.
+        if has_instances
+            && gateway.clients() as u64 > self.clients.limit().saturating_sub(self.clients.used())
+        {
+            self.clients.count_refusal();
+            return channel.write_all(TOO_MANY_CLIENTS).await.ok();
+        }
+        gateway.adopt(Arrival {
+            channel: channel.detach().ok()?,
+            peer,
+            slot,
+            input: greeting.into_input(),
+        });
+        Some(())
+    }
+
+    /// Returns the name of the client's instance, or `None` if the connection must end.
+    async fn read_login(
+        &self,
+        channel: &Channel,
+        port: PortKind,
+        greeting: &mut Greeting,
+    ) -> io::Result<Option<String>> {
+        loop {
+            let Some(request) = greeting.first() else {
+                greeting.push(&read(channel).await?);
+                continue;
+            };
+            if request == FirstRequest::Quit {
+                return channel.write_all(b"+OK\r\n").await.map(|()| None);
+            }
+            let users = self.users.is_enforced().then(|| self.users.current());
+            let choice =
+                choose(&request, port, &self.node.instances.borrow().instances, users.as_deref());
+            if let Choice::Forbid { user, grant } = &choice {
+                self.users.refusals().record(user, CHAIN.name, "log in", grant.as_str().into());
+            }
+            let reply = choice.error().map(|error| format!("-{error}\r\n")).unwrap_or_default();
+            if let Choice::Instance(name) = choice {
+                return Ok(Some(name));
+            }
+            channel.write_all(reply.as_bytes()).await?;
+            // Without users, the commands that follow the login would run in the default instance.
+            if users.is_none() {
+                return Ok(None);
+            }
+            greeting.skip();
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+async fn read(channel: &Channel) -> io::Result<BytesMut> {
+    loop {
+        let mut buffer = BytesMut::with_capacity(READ_BYTES);
+        match channel.try_read(&mut buffer) {
+            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => drop(buffer),
+            read => return read.map(|_| buffer),
+        }
+        channel.readable().await?;
+    }
+}

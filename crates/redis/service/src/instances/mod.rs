@@ -1,0 +1,133 @@
+//! Named instances. `quorate_chain::Instances` holds their records, and the runtime runs their chains.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | an instance's stored settings, its memory, and the settings of its processes |
+//! | `options` | checks what an operator asks for, and creates or changes an instance |
+//! | `routes` | the admin port's routes |
+//! | `status` | the replicas' status and metrics |
+
+mod options;
+mod routes;
+mod status;
+
+use std::collections::BTreeMap;
+
+use quorate_chain::{Instance, Instances};
+use quorate_contracts::NodeId;
+use quorate_redis::Slots;
+use quorate_roster::Placement;
+use quorate_runtime::chains::{ChainObserver, InstanceService, ReplicaSettings};
+use quorate_runtime::users::Refusals;
+use serde::{Deserialize, Serialize};
+
+use crate::limits::ProcessLimits;
+use crate::replica::{InstanceSettings, KnownMaster, Settings};
+pub use options::{Described, DescribedShard, Options};
+pub(crate) use routes::{Manager, RULES, routes};
+pub use status::InstanceStatus;
+pub(crate) use status::add_metrics;
+
+/// The key under which a node publishes its address for clients.
+pub(crate) const ADDRESS: &str = "redis.address";
+
+/// The service's part of an instance's record. Its JSON is a stored format.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Stored {
+    /// The limit on the data of all shards together.
+    pub(crate) maxmemory: u64,
+    /// The eviction policy that an operator has last set, and how often one has.
+    pub(crate) policy: Option<String>,
+    pub(crate) policy_version: u32,
+    /// Whether the instance speaks Redis Cluster's protocol.
+    pub(crate) is_cluster: bool,
+    /// The password, in a cluster without users.
+    pub(crate) password: Option<String>,
+    /// Whether an import or a restore is under way, or was interrupted.
+    pub(crate) is_loading: bool,
+}
+
+impl Stored {
+    pub(crate) fn of(instance: &Instance) -> Self {
+        serde_json::from_str(&instance.settings).unwrap_or_default()
+    }
+
+    /// The limits of each replica's process.
+    pub(crate) fn limits(&self, instance: &Instance) -> ProcessLimits {
+        ProcessLimits::for_data(self.maxmemory / instance.shards.len().max(1) as u64)
+    }
+}
+
+/// The name of the grant for an instance.
+pub(crate) fn grant_name(instance: &str) -> String {
+    match instance {
+        quorate_redis::DEFAULT_INSTANCE => crate::CHAIN.name.into(),
+        _ => format!("{}@{instance}", crate::CHAIN.name),
+    }
+}
+
+/// The nodes' addresses for clients.
+pub(crate) fn client_addresses(placement: &Placement) -> BTreeMap<NodeId, String> {
+    let rows = placement.table.nodes.iter();
+    rows.filter_map(|(node, row)| Some((*node, row.registration.published.get(ADDRESS)?.clone())))
+        .collect()
+}
+
+/// The instances, for the Sentinel clients of the default one.
+pub(crate) fn masters(instances: &Instances, placement: &Placement) -> Vec<KnownMaster> {
+    let addresses = client_addresses(placement);
+    let located = |node: &NodeId| Some((node.0, addresses.get(node)?.clone()));
+    let master = |(name, instance): (&String, &Instance)| {
+        let shard = instance.shards.first()?;
+        let others = shard.serving.iter().filter(|node| **node != shard.primary);
+        let replicas = others.filter_map(located).collect();
+        Some(KnownMaster { name: name.clone(), primary: located(&shard.primary)?, replicas })
+    };
+    instances.live.iter().filter_map(master).collect()
+}
+
+/// Derives the processes of instances from that of the default one.
+pub(crate) struct Processes {
+    pub(crate) default: Settings,
+    pub(crate) refusals: Refusals,
+}
+
+impl InstanceService for Processes {
+    fn settings(&self, name: &str, instance: &Instance, shard: usize) -> ReplicaSettings {
+        let stored = Stored::of(instance);
+        let limits = stored.limits(instance);
+        let Slots { first, last } = Slots::of_shard(shard, instance.shards.len());
+        let settings = Settings {
+            instance: InstanceSettings {
+                name: name.into(),
+                slots: stored.is_cluster.then_some([first, last]),
+                policy: stored.policy.map(|policy| (stored.policy_version, policy)),
+                other_masters: Vec::new(),
+            },
+            master_name: Some(name.into()),
+            password: stored.password.map(String::into_bytes),
+            is_durable: instance.durability == quorate_chain::Durability::Always,
+            limits,
+            ..self.default.clone()
+        };
+        let service = serde_json::to_vec(&settings).unwrap_or_default();
+        ReplicaSettings { memory_bytes: limits.memory_bytes, service }
+    }
+
+    fn observer(&self, name: &str, instance: &Instance, shard: usize) -> Box<dyn ChainObserver> {
+        Box::new(status::Observer::new(name, instance, shard, self.refusals.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_format_of_the_settings_opens() {
+        let settings = r#"{"maxmemory":8,"policy":"allkeys-lru","policy_version":2,"is_cluster":true,"password":"p","is_loading":true}"#;
+        let stored = Stored::of(&Instance { settings: settings.into(), ..Instance::default() });
+        assert_eq!(serde_json::to_string(&stored).unwrap(), settings);
+    }
+}

@@ -1,0 +1,273 @@
+//! Checks what an operator asks for, and creates or changes an instance.
+
+use quorate_chain::{
+    CHAINS_MAX, Cluster, Durability, Instance, Instances, LENGTH_DEFAULT, LENGTH_MAX, NoRoom,
+    SHARDS_MAX, Shard,
+};
+use quorate_contracts::NodeId;
+use quorate_redis::{POLICIES, Slots};
+use quorate_runtime::users::check_name;
+use serde::{Deserialize, Serialize};
+
+use super::Stored;
+
+const MIB: u64 = 1 << 20;
+/// The bounds of a shard's data, and its size if the operator names none.
+const SHARD_BYTES_MIN: u64 = MIB;
+const SHARD_BYTES_MAX: u64 = 1 << 44;
+const SHARD_BYTES_DEFAULT: u64 = 256 * MIB;
+/// On a small cluster, that default is halved down to this, until it takes a quarter of the free memory.
+const SHARD_BYTES_DEFAULT_MIN: u64 = 16 * MIB;
+/// The number of nodes that a refusal lists.
+const NODES_SHOWN: usize = 6;
+
+/// What an operator asks for. In a change, a missing field keeps its value.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Options {
+    /// The limit on the data of all shards together, in bytes.
+    pub maxmemory: Option<u64>,
+    /// The `maxmemory-policy`.
+    pub policy: Option<String>,
+    /// When a write counts as durable. It cannot be changed.
+    pub durability: Option<Durability>,
+    /// The replicas of each shard.
+    pub replicas: Option<u32>,
+    /// The number of shards, for Redis Cluster's protocol. It cannot be changed.
+    pub shards: Option<usize>,
+    /// The password, in a cluster without users. By default it is random. It cannot be changed.
+    pub password: Option<String>,
+    /// Whether only an import or a restore may log in.
+    pub loading: Option<bool>,
+}
+
+/// An instance, as the admin port shows it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Described {
+    /// Its name.
+    pub name: String,
+    /// See [`Options::maxmemory`].
+    pub maxmemory: u64,
+    /// The policy that an operator has last set.
+    pub policy: Option<String>,
+    /// See [`Options::durability`].
+    pub durability: Durability,
+    /// See [`Options::replicas`].
+    pub replicas: u32,
+    /// Whether it speaks Redis Cluster's protocol.
+    pub cluster: bool,
+    /// See [`Options::loading`].
+    pub loading: bool,
+    /// Its shards. Without that protocol, it has one.
+    pub shards: Vec<DescribedShard>,
+}
+
+/// A shard, as the admin port shows it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DescribedShard {
+    /// The name of its chain, as in `quorate view list`.
+    pub chain: String,
+    /// Its first and its last slot.
+    pub slots: [u16; 2],
+    /// The nodes that must run a replica.
+    pub placed: Vec<u64>,
+    /// The nodes whose replicas serve, from head to tail. This may be a second out of date.
+    pub serving: Vec<u64>,
+    /// The node that cluster and Sentinel clients are sent to.
+    pub primary: u64,
+}
+
+impl Described {
+    pub(super) fn new(name: &str, instance: &Instance) -> Self {
+        let Stored { maxmemory, policy, is_cluster, is_loading, .. } = Stored::of(instance);
+        let describe = |(number, shard): (usize, &Shard)| {
+            let Slots { first, last } = Slots::of_shard(number, instance.shards.len());
+            DescribedShard {
+                chain: instance.chain(name, number),
+                slots: [first, last],
+                placed: shard.nodes.iter().map(|node| node.0).collect(),
+                serving: shard.serving.iter().map(|node| node.0).collect(),
+                primary: shard.primary.0,
+            }
+        };
+        Self {
+            name: name.into(),
+            maxmemory,
+            policy,
+            durability: instance.durability,
+            replicas: instance.replicas,
+            cluster: is_cluster,
+            loading: is_loading,
+            shards: instance.shards.iter().enumerate().map(describe).collect(),
+        }
+    }
+}
+
+impl Options {
+    /// The options that create an instance again.
+    pub(super) fn of(instance: &Instance) -> Self {
+        let Stored { maxmemory, policy, is_cluster, password, is_loading, .. } =
+            Stored::of(instance);
+        Self {
+            maxmemory: Some(maxmemory),
+            policy,
+            durability: Some(instance.durability),
+            replicas: Some(instance.replicas).filter(|count| *count != LENGTH_DEFAULT),
+            shards: is_cluster.then_some(instance.shards.len()),
+            password,
+            loading: is_loading.then_some(true),
+        }
+    }
+
+    /// Refuses what no cluster could do.
+    pub(super) fn check(&self, name: &str) -> Result<(), String> {
+        check_name(name)?;
+        let is_plain =
+            |text: &str| text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it));
+        Err(match self {
+            Self { policy: Some(policy), .. } if !POLICIES.contains(&policy.as_str()) => {
+                format!("there is no policy {policy:?}; use {}", POLICIES.join(", "))
+            }
+            Self { replicas: Some(count), .. } if !(1..=LENGTH_MAX).contains(count) => {
+                format!("an instance has 1 to {LENGTH_MAX} replicas")
+            }
+            Self { shards: Some(count), .. } if !(1..=SHARDS_MAX).contains(count) => {
+                format!("an instance has 1 to {SHARDS_MAX} shards")
+            }
+            Self { password: Some(text), .. }
+                if !(16..=128).contains(&text.len()) || !is_plain(text) =>
+            {
+                "a password has 16 to 128 letters, digits, `-`, `_`, `.` or `~`".into()
+            }
+            _ => return Ok(()),
+        })
+    }
+
+    /// Adds an instance.
+    pub(super) fn create(
+        &self,
+        name: &str,
+        id: u32,
+        instances: &mut Instances,
+        cluster: &Cluster<'_>,
+    ) -> Result<(), String> {
+        let shards = self.shards.unwrap_or(1);
+        if instances.live.contains_key(name) {
+            return Err(format!("the instance {name} exists; `quorate redis set` changes it"));
+        }
+        let chains = instances.chains().count();
+        if chains + shards > CHAINS_MAX {
+            return Err(format!(
+                "all instances together may have {CHAINS_MAX} shards, and they have {chains}"
+            ));
+        }
+        let mut instance = Instance {
+            id: (id..=u32::MAX).chain(0..id).find(|id| !instances.has_used(*id)).unwrap_or(id),
+            replicas: self.replicas.unwrap_or(LENGTH_DEFAULT),
+            durability: self.durability.unwrap_or_default(),
+            shards: vec![Shard::default(); shards],
+            ..Instance::default()
+        };
+        let maxmemory = default_shard_bytes(&instance, instances, cluster) * shards as u64;
+        let password = self.password.clone();
+        let stored =
+            Stored { maxmemory, is_cluster: self.shards.is_some(), password, ..Stored::default() };
+        self.apply(stored, &mut instance, cluster)?;
+        admit(name, instance, instances, cluster)
+    }
+
+    /// Changes an instance.
+    pub(super) fn change(
+        &self,
+        name: &str,
+        instances: &mut Instances,
+        cluster: &Cluster<'_>,
+    ) -> Result<(), String> {
+        let mut instance = instances.live.get(name).ok_or_else(|| missing(name))?.clone();
+        let old = Self::of(&instance);
+        for (what, differs) in [
+            ("number of shards", self.shards.is_some() && self.shards != old.shards),
+            ("durability", self.durability.is_some() && self.durability != old.durability),
+            ("password", self.password.is_some() && self.password != old.password),
+        ] {
+            if differs {
+                return Err(format!(
+                    "the {what} of an instance is fixed; copy its data into a new one with \
+                     `quorate export redis` and `quorate import redis`"
+                ));
+            }
+        }
+        self.apply(Stored::of(&instance), &mut instance, cluster)?;
+        admit(name, instance, instances, cluster)
+    }
+
+    fn apply(
+        &self,
+        mut stored: Stored,
+        instance: &mut Instance,
+        cluster: &Cluster<'_>,
+    ) -> Result<(), String> {
+        let nodes = cluster.nodes().count();
+        if let Some(replicas) = self.replicas.filter(|count| *count as usize > nodes) {
+            return Err(format!(
+                "{replicas} replicas need as many nodes with Redis, and the cluster has {nodes}"
+            ));
+        }
+        instance.replicas = self.replicas.unwrap_or(instance.replicas);
+        stored.maxmemory = self.maxmemory.unwrap_or(stored.maxmemory);
+        if !(SHARD_BYTES_MIN..=SHARD_BYTES_MAX)
+            .contains(&(stored.maxmemory / instance.shards.len() as u64))
+        {
+            return Err("maxmemory must give each shard from 1 MiB to 16 TiB".into());
+        }
+        stored.is_loading = self.loading.unwrap_or(stored.is_loading);
+        if let Some(policy) = &self.policy {
+            stored.policy = Some(policy.clone());
+            stored.policy_version += 1;
+        }
+        instance.replica_bytes = stored.limits(instance).reserved_bytes();
+        instance.settings = serde_json::json!(stored).to_string();
+        Ok(())
+    }
+}
+
+pub(super) fn missing(name: &str) -> String {
+    format!("there is no instance {name}; `quorate redis list` shows them")
+}
+
+fn default_shard_bytes(instance: &Instance, instances: &Instances, cluster: &Cluster<'_>) -> u64 {
+    let free = cluster.free(instances);
+    let replicas = instance.shards.len() * free.len().min(instance.replicas as usize);
+    let allowed = free.values().sum::<u64>() / 4 / replicas.max(1) as u64;
+    let sizes = std::iter::successors(Some(SHARD_BYTES_DEFAULT), |bytes| Some(bytes / 2));
+    let mut sizes = sizes.take_while(|bytes| *bytes > SHARD_BYTES_DEFAULT_MIN);
+    let fits =
+        |bytes: &u64| crate::limits::ProcessLimits::for_data(*bytes).reserved_bytes() <= allowed;
+    sizes.find(fits).unwrap_or(SHARD_BYTES_DEFAULT_MIN)
+}
+
+fn admit(
+    name: &str,
+    instance: Instance,
+    instances: &mut Instances,
+    cluster: &Cluster<'_>,
+) -> Result<(), String> {
+    let shards = instance.shards.len();
+    let replicas = cluster.nodes().count().clamp(1, instance.replicas as usize);
+    let needed_mib = instance.replica_bytes.div_ceil(MIB);
+    instances.admit(name, instance, cluster).map_err(|NoRoom { free }| {
+        let mut free = Vec::from_iter(free);
+        free.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+        let shown = |(node, bytes): &(NodeId, u64)| format!("{node} has {} MiB", bytes / MIB);
+        let shown = Vec::from_iter(free.iter().take(NODES_SHOWN).map(shown)).join(", ");
+        let each =
+            if shards > 1 { format!(" of each of its {shards} shards") } else { String::new() };
+        format!(
+            "it does not fit in the nodes' memory: each of the {replicas} replicas{each} needs \
+             {needed_mib} MiB, with its buffers. Without this instance, {shown} free. Lower \
+             --maxmemory, use more shards, or add nodes"
+        )
+    })
+}

@@ -1,0 +1,209 @@
+//! Finds the instance that a connection's first request chooses. The instance checks the login again.
+//!
+//! | cluster | login | instance |
+//! | --- | --- | --- |
+//! | with users | `USER.INSTANCE` and the token | that one |
+//! | | the token, with or without `USER` | `default`, or else the only one that the user may use |
+//! | without users | `INSTANCE` or `default`, and the instance's password | that one |
+//! | | `ACL_USER.INSTANCE` | that one |
+//! | | any other, or none | `default` |
+
+use std::collections::BTreeSet;
+
+use quorate_chain::Instances;
+use quorate_redis::{DEFAULT_INSTANCE, FirstRequest, LOADER, Port, split_login};
+use quorate_runtime::users::{User, Users, digest};
+
+use crate::CHAIN;
+use crate::instances::{Stored, grant_name};
+
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+
+/// What becomes of a connection.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Choice {
+    Instance(String),
+    /// The request gets this error. With users, a later one may still log in.
+    Refuse(String),
+    /// The same, because this user lacks this grant.
+    Forbid {
+        user: String,
+        grant: String,
+    },
+}
+
+impl Choice {
+    fn default_instance() -> Self {
+        Self::Instance(DEFAULT_INSTANCE.into())
+    }
+
+    /// The reply, unless the request goes to an instance.
+    pub(super) fn error(&self) -> Option<&str> {
+        match self {
+            Self::Instance(_) => None,
+            Self::Refuse(error) => Some(error),
+            Self::Forbid { .. } => Some(WRONG_PASSWORD),
+        }
+    }
+}
+
+/// `users` are the cluster's, if it has any.
+pub(super) fn choose(
+    request: &FirstRequest,
+    port: Port,
+    instances: &Instances,
+    users: Option<&Users>,
+) -> Choice {
+    let (name, password) = match request {
+        FirstRequest::Login { name, password } => (name, password),
+        FirstRequest::Other if users.is_some() && port == Port::Data => {
+            return Choice::Refuse("NOAUTH Authentication required.".into());
+        }
+        _ => return Choice::default_instance(),
+    };
+    let choice = match users.map(|users| users.by_token(&String::from_utf8_lossy(password))) {
+        Some(Some(login)) => for_user(&login.user, name),
+        Some(None) => Choice::default_instance(),
+        None => for_password(name, password, instances),
+    };
+    let is_loader = split_login(name).is_some_and(|(user, _)| user == LOADER.as_bytes());
+    match &choice {
+        Choice::Instance(chosen) if chosen != DEFAULT_INSTANCE => {
+            match instances.live.get(chosen) {
+                None => Choice::Refuse(format!("ERR there is no Redis instance '{chosen}'")),
+                Some(instance) if Stored::of(instance).is_loading && !is_loader => Choice::Refuse(
+                    format!("LOADING the instance '{chosen}' is being imported or restored"),
+                ),
+                Some(_) => choice,
+            }
+        }
+        _ => choice,
+    }
+}
+
+fn for_user(user: &User, name: &[u8]) -> Choice {
+    let granted =
+        BTreeSet::from_iter(user.grants.iter().filter_map(|it| it.instance_of(CHAIN.name)));
+    let named = split_login(name).map(|(_, instance)| instance.escape_ascii().to_string());
+    let chosen = match (named, granted.first()) {
+        (Some(named), _) => named,
+        (None, Some(first)) if user.scope(CHAIN.name).is_none() => {
+            if granted.len() > 1 {
+                let user = &user.name;
+                return Choice::Refuse(format!(
+                    "ERR name the instance in the login, as in '{user}.{first}'"
+                ));
+            }
+            (*first).into()
+        }
+        (None, _) => return Choice::default_instance(),
+    };
+    let grant = grant_name(&chosen);
+    match user.scope(&grant) {
+        Some(_) => Choice::Instance(chosen),
+        None => Choice::Forbid { user: user.name.clone(), grant },
+    }
+}
+
+/// Only digests are compared, so the timing reveals no password.
+fn for_password(name: &[u8], password: &[u8], instances: &Instances) -> Choice {
+    let sent = digest(password);
+    let chosen = instances.live.iter().find(|(instance_name, instance)| {
+        let has_password =
+            || Stored::of(instance).password.is_some_and(|it| digest(it.as_bytes()) == sent);
+        match split_login(name) {
+            Some((_, named)) => named == instance_name.as_bytes(),
+            None => [instance_name.as_bytes(), b"default"].contains(&name) && has_password(),
+        }
+    });
+    chosen.map_or_else(Choice::default_instance, |(name, _)| Choice::Instance(name.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_chain::Instance;
+    use quorate_runtime::users::Credential;
+
+    use super::*;
+
+    fn instances() -> Instances {
+        let mut instances = Instances::default();
+        for (name, is_loading) in [("shop", false), ("cache", false), ("new", true)] {
+            let stored =
+                Stored { password: Some(format!("{name}-pw")), is_loading, ..Stored::default() };
+            let settings = serde_json::json!(stored).to_string();
+            instances.live.insert(name.into(), Instance { settings, ..Instance::default() });
+        }
+        instances
+    }
+
+    /// The chosen instance, or the first word of the error.
+    fn outcome(login: &str, users: Option<&Users>) -> String {
+        let request = match login.split_once(' ') {
+            Some((name, password)) => {
+                FirstRequest::Login { name: name.into(), password: password.into() }
+            }
+            None => FirstRequest::Other,
+        };
+        match choose(&request, Port::Data, &instances(), users) {
+            Choice::Instance(name) => name,
+            refusal => refusal.error().and_then(|it| it.split(' ').next()).unwrap().into(),
+        }
+    }
+
+    #[test]
+    fn a_user_reaches_only_granted_instances() {
+        let user = |(name, grants): (&str, &str)| User {
+            name: name.into(),
+            number: 0,
+            grants: grants.split(' ').map(Into::into).collect(),
+            credentials: vec![Credential {
+                token_sha256: digest(name.as_bytes()),
+                ..Default::default()
+            }],
+        };
+        let users = [
+            ("one", "redis@shop:a* redis@shop:b*"),
+            ("two", "redis@shop redis@cache"),
+            ("both", "redis:x* redis@shop"),
+            ("late", "redis@gone"),
+            ("root", "admin"),
+        ];
+        let users = Users::from_iter(users.map(user));
+        for (login, expected) in [
+            ("default one", "shop"),
+            ("one.shop one", "shop"),
+            ("one.cache one", "WRONGPASS"),
+            ("one.default one", "WRONGPASS"),
+            ("one.gone one", "WRONGPASS"),
+            ("default two", "ERR"),
+            ("two.cache two", "cache"),
+            ("both both", "default"),
+            ("both.shop both", "shop"),
+            ("default late", "ERR"),
+            ("root root", "default"),
+            ("root.new root", "LOADING"),
+            ("quorate.new root", "new"),
+            ("quorate.new one", "WRONGPASS"),
+            ("shop shop-pw", "default"),
+            ("PING", "NOAUTH"),
+        ] {
+            assert_eq!(outcome(login, Some(&users)), expected, "{login}");
+        }
+    }
+
+    #[test]
+    fn without_users_the_password_chooses() {
+        for (login, expected) in [
+            ("shop shop-pw", "shop"),
+            ("default cache-pw", "cache"),
+            ("ann.shop any", "shop"),
+            ("shop cache-pw", "default"),
+            ("ann.gone any", "default"),
+            ("new new-pw", "LOADING"),
+            ("PING", "default"),
+        ] {
+            assert_eq!(outcome(login, None), expected, "{login}");
+        }
+    }
+}
