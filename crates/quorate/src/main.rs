@@ -124,6 +124,8 @@ enum Verb {
     Zk(kv::Zk),
     /// Read and write keys with exactly-once semantics
     Kv(kv::Kv),
+    /// Create and manage Redis instances, one for each application
+    Redis(status::Redis),
     /// Store, read and manage files
     Fs(files::Fs),
     /// Run and inspect MapReduce jobs
@@ -265,6 +267,7 @@ fn main() -> ExitCode {
         Verb::Doctor(doctor) => doctor.run(),
         Verb::Zk(zk) => zk.run(),
         Verb::Kv(kv) => kv.run(),
+        Verb::Redis(redis) => redis.run(),
         Verb::Fs(fs) => fs.run(),
         Verb::Mr(mr) => mr.run(),
         Verb::MrTask => files::run_task(quorate_server::enter_task()),

@@ -28,8 +28,9 @@ pub use quorate_management::offline::{
 };
 pub use quorate_management::serve::{Ended, Stop};
 pub use quorate_redis_service::{
-    CHAIN as REDIS_CHAIN, State as RedisState, Status as RedisStatus,
-    run_replica as run_redis_replica,
+    CHAIN as REDIS_CHAIN, Described as RedisInstance, DescribedShard as RedisShard,
+    InstanceStatus as RedisReplicaStatus, Options as RedisOptions, State as RedisState,
+    Status as RedisStatus, run_replica as run_redis_replica,
 };
 pub use quorate_runtime::address::host_of;
 pub use quorate_runtime::budget::{Capacity, MeterStatus, Plan, Unit as MeterUnit};

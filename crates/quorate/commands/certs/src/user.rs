@@ -5,6 +5,7 @@ mod reach;
 mod refusals;
 mod renew;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -21,6 +22,7 @@ use reach::{of_granting, of_revoking};
 
 const HELP: &str = "Grants:
   zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]   s3[:BUCKET]
+  redis@INSTANCE[:PATTERN]   a Redis instance of `quorate redis create`
   jobs, guests       run jobs, which also need `files`; run guests
   status             read metrics, and the dashboard without data
   backup             take backups, which hold all data and every user's S3 secret
@@ -29,6 +31,7 @@ const HELP: &str = "Grants:
 
 Examples:
   quorate user add shop --grant 'redis:shop:*' --grant etcd:/shop/
+  quorate user add worker --grant redis@queue
   quorate user refusals shop
   quorate user renew shop --cluster shop";
 
@@ -279,13 +282,29 @@ impl Issue {
         }
         let is_granted =
             |service: &str| user.grants.iter().any(|it| it.name == service || it.name == ADMIN);
-        let text = format!(
+        let urls = redis_urls(&user, &secrets.token, cluster);
+        let mut text = format!(
             "{} has the credentials of {name} (grants: {}; the certificate {}).\n{}",
             path.display(),
             user.grants(),
             user.certificate(),
             folder.instructions(&cluster.ports, is_granted),
         );
-        Ok((json!({ "user": user, "folder": folder.path().to_string_lossy() }), text))
+        for (instance, url) in &urls {
+            text += &format!("The Redis instance {instance}, with ca.pem as the CA:\n  {url}\n");
+        }
+        Ok((
+            json!({ "user": user, "folder": folder.path().to_string_lossy(), "redis_urls": urls }),
+            text,
+        ))
     }
+}
+
+/// A URL for each named Redis instance that the user may use.
+fn redis_urls(user: &Described, token: &str, cluster: &Connection) -> BTreeMap<String, String> {
+    let address = cluster.ports.clients.get("redis").and_then(|all| all.first());
+    let url = |instance: &str| {
+        Some((instance.into(), format!("rediss://{}.{instance}:{token}@{}", user.name, address?)))
+    };
+    user.grants.iter().filter_map(|grant| url(grant.instance_of("redis")?)).collect()
 }

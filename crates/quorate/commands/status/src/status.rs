@@ -7,6 +7,7 @@ mod expiries;
 mod failures;
 mod files;
 pub(crate) mod guests;
+pub(crate) mod instances;
 mod outages;
 pub(crate) mod tables;
 pub(crate) mod workers;
@@ -134,6 +135,7 @@ fn is_redundant(rows: &[Row]) -> bool {
         && tables::remarks(rows).is_empty()
         && budgets::failing_writes(rows).is_empty()
         && chain::has_every_node(rows)
+        && instances::remarks(rows).is_empty()
         && guests::survey(rows).values().all(is_safe)
 }
 

@@ -146,7 +146,7 @@ impl<S> Survey<S> {
     }
 
     /// Returns at least one port. All have TLS, or none has.
-    fn ports(&self, api: Api) -> Result<Vec<&ClientPort>, &'static str> {
+    pub fn ports(&self, api: Api) -> Result<Vec<&ClientPort>, &'static str> {
         let mut nodes: Vec<_> = self.nodes().collect();
         // Workers come first, so that data does not pass through a voter. A chunk's first replica is
         // on the node that receives it, so each run starts at another worker.

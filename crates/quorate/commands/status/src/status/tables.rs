@@ -36,9 +36,9 @@ pub(super) fn in_detail(rows: &[Row], all: All, colours: bool) -> String {
         text += &format!("\n\n{groups}");
     }
     let workers = workers::text(rows, all.workers, colours);
-    for summary in [workers, chain::summary(rows), files::summary(rows), budgets::room(rows)]
-        .into_iter()
-        .flatten()
+    let (default, named) = (chain::summary(rows), super::instances::summary(rows));
+    for summary in
+        [workers, default, named, files::summary(rows), budgets::room(rows)].into_iter().flatten()
     {
         text += &format!("\n\n{summary}");
     }
@@ -214,6 +214,7 @@ pub(super) fn remarks(rows: &[Row]) -> Vec<String> {
     remarks.extend(super::failures::remarks(rows));
     remarks.extend(alarms(answers));
     remarks.extend(chain::remarks(rows));
+    remarks.extend(super::instances::remarks(rows));
     remarks.extend(files::remarks(rows));
     let removed = rows.iter().filter(|row| row.removed);
     remarks

@@ -1,0 +1,368 @@
+//! `quorate redis`: creates, lists, changes and deletes Redis instances.
+
+use std::io::{IsTerminal, stdin};
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use quorate_cli::admin::{self, text_of};
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::nodes::Nodes;
+use quorate_cli::target::{Api, Survey};
+use quorate_cli::terminal::{Table, bytes, colours, counted, left, parse_size, right};
+use quorate_runtime::users::check_name;
+use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::status::instances::{Shard, shards};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long `create` waits for an instance to take writes, and how often it asks the nodes.
+const START_WAIT: Duration = Duration::from_secs(30);
+const START_POLL: Duration = Duration::from_millis(50);
+
+/// Create and manage Redis instances, one for each application
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate redis create cache --maxmemory 2G --policy allkeys-lru --durability memory
+  quorate user add shop --grant redis@cache
+  quorate redis list")]
+pub struct Redis {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Create an instance, and wait until it takes writes
+    #[command(after_help = "Examples:
+  quorate redis create queue
+  quorate redis create sessions --maxmemory 40G --shards 8")]
+    Create {
+        #[command(flatten)]
+        settings: Settings,
+        /// What an acknowledged write survives; fixed at creation [default: always]
+        #[arg(long, value_parser = ["always", "everysec", "memory"], ignore_case = true)]
+        durability: Option<String>,
+        /// Speak Redis Cluster's protocol, with this many chains; fixed at creation
+        #[arg(long, value_name = "N")]
+        shards: Option<usize>,
+    },
+    /// List the instances besides `default`
+    #[command(after_help = "Example:\n  quorate redis list --json")]
+    List,
+    /// Change an instance while it serves
+    #[command(after_help = "Example:\n  quorate redis set cache --maxmemory 4G")]
+    Set {
+        #[command(flatten)]
+        settings: Settings,
+        /// Fixed at creation. It is accepted here so that the refusal can say what to do
+        #[arg(long, hide = true)]
+        durability: Option<String>,
+        /// The same
+        #[arg(long, hide = true)]
+        shards: Option<usize>,
+    },
+    /// Print an instance's URL with its password, in a cluster without users
+    #[command(after_help = "Example:\n  redis-cli -u \"$(quorate redis url cache)\" ping")]
+    Url(Name),
+    /// Delete an instance with all its data
+    #[command(after_help = "Example:\n  quorate redis delete cache --yes")]
+    Delete {
+        #[command(flatten)]
+        name: Name,
+        /// Do not ask at a terminal
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Args)]
+struct Name {
+    /// Instance name
+    #[arg(value_parser = |text: &str| check_name(text).map(|()| text.to_owned()))]
+    name: String,
+}
+
+#[derive(Args)]
+struct Settings {
+    #[command(flatten)]
+    name: Name,
+    /// Limit on the data of all shards together [default at creation: 256M for each shard, or less
+    /// on a small cluster]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    maxmemory: Option<u64>,
+    /// What to evict at that limit, as Redis' maxmemory-policy [default at creation: noeviction]
+    #[arg(long)]
+    policy: Option<String>,
+    /// Replicas of each shard [default at creation: 3]
+    #[arg(long, value_name = "N")]
+    replicas: Option<u32>,
+}
+
+/// The answer to a request about one instance.
+#[derive(Deserialize)]
+struct Answer {
+    instance: RedisInstance,
+    /// A cluster with users has none.
+    password: Option<String>,
+}
+
+type Cluster = Survey<ServicesStatus>;
+
+/// What a command prints, as JSON and as text.
+type Output = Result<(Value, String), Failure>;
+
+impl Settings {
+    fn options(&self, durability: Option<&str>, shards: Option<usize>) -> Value {
+        let (maxmemory, replicas) = (self.maxmemory, self.replicas);
+        let policy = self.policy.as_deref().map(str::to_lowercase);
+        let mut options =
+            json!(RedisOptions { maxmemory, policy, replicas, shards, ..RedisOptions::default() });
+        options["durability"] = json!(durability.map(str::to_lowercase));
+        options
+    }
+}
+
+impl Redis {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let cluster = Cluster::take(&self.nodes.addresses()?)?;
+        let (value, text) = match &self.action {
+            Action::Create { settings, durability, shards } => create(
+                cluster,
+                &settings.name.name,
+                &settings.options(durability.as_deref(), *shards),
+            )?,
+            Action::List => list(&cluster)?,
+            Action::Set { settings, durability, shards } => set(
+                &cluster,
+                &settings.name.name,
+                &settings.options(durability.as_deref(), *shards),
+            )?,
+            Action::Url(Name { name }) => show_url(&cluster, name)?,
+            Action::Delete { name: Name { name }, yes } => delete(&cluster, name, *yes)?,
+        };
+        print(self.json, &value, &text);
+        Ok(Done::Yes)
+    }
+}
+
+fn create(mut cluster: Cluster, name: &str, options: &Value) -> Output {
+    let what = format!("create {name}");
+    let answer: Answer =
+        send(&cluster, &what, &format!("POST /redis/instances/{name}"), Some(options))?;
+    let deadline = Instant::now() + START_WAIT;
+    while !has_started(&cluster, &answer.instance) {
+        if Instant::now() >= deadline {
+            let cause = "the instance exists, but does not take writes yet";
+            return Err(Failure::new(Kind::Unknown, what, cause, "`quorate status` says why"));
+        }
+        std::thread::sleep(START_POLL);
+        cluster = Cluster::take(&cluster.admins()).unwrap_or(cluster);
+    }
+    let url = url(&cluster, &answer);
+    let next = match (&url, &answer.password) {
+        (Some(url), _) => url.clone(),
+        (None, Some(_)) => {
+            format!("On a node's own host, `quorate redis url {name}` prints its URL.")
+        }
+        (None, None) => {
+            format!("Give an application its URL:\n  quorate user add USER --grant redis@{name}")
+        }
+    };
+    let text = format!("created {}\n{next}", describe(&answer.instance));
+    Ok((json!({ "instance": answer.instance, "url": url }), text))
+}
+
+/// Whether each shard takes writes, and has every replica that it can have.
+fn has_started(cluster: &Cluster, instance: &RedisInstance) -> bool {
+    let shards = shards_of(cluster, &instance.name);
+    let is_up = |id: &u64| cluster.nodes().any(|node| node.id == *id);
+    let is_ready =
+        |shard: &Shard<'_>| shard.takes_writes() && !shard.missing().any(|id| is_up(&id));
+    shards.len() == instance.shards.len() && shards.iter().all(is_ready)
+}
+
+fn shards_of<'a>(cluster: &'a Cluster, name: &str) -> Vec<Shard<'a>> {
+    shards(cluster.nodes()).remove(name).unwrap_or_default()
+}
+
+/// The URL names the node that is best for the first shard, if this machine can reach it.
+fn url(cluster: &Cluster, Answer { instance, password }: &Answer) -> Option<String> {
+    let ports = cluster.ports(Api::Redis).ok()?;
+    let primary =
+        cluster.nodes().find(|node| Some(node.id) == instance.shards.first().map(|it| it.primary));
+    let best = primary.and_then(|node| node.ports.get("redis")).filter(|port| ports.contains(port));
+    let port = best.or(ports.first().copied())?;
+    let scheme = if port.tls { "rediss" } else { "redis" };
+    Some(format!("{scheme}://{}:{}@{}", instance.name, password.as_ref()?, port.address))
+}
+
+fn describe(instance: &RedisInstance) -> String {
+    let RedisInstance { name, maxmemory, replicas, .. } = instance;
+    let mut parts = vec![
+        bytes(*maxmemory),
+        policy(instance).into(),
+        format!("durability {}", durability(instance)),
+    ];
+    parts.extend(instance.cluster.then(|| counted(instance.shards.len() as u64, "shard")));
+    format!("{name}: {}, {}", parts.join(", "), counted((*replicas).into(), "replica"))
+}
+
+fn policy(instance: &RedisInstance) -> &str {
+    instance.policy.as_deref().unwrap_or("noeviction")
+}
+
+fn durability(instance: &RedisInstance) -> String {
+    json!(instance.durability).as_str().unwrap_or_default().into()
+}
+
+fn list(cluster: &Cluster) -> Output {
+    let instances: Vec<RedisInstance> =
+        send(cluster, "list the instances", "GET /redis/instances", None)?;
+    let mut table = Table::new([
+        left("instance"),
+        right("keys"),
+        right("memory"),
+        right("maxmemory"),
+        left("policy"),
+        left("durability"),
+        right("shards"),
+        right("replicas"),
+    ]);
+    let mut values = Vec::new();
+    for instance in &instances {
+        // A sum is unknown while a shard is down.
+        let shards = shards_of(cluster, &instance.name);
+        let all = Vec::from_iter(shards.iter().filter_map(Shard::newest));
+        let all = (all.len() == instance.shards.len()).then_some(all);
+        let keys = all.as_ref().map(|all| all.iter().map(|it| it.keys).sum::<usize>());
+        let memory = all.map(|all| all.iter().map(|it| it.memory_bytes).sum::<u64>());
+        table.row([
+            instance.name.as_str().into(),
+            keys.map_or("?".into(), |keys| keys.into()),
+            memory.map_or("?".into(), bytes).into(),
+            bytes(instance.maxmemory).into(),
+            policy(instance).into(),
+            durability(instance).into(),
+            if instance.cluster { instance.shards.len().into() } else { "-".into() },
+            instance.replicas.into(),
+        ]);
+        let mut value = json!(instance);
+        (value["keys"], value["memory_bytes"]) = (json!(keys), json!(memory));
+        values.push(value);
+    }
+    let text = match instances.is_empty() {
+        true => "only `default` exists; `quorate redis create NAME` adds an instance".into(),
+        false => table.text(colours()),
+    };
+    Ok((json!(values), text))
+}
+
+fn set(cluster: &Cluster, name: &str, options: &Value) -> Output {
+    let what = format!("change {name}");
+    if options.as_object().is_some_and(|all| all.values().all(Value::is_null)) {
+        let help = "pass --maxmemory, --policy or --replicas";
+        return Err(Failure::new(Kind::Usage, what, "no setting is named", help));
+    }
+    // A replica's memory follows `maxmemory`, and a replica that is too small for its data cannot run.
+    let shards = shards_of(cluster, name);
+    let part = options["maxmemory"].as_u64().map(|bytes| bytes / shards.len().max(1) as u64);
+    let mut replicas = shards.iter().filter_map(Shard::newest);
+    if let Some(full) =
+        replicas.find(|it| part.is_some_and(|part| part < it.memory_bytes.min(it.maxmemory)))
+    {
+        let cause = format!(
+            "{} holds {}, which is more than it would have",
+            full.chain,
+            bytes(full.memory_bytes)
+        );
+        let help = "delete keys first, or let the instance evict them with `CONFIG SET maxmemory`";
+        return Err(Failure::new(Kind::Refused, what, cause, help));
+    }
+    let Answer { instance, .. } =
+        send(cluster, &what, &format!("PATCH /redis/instances/{name}"), Some(options))?;
+    Ok((json!({ "instance": instance }), describe(&instance)))
+}
+
+fn show_url(cluster: &Cluster, name: &str) -> Output {
+    let what = format!("print the URL of {name}");
+    let answer: Answer =
+        send(cluster, &what, &format!("GET /redis/instances/{name}/password"), None)?;
+    if answer.password.is_none() {
+        let help = format!("`quorate user add USER --grant redis@{name}` prints one");
+        return Err(Failure::new(
+            Kind::Refused,
+            what,
+            "in this cluster, each user has its own URL",
+            help,
+        ));
+    }
+    let unreachable = || {
+        let cause = "no running node serves Redis at an address that this machine can reach";
+        Failure::new(Kind::Unreachable, what, cause, "run this on a node's host")
+    };
+    let url = url(cluster, &answer).ok_or_else(unreachable)?;
+    Ok((json!({ "url": url }), url))
+}
+
+fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
+    let what = format!("delete {name}");
+    let keys: usize =
+        shards_of(cluster, name).iter().filter_map(Shard::newest).map(|it| it.keys).sum();
+    if !is_confirmed && stdin().is_terminal() {
+        say(&format!(
+            "This deletes {name} and its {}. Type its name to confirm:",
+            counted(keys as u64, "key")
+        ));
+        if stdin().lines().next().and_then(Result::ok).is_none_or(|line| line.trim() != name) {
+            return Err(Failure::new(
+                Kind::Refused,
+                what,
+                "that is not its name",
+                "nothing was changed",
+            ));
+        }
+    }
+    let _: Answer =
+        send(cluster, &what, &format!("DELETE /redis/instances/{name}"), Some(&json!({})))?;
+    Ok((json!({ "deleted": name }), format!("deleted {name}")))
+}
+
+/// A request with a body changes something.
+fn send<T: DeserializeOwned>(
+    cluster: &Cluster,
+    what: &str,
+    request: &str,
+    body: Option<&Value>,
+) -> Result<T, Failure> {
+    let unknown = |cause: String| match body {
+        None => Failure::new(Kind::Unreachable, what, cause, "see `quorate status`"),
+        Some(_) => {
+            let help = "the change may have taken effect: check with `quorate redis list`";
+            Failure::new(Kind::Unknown, what, cause, help)
+        }
+    };
+    let text = body.map(Value::to_string).unwrap_or_default();
+    let answer = admin::send(cluster.voter(), request, text.as_bytes(), TIMEOUT)
+        .and_then(|answer| Ok((answer.status, answer.text()?)));
+    match answer.map_err(|error| unknown(error.to_string()))? {
+        (200, text) => serde_json::from_str(&text).map_err(|error| unknown(error.to_string())),
+        (404, text) if !text.contains("no instance") => {
+            Err(Failure::new(Kind::Refused, what, "the node runs an older build", "upgrade it"))
+        }
+        (..500, text) => {
+            Err(Failure::new(Kind::Refused, what, text_of(&text, "error"), "nothing was changed"))
+        }
+        (_, text) => Err(unknown(text_of(&text, "error"))),
+    }
+}
