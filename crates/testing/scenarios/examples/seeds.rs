@@ -78,6 +78,7 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
         chain::durability::NAME => chain::durability::run(seed, &options),
         chain::placed::NAME => chain::placed::run(seed, &options),
         chain::supervised::NAME => chain::supervised::run(seed, &options),
+        chain::instances::NAME => chain::instances::run(seed, &options),
         chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),
         chain::divergence::NAME => chain::divergence::run(seed, &options),
         clocks::NAME => clocks::run(seed, &options),

@@ -87,6 +87,8 @@ pub enum Sim {
     ChainDivergence(Storm),
     /// Test chains that share their nodes' leases, while one replica stalls, ends or is busy
     ChainSharedLease(Storm),
+    /// Test named instances, whose chains are placed, moved and deleted on shared nodes under faults
+    ChainInstances(Storm),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),
     /// Test Redis clients at gateways, whose connections move between replicas under faults
@@ -223,6 +225,9 @@ impl Sim {
             Self::Isolation(storm) => storm.run(isolation::NAME, None, &isolation::run),
             Self::ChainDivergence(storm) => {
                 storm.run(chain::divergence::NAME, None, &chain::divergence::run)
+            }
+            Self::ChainInstances(storm) => {
+                storm.run(chain::instances::NAME, None, &chain::instances::run)
             }
             Self::ChainSharedLease(storm) => {
                 storm.run(chain::shared_lease::NAME, None, &chain::shared_lease::run)

@@ -9,7 +9,7 @@ use quorate_contracts::{Incarnation, NodeId, Random};
 use quorate_sim::{LinkProfile, NetworkOptions};
 use quorate_views::LeaseTerms;
 
-use super::server::{Setting, ViewStore};
+use super::server::{CHAINS, Setting, ViewStore};
 
 /// The fault settings of one run. Probabilities are per tick, in parts per million.
 #[derive(Clone, Copy, Debug)]
@@ -206,6 +206,7 @@ impl Weather {
         // Add a margin, because the exact drift is never known.
         let terms = LeaseTerms { length, drift_ppm: self.drift_ppm + 100 };
         Setting {
+            names: &CHAINS,
             terms,
             config,
             durability: self.durability,

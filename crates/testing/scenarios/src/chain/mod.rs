@@ -29,6 +29,7 @@
 //! | [`durability`] | the scenario for durability modes, graceful shutdowns and backups |
 //! | [`divergence`] | the scenario for replicas whose state changes silently |
 //! | [`shared_lease`] | the scenario for two chains on the same nodes |
+//! | [`instances`] | the scenario for named instances, whose chains share nodes and their memory |
 //! | `failures` | tests of single failures |
 
 mod clients;
@@ -40,6 +41,7 @@ mod exactly_once;
 mod failures;
 mod fault_profile;
 mod fixture;
+pub mod instances;
 mod machine;
 mod node;
 pub mod on_views;

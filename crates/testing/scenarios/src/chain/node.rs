@@ -10,9 +10,7 @@ use quorate_views::{
 };
 
 use super::machine::{Effect, Machine, SharedVolume};
-use super::server::{
-    CHAINS, Message, Outputs, Reply, Request, Server, Setting, VIEW_SERVER, ViewStore,
-};
+use super::server::{Message, Outputs, Reply, Request, Server, Setting, VIEW_SERVER, ViewStore};
 use super::workload::{MessageOf, RequestOf, Workload};
 
 /// An input for one replica.
@@ -33,6 +31,10 @@ pub(super) enum Command<R> {
     MemberIsBusy(NodeId),
     /// Says what the placement table assigns to the node.
     Assign(Option<Assignment>),
+    /// Sets the number of replicas that a write needs.
+    SetWritesMin(usize),
+    /// Asks for the removal of the chain's view. This needs no replica.
+    RemoveView,
     /// A measurement of the replica's process.
     #[cfg(test)]
     Measured(quorate_contracts::Memory),
@@ -55,7 +57,8 @@ pub(super) struct Node<W: Workload> {
     setting: Setting,
     lease: SharedLease,
     slots: Vec<Slot<W>>,
-    assignment: Option<Assignment>,
+    /// What each chain's row assigns.
+    assignments: Vec<Option<Assignment>>,
 }
 
 /// A replica and its pending inputs.
@@ -97,7 +100,8 @@ impl<W: Workload> Node<W> {
             _ => Slot::idle(volume),
         };
         let slots = volumes.iter().cloned().enumerate().map(start).collect();
-        Self { id, setting, lease: SharedLease::new(id, setting.terms), slots, assignment: None }
+        let assignments = vec![None; volumes.len()];
+        Self { id, setting, lease: SharedLease::new(id, setting.terms), slots, assignments }
     }
 
     /// A chain's replica, unless it has ended.
@@ -149,7 +153,7 @@ impl<W: Workload> Node<W> {
 
     fn receive_update(&mut self, now: Time, update: &ViewUpdate, out: &mut Outputs<W>) {
         self.lease.receive(now, update).into_iter().for_each(|it| self.ask_views(it, out));
-        for (slot, name) in self.slots.iter_mut().zip(CHAINS) {
+        for (slot, name) in self.slots.iter_mut().zip(self.setting.names) {
             slot.updates.extend(self.lease.part_for(name, update));
             slot.is_woken = true;
         }
@@ -167,25 +171,29 @@ impl<W: Workload> Node<W> {
         match (command, &mut slot.driver) {
             (Command::Start, Err(_)) => {
                 *slot = Slot::start(&self.setting, self.id, chain, slot.volume.clone());
-                if let (Ok(driver), Some(_)) = (&mut slot.driver, &self.assignment) {
-                    driver.assign(now, self.assignment.clone());
+                if let (Ok(driver), Some(_)) = (&mut slot.driver, &self.assignments[chain]) {
+                    driver.assign(now, self.assignments[chain].clone());
                 }
             }
             (Command::Assign(assignment), driver) => {
                 driver.iter_mut().for_each(|driver| driver.assign(now, assignment.clone()));
-                self.assignment = assignment;
+                self.assignments[chain] = assignment;
+            }
+            (Command::RemoveView, _) => {
+                self.ask_views(ViewServerRequest::Remove(self.setting.names[chain].into()), out);
             }
             (Command::Start, Ok(_)) | (_, Err(_)) => {}
             (Command::Client(_), Ok(driver)) if driver.is_moving() => {}
             (Command::Client(request), Ok(driver)) => driver.env_mut().requests.push(request),
             (Command::Remove(node), Ok(driver)) => driver.remove(now, node),
+            (Command::SetWritesMin(count), Ok(driver)) => driver.set_writes_min(count),
             (Command::BackUp, Ok(driver)) => {
                 driver.back_up(now, driver.replica().status().applied.index);
             }
             (Command::Stop, Ok(driver)) => driver.stop(now),
             (Command::Kill, Ok(_)) => self.end(now, chain, None, out),
             (Command::Busy, Ok(_)) => {
-                let request = self.lease.busy(now, CHAINS[chain]);
+                let request = self.lease.busy(now, self.setting.names[chain]);
                 self.ask_views(request, out);
             }
             (Command::MemberIsBusy(node), Ok(driver)) => driver.member_is_busy(now, node),
@@ -214,7 +222,7 @@ impl<W: Workload> Node<W> {
                 Effect::Reply(it) => out.push(reply(Reply::Client(it))),
                 Effect::Backup(backup) => out.push(reply(Reply::Backup(backup))),
                 Effect::Views(request) => {
-                    let request = self.lease.forward(now, CHAINS[chain], request);
+                    let request = self.lease.forward(now, self.setting.names[chain], request);
                     self.ask_views(request, out);
                 }
             }
@@ -238,7 +246,10 @@ impl<W: Workload> Node<W> {
     fn end(&mut self, now: Time, chain: usize, error: Option<io::Error>, out: &mut Outputs<W>) {
         self.slots[chain].driver = Err(error);
         self.slots[chain].volume.borrow().disk.kill();
-        self.lease.ended(now, CHAINS[chain]).into_iter().for_each(|it| self.ask_views(it, out));
+        self.lease
+            .ended(now, self.setting.names[chain])
+            .into_iter()
+            .for_each(|it| self.ask_views(it, out));
     }
 
     fn ask_views(&self, request: ViewServerRequest, out: &mut Outputs<W>) {

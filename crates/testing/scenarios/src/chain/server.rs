@@ -82,6 +82,8 @@ pub(super) type Outputs<W> = Vec<Output<Server<W>>>;
 /// Configuration that stays fixed across restarts.
 #[derive(Clone, Copy)]
 pub(super) struct Setting {
+    /// The chains' names, by their numbers.
+    pub(super) names: &'static [&'static str],
     pub(super) terms: LeaseTerms,
     /// The template for a node's configuration. `node` and `incarnation` are set at startup.
     pub(super) config: Config,
@@ -129,7 +131,7 @@ impl Setting {
 
     pub(super) fn driver(&self, node: NodeId, chain: usize) -> DriverConfig {
         DriverConfig {
-            name: CHAINS[chain],
+            name: self.names[chain],
             group: GroupId(100 + chain as u64),
             replica: Config { node, ..self.config },
             durability: self.durability,
@@ -243,6 +245,11 @@ impl Host {
 impl Host {
     /// The chain's committed view, which the nodes may not know yet.
     pub(super) fn view(&self) -> Option<&View> {
-        self.views.all().get(CHAINS[MAIN])
+        self.views().get(CHAINS[MAIN])
+    }
+
+    /// The same for all chains.
+    pub(super) fn views(&self) -> &BTreeMap<String, View> {
+        self.views.all()
     }
 }
