@@ -304,3 +304,19 @@ impl<'a> Origin<'a> {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_format_of_a_policy_opens() {
+        let mut entry = Vec::new();
+        Entry::Expire.encode(&mut entry);
+        entry.splice(Stamp::BYTES.., *b"\x06\0\0\0\x02\0\0\0\x03lru");
+        assert!(matches!(
+            Entry::decode(&entry),
+            Ok((_, Entry::SetPolicy { version: 2, policy: "lru" }))
+        ));
+    }
+}

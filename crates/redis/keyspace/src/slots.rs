@@ -133,6 +133,7 @@ mod tests {
 
     #[test]
     fn each_slot_is_in_exactly_one_shard() {
+        assert_eq!([0, 1, 2].map(|shard| Slots::of_shard(shard, 3).first), [0, 5_461, 10_922]);
         for count in 1..=64 {
             let mut next = 0;
             for shard in 0..count {

@@ -157,9 +157,19 @@ impl NodeFacts {
     }
 
     fn slot_map(&self, instance: &Instance, epoch: u64) -> SlotMap {
-        let shards = instance.shards.iter();
-        let shards =
-            shards.map(|it| ShardNodes { primary: it.primary, serving: it.serving.clone() });
+        // Some clients visit every replica in the map, so it omits a node that any shard has lost.
+        let is_lost = |node: &NodeId| {
+            instance.shards.iter().any(|shard| {
+                match shard.serving.iter().position(|it| it == node) {
+                    Some(position) => position == 0 && shard.primary != *node,
+                    None => shard.nodes.contains(node),
+                }
+            })
+        };
+        let shards = instance.shards.iter().map(|shard| ShardNodes {
+            primary: shard.primary,
+            serving: shard.serving.iter().copied().filter(|node| !is_lost(node)).collect(),
+        });
         SlotMap {
             node: self.dialler.node(),
             instance: instance.id,

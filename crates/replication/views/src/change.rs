@@ -232,6 +232,14 @@ mod tests {
         views.views["chain"].leaving.iter().map(|(node, since)| (node.0, since.0)).collect()
     }
 
+    #[test]
+    fn the_first_format_of_a_removal_removes_the_view() {
+        let mut views = Views::default();
+        change(&mut views, 1, 0, &[1]).expect("it is new");
+        views.apply(LogIndex(2), b"\x03\0\0\0\x05chain", &mut Vec::new()).expect("it is known");
+        assert_eq!((views.all().len(), views.as_of()), (0, LogIndex(2)));
+    }
+
     /// Only one of two competing changes succeeds. Duplicate and late changes have no effect.
     #[test]
     fn a_view_changes_by_compare_and_set() {

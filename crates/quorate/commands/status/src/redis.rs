@@ -28,6 +28,7 @@ const START_POLL: Duration = Duration::from_millis(50);
   quorate redis create cache --maxmemory 2G --policy allkeys-lru --durability memory
   quorate user add shop --grant redis@cache
   quorate redis list")]
+#[command(mut_arg("dir", |it| it.global(true)), mut_arg("admin", |it| it.global(true)))]
 pub struct Redis {
     #[command(flatten)]
     nodes: Nodes,
@@ -211,15 +212,11 @@ fn describe(instance: &RedisInstance) -> String {
     let RedisInstance { name, maxmemory, replicas, .. } = instance;
     let mut parts = vec![
         bytes(*maxmemory),
-        policy(instance).into(),
+        instance.policy.as_str().into(),
         format!("durability {}", durability(instance)),
     ];
     parts.extend(instance.cluster.then(|| counted(instance.shards.len() as u64, "shard")));
     format!("{name}: {}, {}", parts.join(", "), counted((*replicas).into(), "replica"))
-}
-
-fn policy(instance: &RedisInstance) -> &str {
-    instance.policy.as_deref().unwrap_or("noeviction")
 }
 
 fn durability(instance: &RedisInstance) -> String {
@@ -252,7 +249,7 @@ fn list(cluster: &Cluster) -> Output {
             keys.map_or("?".into(), |keys| keys.into()),
             memory.map_or("?".into(), bytes).into(),
             bytes(instance.maxmemory).into(),
-            policy(instance).into(),
+            instance.policy.as_str().into(),
             durability(instance).into(),
             if instance.cluster { instance.shards.len().into() } else { "-".into() },
             instance.replicas.into(),

@@ -11,7 +11,7 @@ use quorate_keyspace::{Args, Reply, SLOTS, Slots, slot_of};
 use super::shards::ShardSet;
 use crate::server::host_and_port;
 
-const FIXED: &str = "ERR Quorate places and moves whole shards itself, and slots never move; to change \
+const FIXED: &str = "Quorate places and moves whole shards itself, and slots never move. To change \
     the number of shards, use `quorate export redis` and `quorate import redis`";
 const FIXED_VERBS: &str = "addslots addslotsrange delslots delslotsrange flushslots setslot migrateslots \
     meet forget replicate failover reset bumpepoch set-config-epoch";
@@ -128,7 +128,8 @@ impl SlotMap {
             ("links", []) => reply.array(0),
             ("count-failure-reports", [_]) => reply.integer(0),
             ("saveconfig", []) => reply.ok(),
-            _ if FIXED_VERBS.split(' ').any(|fixed| fixed == verb) => reply.error(FIXED),
+            _ if FIXED_VERBS.split(' ').any(|fixed| fixed == verb) => reply
+                .error(&format!("ERR CLUSTER {} is not supported: {FIXED}", verb.to_uppercase())),
             _ => reply.error(&format!(
                 "ERR unknown subcommand or wrong number of arguments for 'CLUSTER {verb}'"
             )),

@@ -22,6 +22,8 @@ const USUAL_REPLY_BYTES: usize = 128;
 pub(super) const USERS: Object = Object(u64::MAX);
 
 pub(super) const NOT_SERVING: &str = "MASTERDOWN this node is not serving: it is joining the chain, or cannot reach a majority of the cluster";
+/// Cluster clients retry after this error, but not after that one.
+const SHARD_NOT_SERVING: &str = "CLUSTERDOWN this shard cannot confirm that it is up to date";
 const PROTECTED: &str = "DENIED the default user has no password, so only clients on this host may connect. \
     Set `password_file` or `allow_anonymous` in the [redis] table of the configuration";
 
@@ -247,7 +249,8 @@ impl Turn<'_> {
             return Ok(());
         }
         if self.request_end <= self.connection.reads_refused_until {
-            return Err(NOT_SERVING.into());
+            let is_shard = self.server.config.instance.slots.is_some();
+            return Err(if is_shard { SHARD_NOT_SERVING } else { NOT_SERVING }.into());
         }
         self.server.start_barrier(Reader::Connection(self.connection.id, until), options, self.out);
         Err(Stop::Wait(Wait::Barrier))

@@ -82,6 +82,16 @@ impl Server {
         }
     }
 
+    /// The head's limits travel in its entries. This one lets `CONFIG GET` show a new `maxmemory` before
+    /// the next write.
+    pub(super) fn spread_maxmemory(&mut self, old_bytes: usize, out: &mut super::Outputs) {
+        let is_named = self.config.instance.name != DEFAULT_INSTANCE;
+        let is_head = self.chain.head == Some(self.config.node);
+        if is_named && is_head && self.config.limits.memory_bytes != old_bytes {
+            self.pipeline.propose_entry(&Entry::Expire, out);
+        }
+    }
+
     pub(super) fn set_instance(&mut self, instance: InstanceConfig, store: &Store) {
         let old = std::mem::replace(&mut self.config.instance, instance);
         self.announce_other_masters(&old.other_masters, store);

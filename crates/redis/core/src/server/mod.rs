@@ -266,7 +266,8 @@ impl Server {
             Request::Instance(instance) => self.set_instance(*instance, store),
             Request::Tune { replicas_min, limits } => {
                 self.config.replicas_min = replicas_min;
-                self.config.limits = *limits;
+                let old = std::mem::replace(&mut self.config.limits, *limits);
+                self.spread_maxmemory(old.memory_bytes, out);
             }
             Request::MemoryUsed { percent } => {
                 self.pressure.set(percent, store.keyspace().stats().used_memory as usize);

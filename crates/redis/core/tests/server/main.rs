@@ -6,6 +6,7 @@ mod limits;
 mod modes;
 mod script;
 mod scripts;
+mod shards;
 mod staging;
 mod tracking;
 

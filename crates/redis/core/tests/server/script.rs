@@ -35,13 +35,13 @@ use quorate_redis::{
     Port, Request, Response, Server, Store,
 };
 
-const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
-const GATEWAY: NodeId = NodeId(3);
+pub(crate) const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
+pub(crate) const GATEWAY: NodeId = NodeId(3);
 
 #[derive(Default)]
-struct Cluster {
+pub(crate) struct Cluster {
     nodes: BTreeMap<NodeId, (Server, Store)>,
-    now_ms: u64,
+    pub(crate) now_ms: u64,
     applied: LogIndex,
     is_held: bool,
     proposals: VecDeque<Proposal>,
@@ -55,9 +55,9 @@ struct Cluster {
     barriers: VecDeque<(NodeId, RequestId)>,
     received: BTreeMap<ConnectionId, String>,
     gateway: Option<Gateway>,
-    to_gateway: Vec<Request>,
+    pub(crate) to_gateway: Vec<Request>,
     /// The gateway's links and their replicas. A link has the same id at both ends.
-    links: BTreeMap<ConnectionId, NodeId>,
+    pub(crate) links: BTreeMap<ConnectionId, NodeId>,
     muted: Option<ConnectionId>,
     streams: BTreeMap<ConnectionId, Stream>,
 }
@@ -73,15 +73,7 @@ pub(crate) fn run(script: &str) {
 }
 
 pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
-    let mut cluster = Cluster::default();
-    for node in NODES {
-        let mut config = Config::new(node);
-        config.addresses.client = format!("{node}:6379");
-        (config.script_slice, config.script_pause) = (10, Duration::from_millis(1));
-        configure(&mut config);
-        cluster.nodes.insert(node, (Server::new(config, node.0), Store::default()));
-        cluster.step(node, ServiceInput::Requested(vec![Request::Upgrade]));
-    }
+    let mut cluster = Cluster::new(configure);
     let (guards, input_bytes, reply_bytes) = (Guards::default(), usize::MAX, usize::MAX);
     let gateway = Gateway::new(GatewayConfig { guards, input_bytes, reply_bytes }, 0);
     cluster.gateway.insert(gateway).set_replicas(NODES.into());
@@ -96,11 +88,24 @@ pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
 }
 
 impl Cluster {
-    fn now(&self) -> Time {
+    pub(crate) fn new(configure: impl Fn(&mut Config)) -> Self {
+        let mut cluster = Self::default();
+        for node in NODES {
+            let mut config = Config::new(node);
+            config.addresses.client = format!("{node}:6379");
+            (config.script_slice, config.script_pause) = (10, Duration::from_millis(1));
+            configure(&mut config);
+            cluster.nodes.insert(node, (Server::new(config, node.0), Store::default()));
+            cluster.step(node, ServiceInput::Requested(vec![Request::Upgrade]));
+        }
+        cluster
+    }
+
+    pub(crate) fn now(&self) -> Time {
         Time::from_millis(self.now_ms)
     }
 
-    fn run_line(&mut self, line: &str) {
+    pub(crate) fn run_line(&mut self, line: &str) {
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         let mut numbers = rest.split(' ').map(|it| it.parse::<u64>().expect("a number"));
         match word {
@@ -211,7 +216,7 @@ impl Cluster {
         self.request(node, request);
     }
 
-    fn request(&mut self, node: NodeId, request: Request) {
+    pub(crate) fn request(&mut self, node: NodeId, request: Request) {
         match node {
             GATEWAY => self.to_gateway.push(request),
             _ => self.step(node, ServiceInput::Requested(vec![request])),
@@ -221,7 +226,7 @@ impl Cluster {
     /// Lets the gateway handle its input and its timers. Returns whether it had any.
     fn run_gateway(&mut self) -> bool {
         let (now, mut out) = (self.now(), Vec::new());
-        let gateway = self.gateway.as_mut().expect("a gateway");
+        let Some(gateway) = &mut self.gateway else { return false };
         if self.to_gateway.is_empty() && gateway.deadline().is_none_or(|at| at > now) {
             return false;
         }
@@ -261,7 +266,7 @@ impl Cluster {
         (node, id)
     }
 
-    fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         loop {
             let is_due = |node: &NodeId| {
                 self.nodes[node].0.deadline().is_some_and(|(at, _)| at <= self.now())
@@ -353,7 +358,7 @@ impl Cluster {
         ready.into_iter().for_each(|id| self.pass_barrier(node, id));
     }
 
-    fn receive(&mut self, response: Response) {
+    pub(crate) fn receive(&mut self, response: Response) {
         let (id, text) = match response {
             Response::Send(id, _) if self.muted == Some(id) => return,
             Response::Send(id, bytes) if self.links.contains_key(&id) => {

@@ -49,8 +49,8 @@ pub struct Described {
     pub name: String,
     /// See [`Options::maxmemory`].
     pub maxmemory: u64,
-    /// The policy that an operator has last set.
-    pub policy: Option<String>,
+    /// The policy that an operator has last set, or Redis' default.
+    pub policy: String,
     /// See [`Options::durability`].
     pub durability: Durability,
     /// See [`Options::replicas`].
@@ -95,7 +95,7 @@ impl Described {
         Self {
             name: name.into(),
             maxmemory,
-            policy,
+            policy: policy.unwrap_or_else(|| "noeviction".into()),
             durability: instance.durability,
             replicas: instance.replicas,
             cluster: is_cluster,

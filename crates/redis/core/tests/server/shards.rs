@@ -1,0 +1,229 @@
+//! Clients at a router, which is node 3, in front of two shards. The keys `b` and `c` belong to shard 0,
+//! and `a` and `d` to shard 1. The clients `3a` and `3b` have logged in. Besides the clients' lines and `wait` of `script`, there are these:
+//!
+//! | line | meaning |
+//! | --- | --- |
+//! | `primaries 3 1` | the map names these nodes for the two shards; at first it is `3 3` |
+//! | `down 1`, `up 1` | breaks a shard's links and refuses new ones; accepts them again |
+//! | `in 1 hold` | runs a line of `script` in one shard |
+
+use quorate_contracts::NodeId;
+use quorate_redis::{
+    GatewayAction, GatewayConfig, Guards, Request, Response, Router, ShardNodes, SlotMap, Slots,
+};
+
+use super::script::{Cluster, GATEWAY, NODES};
+
+struct Instance {
+    /// Holds only the clients and the clock.
+    front: Cluster,
+    router: Router,
+    shards: [Cluster; 2],
+    is_down: [bool; 2],
+}
+
+fn map(primaries: impl Iterator<Item = u64>) -> SlotMap {
+    let shard = |id| ShardNodes { primary: NodeId(id), serving: vec![NodeId(id)] };
+    let addresses = (1..=3).map(|id| (NodeId(id), format!("n{id}:6379"))).collect();
+    SlotMap {
+        node: GATEWAY,
+        instance: 1,
+        epoch: 1,
+        shards: primaries.map(shard).collect(),
+        addresses,
+    }
+}
+
+fn run(script: &str) {
+    let shard = |number| {
+        let mut shard = Cluster::new(|it| it.instance.slots = Some(Slots::of_shard(number, 2)));
+        for line in ["view 1 2", "upgrade"] {
+            shard.run_line(line);
+            shard.settle();
+        }
+        shard
+    };
+    let config =
+        GatewayConfig { guards: Guards::default(), input_bytes: 1 << 30, reply_bytes: 1 << 30 };
+    let mut router = Router::new(config, map([3, 3].into_iter()));
+    (0..2).for_each(|shard| router.set_replicas(shard, NODES.into(), None));
+    let mut instance = Instance {
+        front: Cluster::default(),
+        router,
+        shards: [0, 1].map(shard),
+        is_down: [false; 2],
+    };
+    let logins = ["3a> AUTH default any", "3b> AUTH default any", "3a< +OK", "3b< +OK"];
+    for line in logins.into_iter().chain(script.lines()) {
+        instance.run_line(line.trim());
+        instance.settle();
+    }
+}
+
+impl Instance {
+    fn run_line(&mut self, line: &str) {
+        let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
+        let mut numbers = rest.split(' ').map(|it| it.parse::<u64>().expect("a number"));
+        match word {
+            "primaries" => self.router.set_map(self.front.now(), map(numbers)),
+            "down" | "up" => {
+                let shard = numbers.next().expect("a shard") as usize;
+                self.is_down[shard] = word == "down";
+                let links = std::mem::take(&mut self.shards[shard].links);
+                self.front.to_gateway.extend(links.into_keys().map(Request::Closed));
+            }
+            "in" => self.shards[numbers.next().expect("a shard") as usize].run_line(&rest[2..]),
+            "wait" => {
+                for _ in 0..numbers.next().expect("a duration") / 10 {
+                    self.front.now_ms += 10;
+                    self.settle();
+                }
+            }
+            _ => self.front.run_line(line),
+        }
+    }
+
+    fn settle(&mut self) {
+        loop {
+            let (now, mut out) = (self.front.now(), Vec::new());
+            for shard in &mut self.shards {
+                shard.now_ms = self.front.now_ms;
+                shard.settle();
+                self.front.to_gateway.append(&mut shard.to_gateway);
+            }
+            if self.front.to_gateway.is_empty() && self.router.deadline().is_none_or(|at| at > now)
+            {
+                return;
+            }
+            self.router.step(now, std::mem::take(&mut self.front.to_gateway), &mut out);
+            out.into_iter().for_each(|action| self.perform(action));
+        }
+    }
+
+    fn perform(&mut self, action: GatewayAction) {
+        match action {
+            GatewayAction::Dial(id, node) => match id.shard().expect("a link") {
+                shard if self.is_down[shard] => self.front.to_gateway.push(Request::Closed(id)),
+                shard => {
+                    self.shards[shard].links.insert(id, node);
+                    self.shards[shard].request(node, Request::Gateway(id));
+                }
+            },
+            GatewayAction::Respond(Response::Send(id, bytes)) if let Some(shard) = id.shard() => {
+                if let Some(&node) = self.shards[shard].links.get(&id) {
+                    self.shards[shard].request(node, Request::Received(id, bytes.into()));
+                }
+            }
+            GatewayAction::Respond(Response::Close(id)) if id.shard().is_some() => {}
+            GatewayAction::Respond(response) => self.front.receive(response),
+        }
+    }
+}
+
+#[test]
+fn replies_keep_the_order_of_the_requests_while_shards_overlap() {
+    run("3a> GET a; GET b
+         3a< $-1 $-1
+         in 1 hold
+         3a> SET a 1; SET b 2; CLUSTER KEYSLOT b; INCR a
+         3a<
+         3b> GET b
+         3b< $1 2
+         in 1 release
+         3a< +OK +OK :3300 :2");
+}
+
+#[test]
+fn a_write_whose_reply_was_lost_runs_once() {
+    run("3a> INCR a
+         in 1 mute
+         3a> INCR a; INCR b
+         in 1 cut
+         3a> GET a
+         3a< :1 :2 :1 $1 2");
+}
+
+#[test]
+fn a_shard_that_is_down_refuses_only_its_own_keys_and_writes_nothing() {
+    run("down 1
+         3a> SET b 1; SET a 1; GET b
+         3a< +OK
+         wait 5500
+         3a< -CLUSTERDOWN Hash slot not served $1 1
+         up 1
+         wait 1000
+         3a> GET a
+         3a< $-1");
+}
+
+#[test]
+fn a_shard_that_cannot_confirm_a_read_gives_the_error_that_cluster_clients_retry() {
+    run("3a> GET a
+         in 1 hold
+         3a> GET a
+         in 1 refuse
+         3a< $-1 -CLUSTERDOWN...");
+}
+
+#[test]
+fn keys_of_different_slots_are_refused_in_a_command_and_in_a_transaction() {
+    run("3a> MSET {a}1 1 {a}2 2; MGET a b
+         3a< +OK -CROSSSLOT...
+         3a> MULTI; ECHO x; INCR {a}1; INCR {a}2; EXEC
+         3a< +OK +QUEUED +QUEUED +QUEUED *3 $1 x :2 :3
+         3a> MULTI; SET a 1; SET b 1; EXEC
+         3a< +OK +QUEUED +QUEUED -CROSSSLOT...
+         3a> EXISTS a; EXISTS b
+         3a< :0 :0");
+}
+
+#[test]
+fn a_command_on_all_keys_covers_the_shards_that_the_map_gives_this_node() {
+    run("3a> SET a 1; SET b 1; SET c 1; DBSIZE
+         3a< +OK +OK +OK :3
+         primaries 1 3
+         3b> DBSIZE; KEYS *; FLUSHALL; GET b; GET a
+         3b< :1 *1 $1 a +OK $1 1 $-1");
+}
+
+#[test]
+fn only_a_client_that_has_followed_the_map_is_redirected() {
+    run("primaries 3 1
+         3a> GET b
+         3b> GET a; GET b
+         primaries 2 1
+         wait 600
+         3a> GET b
+         3a< $-1 -MOVED 3300 n2:6379
+         3b> GET b
+         3b< $-1 $-1 $-1");
+}
+
+#[test]
+fn each_shard_learns_the_clients_user_and_protocol() {
+    run("3b> ACL SETUSER ann on >pw +@all ~a ~b
+         3a> HELLO 3 AUTH ann pw
+         3a< %7...
+         3a> GET a; GET b; GET c
+         3a< _ _ -NOPERM...
+         3a> GET d
+         3a< -NOPERM...");
+}
+
+#[test]
+fn a_subscriber_gets_each_message_once_from_any_shard() {
+    run("3a> SUBSCRIBE a b
+         3a< *3 $9 subscribe $1 a :1 *3 $9 subscribe $1 b :2
+         3b> PUBLISH a 1
+         3b> PUBLISH b 2
+         3a< *3 $7 message $1 a $1 1 *3 $7 message $1 b $1 2
+         3b< :1 :1");
+}
+
+#[test]
+fn commands_that_move_slots_are_refused_by_name() {
+    run("3a> CLUSTER SETSLOT 1 STABLE
+         3a< -ERR CLUSTER SETSLOT is not supported...
+         3a> SELECT 1
+         3a< -ERR SELECT is not allowed in cluster mode");
+}
