@@ -229,6 +229,20 @@ groups:
         annotations:
           summary: "Redis on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory, and evicts no keys"
           description: "Without an eviction policy, writes fail at 100%. Delete keys, set maxmemory-policy, or raise the limit."
+      - alert: QuorateRedisInstanceDegraded
+        expr: max by (job, name) (quorate_redis_instance_replicas_missing) > 0 or min by (job, name) (quorate_redis_instance_up) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica of the Redis instance {{ $labels.name }} does not serve"
+          description: "A replica is down and no node has room to replace it, or a copy takes long. `quorate status` names the node."
+      - alert: QuorateRedisInstanceFilling
+        expr: max by (job, name) (quorate_redis_instance_memory_used_bytes / (quorate_redis_instance_memory_max_bytes > 0)) > 0.8 unless on (job, name) rate(quorate_redis_instance_evicted_keys_total[1h]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The Redis instance {{ $labels.name }} uses {{ $value | humanizePercentage }} of maxmemory, and evicts no keys"
+          description: "Without an eviction policy, writes fail at 100%. Delete keys, or change the policy or the limit with `quorate redis set`."
       - alert: QuorateBackupOld
         expr: time() - max by (job) (quorate_backup_last_success_timestamp_seconds) > 26 * 3600 and max by (job) (quorate_backup_last_attempt_timestamp_seconds) > 0
         for: 1h

@@ -67,6 +67,11 @@ impl Directory {
         [Self::of_service(data_dir, service)].into_iter().chain(named).collect()
     }
 
+    /// Its name in the data directory.
+    pub fn name(&self) -> String {
+        self.0.file_name().unwrap_or_default().to_string_lossy().into()
+    }
+
     pub(crate) fn exists(&self) -> bool {
         self.0.exists()
     }

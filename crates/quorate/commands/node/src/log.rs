@@ -90,7 +90,8 @@ impl Log {
 /// The result of inspecting either a node's Raft log or a chain replica's log.
 struct Inspected {
     dir: PathBuf,
-    chain: Option<&'static str>,
+    /// The name of a chain's directory.
+    chain: Option<String>,
     identity: Identity,
     found: Inspection,
 }
@@ -114,16 +115,17 @@ fn read(dir: &Path) -> Result<Vec<Inspected>, Failure> {
     let failed = |error: &dyn std::fmt::Display| {
         Failure::new(Kind::Data, &what, error, "can you read the directory?")
     };
-    let read_log = |log: PathBuf, identity, chain: Option<&'static str>| {
+    let read_log = |log: PathBuf, identity, chain: Option<String>| {
         let disk = RealDisk::new(&log, |_| {}).map_err(|error| failed(&error))?;
         let found = inspect(&disk, &identity).map_err(|error| failed(&error))?;
-        let dir = chain.map_or(dir.into(), |name| dir.join(name));
+        let dir = chain.as_ref().map_or(dir.into(), |name| dir.join(name));
         Ok::<_, Failure>(Inspected { dir, chain, identity, found })
     };
     let mut logs = vec![read_log(DataDir::log_of(dir), node, None)?];
-    let chain = ChainDirectory::new(dir, REDIS_CHAIN);
-    if let Some(identity) = chain.identity(node).map_err(|error| failed(&error))? {
-        logs.push(read_log(chain.log(), identity, Some(REDIS_CHAIN.name))?);
+    for chain in ChainDirectory::all_of_service(dir, REDIS_CHAIN.name) {
+        if let Some(identity) = chain.identity(node).map_err(|error| failed(&error))? {
+            logs.push(read_log(chain.log(), identity, Some(chain.name()))?);
+        }
     }
     Ok(logs)
 }

@@ -84,6 +84,7 @@ fn released_json_fields_and_metrics_are_stable() {
     let directory = cluster.directory.path.display().to_string();
     let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
     assert_eq!(redis::send(&cluster, 1, "SET greeting hello"), "+OK\r\n");
+    assert_eq!(cluster.directory.run(&["redis", "--dir", &directory, "create", "shop"]).code, 0);
     until("the key is counted", || get(&admin, "/metrics").contains("redis_db_keys"));
     until("every group has a leader", || {
         let status: Value = serde_json::from_str(&get(&admin, "/status")).unwrap();

@@ -156,3 +156,32 @@ fn a_damaged_log_shows_in_log_verify_and_in_status() {
     let status = || run(&cluster.directory, "status --dir DIR", 0).stdout;
     until("the status names it", || status().contains("n1 has stopped serving Redis"));
 }
+
+#[test]
+fn an_instance_keeps_its_own_keys_and_policy_across_a_restart_until_it_is_deleted() {
+    let mut cluster = Cluster::start(1);
+    let create = "redis --dir DIR create shop --shards 2 --policy ALLKEYS-LRU";
+    let url = json(&cluster.directory, create, 0)["url"].as_str().unwrap().to_owned();
+    let (password, _) = url.strip_prefix("redis://shop:").unwrap().split_once('@').unwrap();
+    let in_shop = |cluster: &Cluster, commands: &str| {
+        send(cluster, 1, &format!("AUTH shop {password}\r\n{commands}")).replace("\r\n", " ")
+    };
+    assert_eq!(in_shop(&cluster, "SET a 1\r\nSET b 2"), "+OK +OK +OK ");
+    assert_eq!(send(&cluster, 1, "FLUSHALL\r\nGET a"), "+OK\r\n$-1\r\n");
+    run(&cluster.directory, "redis --dir DIR set shop --maxmemory 20M", 0);
+    until("each shard has half", || in_shop(&cluster, "CONFIG GET maxmemory").contains("10485760"));
+    let refused = run(&cluster.directory, "redis --dir DIR create huge --maxmemory 15T", 1);
+    assert!(refused.stderr.contains("does not fit"), "{refused:?}");
+    cluster.interrupt();
+    let verified = run(&cluster.directory, "log verify DIR/n1", 0);
+    assert_eq!(verified.stdout.matches("redis-shop-").count(), 2, "{verified:?}");
+
+    let cluster = cluster.start_again();
+    let expected = "+OK :2 *2 $16 maxmemory-policy $11 allkeys-lru ";
+    assert_eq!(in_shop(&cluster, "DBSIZE\r\nCONFIG GET maxmemory-policy"), expected);
+    run(&cluster.directory, "redis --dir DIR delete shop", 0);
+    until("its files are gone", || {
+        let mut files = cluster.directory.path.join("n1").read_dir().unwrap().flatten();
+        !files.any(|file| file.file_name().to_string_lossy().starts_with("redis-"))
+    });
+}
