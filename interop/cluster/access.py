@@ -226,12 +226,17 @@ def redis_cli_with_a_folder(cluster: UserCluster, _: Clients) -> None:
     require("redis-cli")
     app = cluster.dir / "app"
     client = printed(app, "redis-cli").removesuffix("ping")
+    neighbour = cluster.add("next-door", "redis:ap:*")
+    neighbours_client = printed(neighbour, "redis-cli").removesuffix("ping")
+    wait_until("the neighbour's key", lambda: cluster.shell(neighbour, neighbours_client + "set ap:kept 1").startswith("OK"))
     for command, expected in [
         ("set app:x 1", "OK"), ("acl whoami", "app"), ("eval \"return redis.call('incr', 'app:x')\" 0", "2"),
-        ("set ap:x 1", "NOPERM"), ("keys '*'", "NOPERM"), ("flushall", "NOPERM"), ("sort app:l by 'ap:*'", "ERR BY"),
-        ("eval \"return redis.call('get', 'ap:x')\" 0", "ERR The user"), ("eval \"return redis.call('flushall')\" 0", "ERR The user"),
+        ("set ap:x 1", "NOPERM"), ("keys '*'", "app:"), ("swapdb 0 1", "NOPERM"), ("sort app:l by 'ap:*'", "ERR BY"),
+        ("eval \"return redis.call('get', 'ap:x')\" 0", "ERR The user"), ("config get maxmemory-policy", "maxmemory-policy"),
+        ("eval \"return redis.call('flushall')\" 0", "OK"), ("dbsize", "0"),
     ]:
         assert (answer := cluster.shell(app, client + command)).startswith(expected), (command, answer)
+    assert cluster.shell(neighbour, neighbours_client + "keys '*'").split() == ["ap:kept"]
 
 
 def zkcli_with_a_folder(cluster: UserCluster, _: Clients) -> None:

@@ -8,7 +8,7 @@ use quorate_redis::{
     Accounts, Config, Defragmentation, RELIEF_PERCENT, Request, Response, Server, Store,
 };
 use quorate_runtime::chains::{ChainAdapter, Operation};
-use quorate_runtime::level::{BOUNDED_WORK, USERS_AND_OBJECTS};
+use quorate_runtime::level::{BOUNDED_WORK, INSTANCES, USERS_AND_OBJECTS};
 use quorate_runtime::net::Channel;
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::users::{Credential, Users};
@@ -24,6 +24,7 @@ pub(super) struct RedisAdapter {
     connections: Connections,
     catching_up: BTreeMap<u64, oneshot::Sender<bool>>,
     has_started: bool,
+    level: u32,
     denials: Reported,
     pass: Defragmentation,
     /// What the server has last been told about its memory.
@@ -33,7 +34,24 @@ pub(super) struct RedisAdapter {
 impl RedisAdapter {
     pub(super) fn new(config: Config, connections: Connections) -> Self {
         let (catching_up, denials, pass, memory_percent) = Default::default();
-        Self { config, connections, catching_up, has_started: false, denials, pass, memory_percent }
+        Self {
+            config,
+            connections,
+            catching_up,
+            has_started: false,
+            level: 0,
+            denials,
+            pass,
+            memory_percent,
+        }
+    }
+
+    fn set_accounts(&mut self, mut accounts: Accounts) {
+        if self.level >= INSTANCES {
+            accounts.upgrade();
+        }
+        self.config.accounts = Some(accounts.clone());
+        self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
     }
 }
 
@@ -62,6 +80,10 @@ impl ChainAdapter for RedisAdapter {
         if level >= USERS_AND_OBJECTS {
             self.connections.sockets.push(Request::UpgradeDialect);
         }
+        self.level = level;
+        if let Some(accounts) = self.config.accounts.take() {
+            self.set_accounts(accounts);
+        }
     }
 
     fn set_users(&mut self, users: &Users) {
@@ -74,8 +96,7 @@ impl ChainAdapter for RedisAdapter {
             };
             accounts.add(&login.user.name, (id, token_sha256), scope.into_parts().as_deref());
         }
-        self.config.accounts = Some(accounts.clone());
-        self.connections.sockets.push(Request::Accounts(Box::new(accounts)));
+        self.set_accounts(accounts);
     }
 
     fn set_limits(&mut self, replicas_min: usize, settings: &[u8]) {

@@ -57,15 +57,13 @@ impl Denied {
     }
 }
 
-/// The pattern that allows an object. For a key, it covers those with the same first part.
+/// The pattern that allows a key or a channel, and the others with the same first part.
 fn pattern(reason: &str, object: &str) -> Option<String> {
     let is_odd = |it: char| it.is_control() || " ?[\\\u{fffd}".contains(it);
     let plain = object.split(|it| is_odd(it) || it == '*').next()?;
     let pattern = match (reason, plain.find(':')) {
         ("command", _) => return None,
-        // `PSUBSCRIBE` takes only the granted pattern itself.
-        ("channel", _) if !object.contains(is_odd) => object.into(),
-        ("key", Some(colon)) => format!("{}*", &plain[..=colon]),
+        (_, Some(colon)) => format!("{}*", &plain[..=colon]),
         _ if plain == object => object.into(),
         _ => format!("{plain}*"),
     };
@@ -81,9 +79,10 @@ mod tests {
             ("key", "dramatiq", Some("dramatiq")),
             ("key", "a b", Some("a*")),
             ("key", "*", None),
-            ("channel", "shop:/0.events.*", Some("shop:/0.events.*")),
+            ("channel", "shop:/0.events.*", Some("shop:*")),
+            ("channel", "news.*.eu", Some("news.*")),
             ("channel", "__keyevent@0__:set", None),
-            ("command", "flushdb", None),
+            ("command", "swapdb", None),
         ] {
             assert_eq!(super::pattern(reason, object).as_deref(), expected, "{object}");
         }

@@ -2,9 +2,12 @@
 //! `NAME CREDENTIAL PATTERN...`, so every replica judges a command alike without knowing the users.
 //! An ACL user's name cannot contain a space, so the two never clash.
 //!
-//! Replicas apply these rules to log entries. A change to them needs a new cluster level.
+//! Replicas apply these rules to log entries, so a change to them needs a new cluster level, and a
+//! mark in the text. With [`OWN_KEYS`] before the patterns, the commands on whole databases act on
+//! the user's own keys. Without it, as in older logs, they are refused.
 
 use super::Denial;
+use crate::args::is;
 use crate::{Args, Command, glob_matches};
 
 /// The commands without keys that reveal or change nothing of other users.
@@ -12,6 +15,14 @@ const KEYLESS: &str = "ping echo select time wait waitaof info role multi exec d
     publish spublish subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe \
     script|load script|exists acl|whoami client|id client|info client|getname client|setname \
     client|setinfo client|reply cluster|info";
+/// The commands that [`OWN_KEYS`] adds, apart from those of `CLUSTER`.
+const WITH_OWN_KEYS: &str = "keys scan dbsize randomkey flushdb flushall config|get readonly \
+    readwrite asking lastsave client|tracking client|trackinginfo client|caching client|getredir \
+    client|no-touch pubsub|numsub pubsub|shardnumsub";
+/// Marks the current rules. [`Granted::check_pattern`] refuses it, so no user has it as a pattern.
+const OWN_KEYS: &str = "__keys:own ";
+/// The characters that have a meaning in a pattern.
+const SPECIAL: &[u8] = b"*?[\\";
 /// The start of the channels that announce changes to all keys.
 const NOTIFICATIONS: &str = "__key";
 
@@ -19,12 +30,23 @@ const NOTIFICATIONS: &str = "__key";
 #[derive(Clone, Copy)]
 pub struct Granted<'a> {
     patterns: &'a str,
+    has_own_keys: bool,
 }
 
 impl<'a> Granted<'a> {
     /// Builds the text that stands for a user. Without patterns, the user may use all keys.
     pub fn describe(name: &str, credential: &str, patterns: Option<&[String]>) -> String {
         format!("{name} {credential} {}", patterns.map_or("*".into(), |all| all.join(" ")))
+    }
+
+    /// The text for the same user under the current rules. Every replica must know those.
+    pub fn upgrade(user: &str) -> String {
+        match Granted::parse(user).filter(|it| !it.has_all() && !it.has_own_keys) {
+            Some(Granted { patterns, .. }) => {
+                [&user[..user.len() - patterns.len()], OWN_KEYS, patterns].concat()
+            }
+            None => user.into(),
+        }
     }
 
     /// The name of an ACL user or of a user of the cluster.
@@ -42,18 +64,38 @@ impl<'a> Granted<'a> {
     }
 
     pub(super) fn parse(user: &'a str) -> Option<Self> {
-        Some(Self { patterns: user.splitn(3, ' ').nth(2)? })
+        let text = user.splitn(3, ' ').nth(2)?;
+        let marked = text.strip_prefix(OWN_KEYS);
+        Some(Self { patterns: marked.unwrap_or(text), has_own_keys: marked.is_some() })
+    }
+
+    /// The user's scope, or `None` if the user sees all keys.
+    pub(crate) fn scope_of(user: &'a str) -> Option<Self> {
+        Self::parse(user).filter(|it| !it.has_all())
     }
 
     pub(super) fn has_all(self) -> bool {
         self.patterns == "*"
     }
 
-    fn matches(self, name: &[u8]) -> bool {
+    pub(crate) fn matches(self, name: &[u8]) -> bool {
         self.patterns.split(' ').any(|pattern| glob_matches(pattern.as_bytes(), name))
     }
 
-    fn may_run(self, command: &Command) -> bool {
+    /// Whether every name that matches `pattern` is in the scope. In doubt, the answer is no.
+    fn contains(self, pattern: &[u8]) -> bool {
+        let prefix = pattern.split(|byte| SPECIAL.contains(byte)).next().unwrap_or_default();
+        let covers = |own: &str| {
+            // After `[` or `\`, a star may be an ordinary character.
+            let takes_any_suffix = own.ends_with('*') && !own.contains(['[', '\\']);
+            (takes_any_suffix || prefix == pattern) && glob_matches(own.as_bytes(), prefix)
+        };
+        self.patterns
+            .split(' ')
+            .any(|own| own.as_bytes() == pattern || self.has_own_keys && covers(own))
+    }
+
+    fn may_run(self, command: &Command, args: Args) -> bool {
         // Nobody could log in as an ACL user, so creating one would only mislead.
         if self.has_all() {
             return command.name != "acl|setuser";
@@ -61,10 +103,11 @@ impl<'a> Granted<'a> {
         command.key_specs[0].is_some() && !command.is_admin()
             || command.name.starts_with("command")
             || KEYLESS.split(' ').any(|name| name == command.name)
+            || self.has_own_keys && is_allowed_with_own_keys(command, args)
     }
 
     pub(super) fn denial<'b>(self, command: &Command, args: Args<'b>) -> Option<Denial<'b>> {
-        if !self.may_run(command) {
+        if !self.may_run(command, args) {
             return Some(Denial::Command(command.name));
         }
         if self.has_all() {
@@ -80,12 +123,20 @@ impl<'a> Granted<'a> {
         match command.name {
             "publish" | "spublish" => names.next().filter(|name| !self.matches(name)),
             "subscribe" | "ssubscribe" => names.find(|name| !self.matches(name)),
-            // A pattern could match more channels than the one that it matches.
-            "psubscribe" => {
-                names.find(|it| self.patterns.split(' ').all(|own| own.as_bytes() != *it))
-            }
+            "pubsub|numsub" | "pubsub|shardnumsub" => names.skip(1).find(|it| !self.matches(it)),
+            "psubscribe" => names.find(|pattern| !self.contains(pattern)),
             _ => None,
         }
+    }
+}
+
+fn is_allowed_with_own_keys(command: &Command, args: Args) -> bool {
+    match command.name {
+        // It would send messages to another user's connection.
+        "client|tracking" if args.iter().any(|arg| is(arg, "redirect")) => false,
+        "cluster|getkeysinslot" => false,
+        name if name.starts_with("cluster|") => !command.is_admin(),
+        name => WITH_OWN_KEYS.split(' ').any(|allowed| allowed == name),
     }
 }
 
@@ -94,22 +145,58 @@ mod tests {
     use super::*;
     use crate::lookup;
 
+    fn is_allowed(user: &str, line: &str) -> bool {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        Granted::parse(user).unwrap().denial(lookup(&args).unwrap(), &args).is_none()
+    }
+
     #[test]
-    fn a_pattern_covers_keys_and_channels_and_no_command_on_all_keys() {
-        let user = Granted::describe("ann", "1", Some(&["a:*".into(), "b".into()]));
-        let is_allowed = |line: &str| {
-            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            Granted::parse(&user).unwrap().denial(lookup(&args).unwrap(), &args).is_none()
-        };
+    fn a_pattern_covers_keys_and_channels() {
+        let old = Granted::describe("ann", "1", Some(&["a:*".into(), "b".into()]));
+        let new = Granted::upgrade(&old);
         let allowed =
             "MGET a:1 b, EVAL x 0, PUBLISH a:1 c, PSUBSCRIBE a:*, MULTI, SORT a:1 STORE b";
         let denied = "MGET a:1 bb, RENAME b c, EVAL x 1 c, WATCH c, SORT b STORE b STORE c, \
             GEORADIUS b 0 0 1 m STORE b STOREDIST c, GEORADIUS b 0 0 1 m STORE c, XREAD STREAMS c 0, \
-            PUBLISH c a:1, PSUBSCRIBE *, SUBSCRIBE b c, KEYS *, SCAN 0, RANDOMKEY, DBSIZE, FLUSHALL, \
-            SWAPDB 0 1, MONITOR, CONFIG GET x, CLIENT LIST, PUBSUB CHANNELS, FUNCTION FLUSH, \
-            SCRIPT FLUSH, SLOWLOG GET, ACL LIST";
-        allowed.split(", ").for_each(|line| assert!(is_allowed(line), "{line}"));
-        denied.split(", ").for_each(|line| assert!(!is_allowed(line), "{line}"));
+            PUBLISH c a:1, PSUBSCRIBE *, SUBSCRIBE b c, GET __keys:own, PUBSUB NUMSUB b c, \
+            SWAPDB 0 1, MONITOR, CONFIG SET x y, CLIENT LIST, PUBSUB CHANNELS, FUNCTION FLUSH, \
+            SCRIPT FLUSH, SLOWLOG GET, ACL LIST, CLUSTER RESET, CLIENT TRACKING ON REDIRECT 1";
+        let added = "KEYS *, SCAN 0, RANDOMKEY, DBSIZE, FLUSHDB, FLUSHALL, CONFIG GET x, READONLY, \
+            CLUSTER SLOTS, CLIENT TRACKING ON, PSUBSCRIBE a:b*, PUBSUB NUMSUB b";
+        for (lines, expected) in
+            [(allowed, [true; 2]), (denied, [false; 2]), (added, [false, true])]
+        {
+            for line in lines.split(", ") {
+                assert_eq!([&old, &new].map(|user| is_allowed(user, line)), expected, "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_subscription_must_lie_inside_the_scope() {
+        for (own, pattern, expected) in [
+            ("a:*", "a:/0.celery.pidbox", true),
+            ("a:*", "a:?[bc]*", true),
+            ("a:*:b*", "a:1:b?", true),
+            ("a:?", "a:1", true),
+            ("a:[bc]*", "a:[bc]*", true),
+            ("a:*", "a*", false),
+            ("a:*", "a?b", false),
+            ("a:?", "a:*", false),
+            ("a:*:b", "a:1:b*", false),
+            ("a:*[b*", "a:b*", false),
+        ] {
+            let user = Granted::upgrade(&Granted::describe("ann", "1", Some(&[own.into()])));
+            assert_eq!(is_allowed(&user, &format!("PSUBSCRIBE {pattern}")), expected, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn an_upgrade_marks_only_a_scope_and_only_once() {
+        for user in ["default", "ann 1 *", "ann 1 __keys:own a:*"] {
+            assert_eq!(Granted::upgrade(user), user);
+        }
+        assert!(Granted::check_pattern(OWN_KEYS.trim()).is_err());
     }
 
     #[test]

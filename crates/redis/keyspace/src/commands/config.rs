@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::settings::Parameter;
 use crate::view::View;
-use crate::{Args, Reply, glob_matches};
+use crate::{Args, Granted, Reply, glob_matches};
 
 pub(super) const COMMANDS: &[Command] = &[
     inspect("config|get", -3, get).flags(ADMIN | NO_SCRIPT),
@@ -22,7 +22,9 @@ fn get(view: View, args: Args, reply: &mut Reply) -> Result {
     let patterns: Vec<_> = args[2..].iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
     let is_wanted =
         |name: &&str| patterns.iter().any(|pattern| glob_matches(pattern, name.as_bytes()));
-    let names: Vec<_> = Parameter::names().filter(is_wanted).collect();
+    let has_scope = Granted::scope_of(view.caller.user).is_some();
+    let is_visible = |name: &&str| !has_scope || *name != "requirepass";
+    let names: Vec<_> = Parameter::names().filter(is_wanted).filter(is_visible).collect();
     reply.map(names.len());
     for name in names {
         reply

@@ -1,4 +1,4 @@
-//! Commands on whole databases.
+//! Commands on whole databases. For a user with a scope, they act on the keys inside it.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::number::parse_integer;
 use crate::store::Entry;
 use crate::view::View;
-use crate::{Args, DATABASES, Event, Reply, glob_matches};
+use crate::{Args, DATABASES, Event, Granted, Reply, glob_matches};
 
 pub(super) const COMMANDS: &[Command] = &[
     read("dbsize", 1, dbsize).route(Route::ReadAny).flags(FAST),
@@ -30,18 +30,24 @@ pub(crate) fn database_index(arg: &[u8]) -> Result<usize> {
     index.ok_or(Error::new("ERR DB index is out of range"))
 }
 
+/// Tells whether the caller may see a key.
+fn is_visible(view: View) -> impl Fn(&&Entry) -> bool + Copy {
+    let scope = Granted::scope_of(view.caller.user);
+    move |entry| scope.is_none_or(|scope| scope.matches(entry.key()))
+}
+
 fn dbsize(view: View, _: Args, reply: &mut Reply) -> Result {
-    reply.count(view.database().len());
+    reply.count(match Granted::scope_of(view.caller.user) {
+        Some(_) => view.database().iter().filter(is_visible(view)).count(),
+        None => view.database().len(),
+    });
     Ok(())
 }
 
 fn keys(view: View, args: Args, reply: &mut Reply) -> Result {
-    view.keyspace.check_matching(args[1], view.database().iter().map(Entry::key))?;
-    list_keys(
-        view,
-        view.database().iter().filter(|entry| glob_matches(args[1], entry.key())),
-        reply,
-    );
+    let entries = || view.database().iter().filter(is_visible(view));
+    view.keyspace.check_matching(args[1], entries().map(Entry::key))?;
+    list_keys(view, entries().filter(|entry| glob_matches(args[1], entry.key())), reply);
     Ok(())
 }
 
@@ -49,7 +55,7 @@ fn scan(view: View, args: Args, reply: &mut Reply) -> Result {
     let scan = Scan::parse_with_type(scan::cursor(args[1])?, &args[2..])?;
     let positions = scan.positions(view.database().len(), false);
     scan::header(positions.start, reply);
-    let entries = positions.map(|position| view.database().at(position));
+    let entries = positions.map(|position| view.database().at(position)).filter(is_visible(view));
     view.keyspace.check_matching(scan.pattern, entries.clone().map(Entry::key))?;
     list_keys(view, entries.filter(|entry| scan.matches_entry(entry)), reply);
     Ok(())
@@ -65,7 +71,8 @@ fn list_keys<'a>(view: View, entries: impl Iterator<Item = &'a Entry>, reply: &m
 fn randomkey(view: View, _: Args, reply: &mut Reply) -> Result {
     let database = view.database();
     let start = view.random_below(database.len());
-    let mut entries = (start..database.len()).chain(0..start).map(|position| database.at(position));
+    let positions = (start..database.len()).chain(0..start);
+    let mut entries = positions.map(|position| database.at(position)).filter(is_visible(view));
     reply.bulk_or_null(entries.find(|entry| view.check_deadline(entry)).map(Entry::key));
     Ok(())
 }
@@ -84,6 +91,11 @@ fn flush(context: &mut Context, dbs: Range<usize>, args: Args, reply: &mut Reply
     if args.len() > 2 || !is_flush_mode(args.get(1).copied()) {
         return Err(Error::SYNTAX);
     }
+    if let Some(scope) = Granted::scope_of(context.caller.user) {
+        dbs.for_each(|db| context.in_database(db, |context| flush_scope(context, scope)));
+        reply.ok();
+        return Ok(());
+    }
     for db in dbs.clone() {
         let keys = context.keyspace.databases[db].len() as u64;
         context.keyspace.counters.changes.update(|count| count + keys);
@@ -93,6 +105,21 @@ fn flush(context: &mut Context, dbs: Range<usize>, args: Args, reply: &mut Reply
     report_replaced(context, dbs);
     reply.ok();
     Ok(())
+}
+
+/// Deletes the keys of a scope. Like any flush, it sends no keyspace notifications.
+fn flush_scope(context: &mut Context, scope: Granted) {
+    // A removal moves the last key, which has been visited, into the gap.
+    for position in (0..context.view().database().len()).rev() {
+        let key = context.view().database().at(position).key();
+        if scope.matches(key) {
+            let key = key.to_vec();
+            context.remove(&key);
+            context.keyspace.counters.changes.update(|count| count + 1);
+            context.keyspace.watches.invalidate(context.caller.db, &key);
+            context.report_change(&key, None);
+        }
+    }
 }
 
 fn swapdb(context: &mut Context, args: Args, reply: &mut Reply) -> Result {

@@ -5,5 +5,6 @@ mod legacy_lua;
 mod lua;
 mod properties;
 mod rdb;
+mod scopes;
 mod scripts;
 mod support;

@@ -1,0 +1,61 @@
+//! What the commands on whole databases do for a user with a scope.
+
+use quorate_keyspace::{Event, Granted};
+
+use crate::support::{Session, split};
+
+/// Two databases with keys of two users. The caller is the user with the scope `a:*`.
+fn shared(mut session: Session) -> Session {
+    for db in [1, 0] {
+        session.caller.db = db;
+        call(&mut session, "MSET a:1 1 b:1 1 a:2 1 b:2 1 b:3 1");
+    }
+    let user = Granted::upgrade(&Granted::describe("ann", "1", Some(&["a:*".into()])));
+    session.caller.user = user.leak();
+    session
+}
+
+fn call(session: &mut Session, line: &str) -> String {
+    session.call(&split(line))
+}
+
+fn sizes(session: &Session) -> Vec<usize> {
+    session.keyspace.stats().databases.iter().map(|(_, keys, _)| *keys).collect()
+}
+
+#[test]
+fn reads_show_only_own_keys() {
+    let session = &mut shared(Session::new());
+    assert_eq!(call(session, "DBSIZE"), call(session, "EXISTS a:1 a:2"));
+    for line in ["KEYS *", "SCAN 0", "EVAL \"return redis.call('keys', '*')\" 0"] {
+        let reply = call(session, line);
+        assert!(reply.contains("a:1") && reply.contains("a:2") && !reply.contains("b:"), "{reply}");
+    }
+    assert!((0..20).all(|_| call(session, "RANDOMKEY").contains("a:")));
+    let settings = call(session, "CONFIG GET *");
+    assert!(settings.contains("maxmemory-policy") && !settings.contains("requirepass"));
+}
+
+#[test]
+fn a_flush_spares_other_keys_and_their_caches() {
+    let session = &mut shared(Session::new());
+    session.keyspace.report_changes(true);
+    call(session, "FLUSHDB");
+    assert_eq!(sizes(session), [3, 5]);
+    let changed = |key: &str| Event::Changed { key: key.into(), writer: None };
+    assert_eq!(session.events, [changed("a:2"), changed("a:1")]);
+    call(session, "FLUSHALL ASYNC");
+    assert_eq!(sizes(session), [3, 3]);
+}
+
+#[test]
+fn a_flush_in_a_script_spares_other_keys_at_every_replica() {
+    let script = "EVAL \"return redis.call('flushall')\" 0";
+    let head = &mut shared(Session::new());
+    call(head, script);
+    let tail = &mut shared(Session::new());
+    tail.keyspace.apply_effects(&head.effects, head.caller.now_ms, &mut Vec::new()).unwrap();
+    let legacy = &mut shared(Session::legacy());
+    call(legacy, script);
+    assert_eq!([sizes(head), sizes(tail), sizes(legacy)], [[3, 3]; 3]);
+}
