@@ -22,6 +22,7 @@ mod args;
 mod bounds;
 mod command;
 mod commands;
+mod contents;
 mod context;
 mod dialect;
 mod error;

@@ -20,6 +20,7 @@ const SLICE_BYTES: usize = 64 << 10;
 pub struct Export {
     out: Output,
     databases: VecDeque<Frozen>,
+    /// Present until the end of the file has been written.
     checksum: Option<Digest<'static, u64, Table<16>>>,
 }
 
@@ -36,20 +37,32 @@ struct Frozen {
 impl Export {
     /// Begins to export the present state.
     pub fn of(keyspace: &Keyspace) -> Self {
-        let has_field_deadlines =
-            keyspace.databases.iter().any(|it| it.expiring_hashes().len() > 0);
-        let version = if has_field_deadlines { VERSION_OF_7_4 } else { VERSION_WRITTEN };
-        let mut out = Output::new(usize::MAX);
-        out.bytes(format!("REDIS{version:04}").as_bytes());
-        out.libraries(&keyspace.scripts.libraries);
+        let mut export = Self::keys_of(keyspace);
+        export.out.bytes(&header(version_for(keyspace)));
+        export.out.libraries(&keyspace.scripts.libraries);
+        Self { checksum: Some(CHECKSUM.digest()), ..export }
+    }
+
+    /// Exports only the keys, without the start and the end of a file.
+    pub(super) fn keys_of(keyspace: &Keyspace) -> Self {
         let used = keyspace.databases.iter().enumerate().filter(|(_, it)| it.len() > 0);
         let databases = used.map(|(db, database)| {
             let (entries, deadlines) = database.freeze();
             let (header, chunks) = (Some((db, database.len())), entries.into_chunks().into());
             Frozen { header, chunks, written: 0, deadlines }
         });
-        Self { out, databases: databases.collect(), checksum: Some(CHECKSUM.digest()) }
+        Self { out: Output::new(usize::MAX), databases: databases.collect(), checksum: None }
     }
+}
+
+pub(super) fn header(version: u16) -> Vec<u8> {
+    format!("REDIS{version:04}").into_bytes()
+}
+
+/// The oldest version that can hold the keyspace.
+pub(super) fn version_for(keyspace: &Keyspace) -> u16 {
+    let has_field_deadlines = keyspace.databases.iter().any(|it| it.expiring_hashes().len() > 0);
+    if has_field_deadlines { VERSION_OF_7_4 } else { VERSION_WRITTEN }
 }
 
 /// A slice ends with the first value that fills 64 KiB.
@@ -57,7 +70,6 @@ impl Iterator for Export {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        let mut checksum = self.checksum.take()?;
         while self.out.bytes.len() < SLICE_BYTES
             && let Some(database) = self.databases.front_mut()
         {
@@ -66,6 +78,9 @@ impl Iterator for Export {
             }
         }
         let mut slice = std::mem::take(&mut self.out.bytes);
+        let Some(mut checksum) = self.checksum.take() else {
+            return Some(slice).filter(|slice| !slice.is_empty());
+        };
         slice.extend(self.databases.is_empty().then_some(END));
         checksum.update(&slice);
         match self.databases.is_empty() {

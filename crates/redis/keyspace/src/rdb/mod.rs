@@ -7,6 +7,8 @@
 //! | File | Contents |
 //! | --- | --- |
 //! | `file.rs`, `export.rs`, `payload.rs` | the two containers |
+//! | `merge.rs` | one file from several keyspaces |
+//! | `rewrite.rs` | a key as commands |
 //! | `values.rs`, `expiring.rs`, `streams.rs`, `stream_nodes.rs` | the value of one key |
 //! | `input.rs`, `output.rs` | lengths, numbers and strings |
 //! | `listpack.rs`, `compact.rs`, `lzf.rs` | encodings inside a string |
@@ -18,8 +20,10 @@ mod file;
 mod input;
 mod listpack;
 mod lzf;
+mod merge;
 mod output;
 pub(crate) mod payload;
+mod rewrite;
 mod stream_nodes;
 mod streams;
 mod values;
@@ -29,6 +33,8 @@ use std::io;
 use crc::{CRC_64_REDIS, Crc, Table};
 pub use export::{Export, write};
 pub use file::{ReadError, Reader, Record};
+pub use merge::Merge;
+pub use rewrite::Rewrite;
 
 const VERSION_WRITTEN: u16 = 10;
 /// The first version in which hash fields have deadlines.

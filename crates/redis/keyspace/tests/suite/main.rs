@@ -1,5 +1,6 @@
 //! Tests of the keyspace through its public interface.
 
+mod copies;
 mod formats;
 mod legacy_lua;
 mod lua;
