@@ -240,6 +240,19 @@ fn a_waiting_client_that_sends_too_much_is_throttled() {
 }
 
 #[test]
+fn an_open_connection_takes_the_new_rules_of_its_scope() {
+    run("scopes old
+         2a> MSET a:1 1 b:1 1
+         1a> AUTH secret; FLUSHDB
+         1a< +OK -NOPERM...
+         scopes new
+         1a> DBSIZE; MULTI; FLUSHDB; DBSIZE; EXEC
+         1a< :1 +OK +QUEUED +QUEUED *2 +OK :0
+         2a> KEYS *
+         2a< +OK *1 $3 b:1");
+}
+
+#[test]
 fn a_deleted_user_is_disconnected_on_every_node() {
     run("1a> ACL SETUSER ann on nopass +@all
          2b> AUTH ann x

@@ -14,6 +14,7 @@
 //! | `pass` | passes the newest waiting barrier |
 //! | `mute`, `cut` | loses the output on the gateway's link; breaks the link, which only the gateway notices |
 //! | `old`, `upgrade` | as the first line, keeps the first dialect; tells node 2 that all members have the newest |
+//! | `scopes old`, `scopes new` | gives node 1 the user `ann`, with the password `secret` and the scope `a:*`, under these rules |
 //! | `view 2 1` | the serving nodes, head first |
 //! | `room 100` | tells node 1 that its sockets can take 100 more bytes |
 //! | `gateway-room 100` | tells the gateway the same |
@@ -109,6 +110,18 @@ impl Cluster {
             "old" => {}
             "upgrade" => {
                 self.step(NODES[1], ServiceInput::Requested(vec![Request::UpgradeDialect]))
+            }
+            "scopes" => {
+                let mut accounts = quorate_redis::Accounts::default();
+                let sha256 = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
+                accounts.add("ann", ("1", sha256), Some(&["a:*".into()]));
+                if rest == "new" {
+                    accounts.upgrade();
+                }
+                self.step(
+                    NODES[0],
+                    ServiceInput::Requested(vec![Request::Accounts(accounts.into())]),
+                );
             }
             "room" => {
                 let room = Request::Room(numbers.next().expect("a size") as usize);
