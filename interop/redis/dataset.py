@@ -1,6 +1,7 @@
 """Redis data of every type, in small and large encodings, with the commands that read it back."""
 
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -46,10 +47,11 @@ def dataset(prefix: str) -> tuple[list[str], list[str]]:
     return [write.replace("@", prefix) for write, _ in rows], [read.replace("@", prefix) for _, read in rows]
 
 
-def send(address: str, commands: list[str]) -> bytes:
+def send(address: str, commands: list[str], tls: ssl.SSLContext | None = None) -> bytes:
     """The raw replies. None may be an error."""
     host, port = address.rsplit(":", 1)
-    with socket.create_connection((host, int(port)), timeout=60) as connection:
+    plain = socket.create_connection((host, int(port)), timeout=60)
+    with tls.wrap_socket(plain, server_hostname=host) if tls else plain as connection:
         connection.sendall("\r\n".join([*commands, "QUIT", ""]).encode())
         replies = connection.makefile("rb").read()
     errors = [line for line in replies.splitlines() if line.startswith(b"-") and line[1:2].isupper()]

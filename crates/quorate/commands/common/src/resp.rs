@@ -76,12 +76,16 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Connects a client to its assigned server, and sends nothing.
+    pub async fn dial(servers: &Endpoints, client: usize) -> io::Result<Self> {
+        let stream = servers.dial(client).await?;
+        Ok(Self { stream, output: BytesMut::new(), input: BytesMut::new(), parsed: 0 })
+    }
+
     /// Connects a client to its assigned server, and authenticates if a password is set in the
     /// user's folder or the environment.
     pub async fn open(servers: &Endpoints, client: usize) -> io::Result<Self> {
-        let (stream, output, input) =
-            (servers.dial(client).await?, BytesMut::new(), BytesMut::new());
-        let mut connection = Self { stream, output, input, parsed: 0 };
+        let mut connection = Self::dial(servers, client).await?;
         if let Some(token) = servers.tls.as_ref().and(crate::admin::user_token()) {
             connection
                 .call(&["AUTH", token].map(str::to_owned))

@@ -1,17 +1,19 @@
 //! `quorate export redis`: writes the Redis data of a cluster or a backup as an RDB file.
 
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_cli::data_dir::{create_private, rename_durably, unwritable};
-use quorate_cli::failure::{Done, Failure, Kind, print};
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_keyspace::rdb;
 use quorate_redis::Store;
 use serde_json::json;
 
-use crate::backup::Contents;
+use crate::backup::{Cluster, Contents};
 use crate::import::count_keys;
+use crate::instance::{DEFAULT, instance_name};
 
 /// Export a cluster's data in another system's format
 #[derive(Subcommand)]
@@ -25,6 +27,7 @@ pub enum Export {
 #[command(after_help = "Examples:
   quorate export redis --admin 127.0.0.1:8080 --to dump.rdb
   quorate export redis --from quorate.backup --to dump.rdb
+  quorate export redis --instance cache --to cache.rdb
 
 Redis 7.0 or later can load the file. It contains all keys and function libraries, but no users or settings.
 Exporting from a running cluster takes a backup first, so it requires the same permissions as `quorate backup`.")]
@@ -36,6 +39,10 @@ pub(crate) struct Redis {
     /// Export from this `quorate backup` file instead of a running cluster
     #[arg(long, value_name = "FILE", conflicts_with = "admin")]
     from: Option<PathBuf>,
+
+    /// Export this instance, with the keys of all its shards [default: default]
+    #[arg(long, value_name = "NAME", value_parser = instance_name, conflicts_with = "from")]
+    instance: Option<String>,
 
     /// File to write
     #[arg(long, value_name = "FILE")]
@@ -49,8 +56,14 @@ pub(crate) struct Redis {
 impl Export {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let Self::Redis(Redis { admin, from, to, json }) = self;
+        let Self::Redis(Redis { admin, from, instance, to, json }) = self;
         let (what, aside) = (format!("write {}", to.display()), to.with_extension("unfinished"));
+        if let Some(name) = instance.filter(|name| name != DEFAULT) {
+            let written = write_instance(&Cluster::find(admin.as_deref())?, &name, &aside, &to);
+            return written
+                .inspect_err(|_| _ = std::fs::remove_file(&aside))
+                .map(|it| it.report(&to, json));
+        }
         let backup = match from {
             Some(from) if is_same_file(&from, &to) || is_same_file(&from, &aside) => {
                 let cause = "that would overwrite the backup";
@@ -64,11 +77,60 @@ impl Export {
             _ = std::fs::remove_file(&aside);
             unwritable(&to, error)
         })?;
-        let keys = count_keys(&store);
-        let text = format!("{}: {keys} keys, {bytes} bytes", to.display());
-        print(json, &json!({"keys": keys, "bytes": bytes}), &text);
-        Ok(Done::Yes)
+        Ok(Written { keys: count_keys(&store), bytes }.report(&to, json))
     }
+}
+
+struct Written {
+    keys: usize,
+    bytes: u64,
+}
+
+impl Written {
+    fn report(self, to: &Path, as_json: bool) -> Done {
+        let Self { keys, bytes } = self;
+        let text = format!("{}: {keys} keys, {bytes} bytes", to.display());
+        print(as_json, &json!({"keys": keys, "bytes": bytes}), &text);
+        Done::Yes
+    }
+}
+
+/// Holds one shard in memory at a time.
+fn write_instance(
+    cluster: &Cluster,
+    name: &str,
+    aside: &Path,
+    to: &Path,
+) -> Result<Written, Failure> {
+    let what = format!("export the Redis instance {name}");
+    let refused = |cause| {
+        Failure::new(Kind::Refused, &what, cause, "`quorate redis list` shows the instances")
+    };
+    let instances = cluster.instances().map_err(|miss| miss.into_failure(&what))?;
+    let instance = instances
+        .iter()
+        .find(|it| it.name == name)
+        .ok_or_else(|| refused("there is none with this name"))?;
+    if instance.is_loading() {
+        return Err(refused("its import or restore is unfinished"));
+    }
+    let failed = |error| unwritable(to, error);
+    let file =
+        create_private(aside).and_then(|_| File::options().read(true).write(true).open(aside));
+    let mut merge = file.and_then(rdb::Merge::new).map_err(failed)?;
+    let mut keys = 0;
+    for shard in 0..instance.shards {
+        let store = cluster.snapshot::<Store>(&format!("GET /backup/redis/{name}/{shard}"));
+        let store = store.map_err(|miss| miss.into_failure(&what))?;
+        keys += count_keys(&store);
+        for library in merge.add(store.keyspace()).map_err(failed)? {
+            say(&format!(
+                "shard {shard} has other code for the function library {library}, which is left out"
+            ));
+        }
+    }
+    let bytes = merge.finish().and_then(|file| publish(&file, aside, to)).map_err(failed)?;
+    Ok(Written { keys, bytes })
 }
 
 fn is_same_file(one: &Path, other: &Path) -> bool {
@@ -80,6 +142,10 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 fn write(store: &Store, aside: &Path, to: &Path) -> io::Result<u64> {
     let mut file = create_private(aside)?;
     rdb::write(store.keyspace(), &mut file)?;
+    publish(&file, aside, to)
+}
+
+fn publish(file: &File, aside: &Path, to: &Path) -> io::Result<u64> {
     file.sync_all()?;
     rename_durably(aside, to)?;
     Ok(file.metadata()?.len())

@@ -3,6 +3,7 @@
 mod backup;
 mod export;
 mod import;
+mod instance;
 mod repository;
 
 pub use backup::{Backup, FirstStates, Password, Restore, RevisionOptions, Source as BackupSource};

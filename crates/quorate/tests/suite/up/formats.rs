@@ -206,6 +206,32 @@ fn a_repository_of_each_format_is_restored() {
     }
 }
 
+/// The fixture is a backup of a cluster without users, whose only instance has two shards.
+#[test]
+fn the_redis_instances_of_each_repository_format_are_restored() {
+    for format in formats_in("tests/instance-backup-formats") {
+        let cluster = Cluster::start_on({
+            let to =
+                ["restore", "--repository", &format.file("repository"), "--to", &format.file("n1")];
+            assert_eq!(format.files.run(&to).code, 0, "format {}", format.name);
+            format.node("n1").0
+        });
+        let admin = cluster.nodes()[0]["admin"].as_str().unwrap().to_owned();
+        let repository = format.file("repository");
+        let ran = format.files.run(&[
+            "restore",
+            "--repository",
+            &repository,
+            "--finish",
+            "--admin",
+            &admin,
+        ]);
+        assert_eq!(ran.code, 0, "format {}: {ran:?}", format.name);
+        let reads = "AUTH quorate.shop password-of-the-fixture\r\nGET a\r\nGET b\r\nDBSIZE";
+        assert_eq!(redis::send(&cluster, 1, reads), "+OK\r\n$1\r\n1\r\n$1\r\n2\r\n:2\r\n");
+    }
+}
+
 fn files(cluster: &Cluster, format: &Format) {
     for top in 1..=2 {
         let retry = format!("/{top}/records?op=RECORDAPPEND&client=9&sequence=1");

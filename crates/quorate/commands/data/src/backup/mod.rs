@@ -9,9 +9,11 @@
 //! | `saved` | reads one of its backups |
 //! | `new_cluster` | writes data directories |
 //! | `restore_files`, `restore_keys` | writes to a running cluster |
+//! | `instances` | saves and restores the named Redis instances |
 //! | `paused` | reports the lifecycle rules that a restore has paused |
 //! | `nodes` | requests that move on to another node |
 
+mod instances;
 mod list;
 mod new_cluster;
 mod nodes;
@@ -34,6 +36,7 @@ use quorate_cli::failure::{Done, Failure};
 use quorate_cli::terminal::parse_size;
 
 pub use new_cluster::{FirstStates, Source};
+pub(crate) use nodes::{Cluster, Miss};
 use options::Location;
 pub use options::{Password, RevisionOptions};
 pub use restore::Restore;
@@ -51,7 +54,7 @@ const THREADS: u8 = 4;
 #[command(after_help = "Examples:
   quorate backup --repository /backups --password-file secret     everything; stores only what is new
   quorate backup list --repository /backups --password-file secret
-  quorate backup --to quorate.backup                              no files, jobs or guests
+  quorate backup --to quorate.backup                              no files, jobs, guests or named Redis instances
 
 The cluster keeps accepting writes during a backup. An interrupted backup resumes when you repeat the command.
 A backup bypasses all ACLs, so it needs the grant `backup`, the admin role, or the node's own Unix user.
@@ -79,7 +82,7 @@ pub struct Backup {
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     limit_rate: Option<u64>,
 
-    /// File to write, with only the users and the data of ZooKeeper, etcd and Redis
+    /// File to write, with only the users and the data of ZooKeeper, etcd and the default Redis
     #[arg(long, value_name = "FILE", conflicts_with_all = ["repository", "password_file", "limit_rate"])]
     to: Option<PathBuf>,
 

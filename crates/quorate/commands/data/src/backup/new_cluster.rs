@@ -94,8 +94,8 @@ impl Source {
         let (root, backup) = (root.display(), manifest.name());
         let next_step = has_more.then(|| {
             format!(
-                "The contents of files and the guests are not restored yet. Once all nodes run, do that with\n\
-                 this command, and with --cluster and --password-file if you need them:\n\n  \
+                "The contents of files, the guests and the named Redis instances are not restored yet. Once all\n\
+                 nodes run, do that with this command, and with --cluster and --password-file if you need them:\n\n  \
                  quorate restore --repository {root} --backup {backup} --finish"
             )
         });

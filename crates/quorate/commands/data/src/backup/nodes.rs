@@ -1,6 +1,6 @@
 //! Sends requests to the admin ports of a cluster, and moves on to another node if one fails.
 
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -9,7 +9,11 @@ use quorate_cli::admin::{self, Address};
 use quorate_cli::cluster::ask_status_within;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::target::{Survey, one_admin};
+use quorate_contracts::StateMachine;
 use quorate_http1::Response;
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::restore::read_snapshot;
+use quorate_runtime::status::TimeSource;
 use quorate_runtime::sync::lock;
 use quorate_server::{FilesState, ServicesStatus};
 
@@ -20,15 +24,15 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) struct Cluster {
-    pub(super) survey: Survey<ServicesStatus>,
-    pub(super) members: Nodes,
+pub(crate) struct Cluster {
+    pub(crate) survey: Survey<ServicesStatus>,
+    pub(crate) members: Nodes,
     /// The nodes that move the contents of files: the workers, if there are several.
     pub(super) gateways: Nodes,
 }
 
 impl Cluster {
-    pub(super) fn find(admin: Option<&str>) -> Result<Self, Failure> {
+    pub(crate) fn find(admin: Option<&str>) -> Result<Self, Failure> {
         let survey = Survey::<ServicesStatus>::take(&[Address::resolve(&one_admin(admin)?)?])?;
         if !survey.has_ports() {
             let (cause, help) =
@@ -49,6 +53,24 @@ impl Cluster {
         Ok(Self { survey, members: Nodes::new(members, 0), gateways })
     }
 
+    /// The cluster's time when it was found, or this host's if the cluster has no common time.
+    pub(crate) fn time_ms(&self) -> u64 {
+        let clocks = self.survey.nodes().map(|node| node.clock);
+        let mut known =
+            clocks.filter(|it| matches!(it.source, TimeSource::Agreed | TimeSource::Carried));
+        known.next().map_or_else(unix_ms, |clock| clock.unix_ms)
+    }
+
+    /// Downloads a snapshot, and loads it. A state that was never used is empty.
+    pub(crate) fn snapshot<S: StateMachine + Default>(&self, request: &str) -> Result<S, Miss> {
+        self.members.retry(|node| {
+            match successful(admin::request(node, request, SNAPSHOT_TIMEOUT))? {
+                response if response.status == 204 => Ok(S::default()),
+                response => Ok(read_snapshot(&mut BufReader::with_capacity(1 << 18, response))?),
+            }
+        })
+    }
+
     /// The names of a service's items.
     pub(super) fn items(&self, service: &str) -> Result<Vec<String>, Miss> {
         let list = self.members.call(&format!("GET /backup/{service}"), &[])?.unwrap_or_default();
@@ -57,7 +79,7 @@ impl Cluster {
 }
 
 /// Why an attempt has failed.
-pub(super) enum Miss {
+pub(crate) enum Miss {
     /// Another attempt may succeed.
     Transient(String),
     /// The status and the cause of a refusal.
@@ -79,7 +101,7 @@ impl From<Failure> for Miss {
 }
 
 impl Miss {
-    pub(super) fn into_failure(self, what: &str) -> Failure {
+    pub(crate) fn into_failure(self, what: &str) -> Failure {
         match self {
             Self::Transient(cause) => Failure::new(
                 Kind::Unreachable,
@@ -106,7 +128,7 @@ pub(super) fn successful(response: io::Result<Response>) -> Result<Response, Mis
 }
 
 /// Nodes that can answer the same requests, each with the time until which it is avoided.
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     all: Mutex<Vec<(Address, Instant)>>,
     turn: AtomicUsize,
     /// 1 spreads the requests over all nodes, and 0 prefers the first.
@@ -148,7 +170,7 @@ impl Nodes {
     }
 
     /// Returns the body of the reply, or `None` for status 204.
-    pub(super) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, Miss> {
+    pub(crate) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, Miss> {
         self.retry(|node| {
             let mut response = successful(admin::send(node, request, body, TIMEOUT))?;
             let length = response.header("content-length").and_then(|it| it.parse().ok());

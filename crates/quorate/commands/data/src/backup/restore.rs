@@ -13,6 +13,7 @@ use quorate_s3::Paused;
 use quorate_server::Bootstrap;
 use serde_json::json;
 
+use super::instances::is_of_instance;
 use super::new_cluster::{FirstStates, Source};
 use super::nodes::{Cluster, Miss};
 use super::options::{Password, RevisionOptions, unreadable};
@@ -20,18 +21,20 @@ use super::paused;
 use super::saved::select;
 use super::single_file::has_users;
 use crate::import::explain_found;
+use crate::instance::{Loaded, Size, instance_name};
 use crate::repository::{Access, Manifest, Part, Repository};
 
 /// Create a cluster from a backup, or bring a part of it back into a running cluster
 #[derive(Args)]
-#[command(group(ArgGroup::new("what").required(true).args(["to", "finish", "path", "znode", "prefix", "guest"])))]
+#[command(group(ArgGroup::new("what").required(true).args(["to", "finish", "path", "znode", "prefix", "guest", "instance"])))]
 #[command(after_help = "Examples:
   quorate restore --repository /backups --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
-  quorate restore --repository /backups --finish              the contents of files, and the guests
+  quorate restore --repository /backups --finish              the contents of files, guests and Redis instances
 
   quorate restore --repository /backups --path /photos --as /photos-restored
   quorate restore --repository /backups --prefix /config/
+  quorate restore --repository /backups --instance cache --as cache-restored
   quorate restore --from quorate.backup --to quorate-data/n1
 
 Sessions and ephemeral znodes are not restored. Leases restart with their full TTL.
@@ -51,7 +54,7 @@ pub struct Restore {
     backup: Option<String>,
 
     /// File written by `quorate backup --to`
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["repository", "password_file", "backup", "finish", "path", "znode", "prefix", "guest"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["repository", "password_file", "backup", "finish", "path", "znode", "prefix", "guest", "instance"])]
     from: Option<PathBuf>,
 
     /// Data directories of the new nodes, in the order of their IDs
@@ -60,13 +63,13 @@ pub struct Restore {
 
     /// The new nodes' IDs [default: the old ones if there are as many nodes, or else 1, 2, ...]
     #[arg(long, value_name = "ID,ID", value_delimiter = ',', value_parser = value_parser!(u64).range(1..))]
-    #[arg(conflicts_with_all = ["finish", "path", "znode", "prefix", "guest"])]
+    #[arg(conflicts_with_all = ["finish", "path", "znode", "prefix", "guest", "instance"])]
     ids: Vec<u64>,
 
     #[command(flatten)]
     pub(super) revisions: RevisionOptions,
 
-    /// Send the contents of files and the guests to the restored cluster. Repeat it to resume
+    /// Send the contents of files, the guests and the Redis instances to the restored cluster. Repeat it to resume
     #[arg(long)]
     finish: bool,
 
@@ -86,12 +89,19 @@ pub struct Restore {
     #[arg(long, value_name = "NAME")]
     guest: Option<String>,
 
+    /// Restore a Redis instance under a name that is not in use
+    #[arg(long, value_name = "NAME", value_parser = instance_name)]
+    instance: Option<String>,
+
+    #[command(flatten)]
+    size: Size,
+
     /// Restore the part under another path, prefix or name
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["to", "finish"])]
     destination: Option<String>,
 
     /// Also reset the znodes or keys that exist with another value
-    #[arg(long, conflicts_with_all = ["to", "finish", "path", "guest"])]
+    #[arg(long, conflicts_with_all = ["to", "finish", "path", "guest", "instance"])]
     overwrite: bool,
 
     /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
@@ -123,6 +133,7 @@ pub(super) struct Report {
     pub(super) restored: Vec<(&'static str, u64)>,
     pub(super) left_out: Vec<String>,
     pub(super) paused: Vec<Paused>,
+    pub(super) instances: Vec<Loaded>,
 }
 
 pub(super) fn not_in_backup(name: &str) -> Failure {
@@ -138,6 +149,7 @@ impl Restore {
 
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
+        self.size.require_instance(self.instance.as_deref())?;
         let directory = self.from.as_ref().filter(|from| from.is_dir());
         match (self.repository.as_ref().or(directory), &self.from) {
             (Some(root), _) if self.is_local() => self.restore_directories(root),
@@ -207,7 +219,7 @@ impl Restore {
             let path = destination.map_or(Ok(from.into()), absolute);
             path.map_err(|cause| Failure::new(Kind::Usage, "use --as", cause, "give a whole path"))
         };
-        let Report { restored, left_out, paused } =
+        let Report { restored, left_out, paused, instances } =
             match (&self.path, &self.znode, &self.prefix, &self.guest) {
                 (Some(path), ..) => restoring.restore_path(path, &path_for(path)?),
                 (_, Some(znode), ..) => restoring.restore_znodes(znode, &path_for(znode)?),
@@ -215,14 +227,22 @@ impl Restore {
                     restoring.restore_keys(prefix, destination.unwrap_or(prefix))
                 }
                 (.., Some(guest)) => restoring.restore_guest(guest, destination.unwrap_or(guest)),
-                _ => restoring.finish(),
+                _ => match &self.instance {
+                    Some(name) => {
+                        restoring.restore_instance(name, destination.unwrap_or(name), &self.size)
+                    }
+                    None => restoring.finish(),
+                },
             }?;
         left_out.iter().for_each(|it| say(&format!("not restored: {}", printable(it))));
         let backup = restoring.manifest.name();
         let mut json = json!({ "backup": backup, "left_out": left_out, "paused_lifecycle_rules": paused::json(&paused) });
         restored.iter().for_each(|(noun, count)| json[format!("{noun}s")] = json!(count));
         let counts = Vec::from_iter(restored.iter().map(|(noun, count)| counted(*count, noun)));
-        print(self.json, &json, &format!("restored {} from backup {backup}", counts.join(" and ")));
+        json["redis"] = instances.iter().map(Loaded::json).collect();
+        let mut lines = Vec::from_iter(instances.iter().map(Loaded::text));
+        lines.push(format!("restored {} from backup {backup}", counts.join(" and ")));
+        print(self.json, &json, &lines.join("\n"));
         Ok(if left_out.is_empty() { Done::Yes } else { Done::No })
     }
 }
@@ -230,7 +250,9 @@ impl Restore {
 impl Restoring {
     fn finish(&self) -> Result<Report, Failure> {
         let (mut report, mut count) = (self.refill()?, 0);
-        for part in self.manifest.parts.iter().filter(|part| part.is_item()) {
+        for part in
+            self.manifest.parts.iter().filter(|part| part.is_item() && !is_of_instance(part))
+        {
             match self.put_item(part, &part.name) {
                 Ok(()) => count += 1,
                 Err(Miss::Refused(409, cause)) if self.has_item(&part.name) => {
@@ -244,6 +266,7 @@ impl Restoring {
             }
         }
         report.restored.push(("guest", count));
+        self.restore_instances(&mut report);
         Ok(report)
     }
 

@@ -14,8 +14,6 @@ use quorate_cli::terminal::{bytes, duration};
 use quorate_contracts::NodeId;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
-use quorate_runtime::os::unix_ms;
-use quorate_runtime::status::TimeSource;
 use quorate_runtime::sync::lock;
 use quorate_server::CATALOG;
 
@@ -39,7 +37,8 @@ pub(super) struct Saving {
 pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let begun = Instant::now();
     let cluster = Cluster::find(options.admin.as_deref())?;
-    let begun_ms = cluster_time_ms(&cluster);
+    // Pruning goes by the backups' dates, so a wrong clock on this host must not date them.
+    let begun_ms = cluster.time_ms();
     let voters = cluster.survey.cluster.members.iter().filter(|(_, member)| member.votes);
     let mut manifest = Manifest {
         id: random_id("back up")?,
@@ -61,6 +60,9 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
         let part = saving.store_part(RECORDS, &mut &records[..]);
         manifest.parts.push(part.map_err(|miss| miss.into_failure("save the users"))?);
     }
+    saving
+        .save_instances(&mut manifest)
+        .map_err(|miss| miss.into_failure("back up the Redis instances"))?;
     // Files come last, because the other services' data may refer to them.
     let mut services = Vec::from_iter(CATALOG.services());
     services.sort_by_key(|service| service.name == FILES);
@@ -77,15 +79,6 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     manifest.added = saving.added.load(Relaxed);
     saving.repository.commit(&manifest).map_err(unwritable)?;
     Ok(saving.report(&manifest, begun.elapsed(), options.json))
-}
-
-/// Pruning goes by the backups' dates, so the clock of this host dates them only if the cluster has no
-/// common time.
-fn cluster_time_ms(cluster: &Cluster) -> u64 {
-    let clocks = cluster.survey.nodes().map(|node| node.clock);
-    let mut known =
-        clocks.filter(|it| matches!(it.source, TimeSource::Agreed | TimeSource::Carried));
-    known.next().map_or_else(unix_ms, |clock| clock.unix_ms)
 }
 
 fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>, Failure> {
@@ -119,7 +112,7 @@ impl Saving {
         Ok(id)
     }
 
-    fn store_part(&self, name: &str, body: &mut dyn Read) -> Result<Part, Miss> {
+    pub(super) fn store_part(&self, name: &str, body: &mut dyn Read) -> Result<Part, Miss> {
         let mut part = Part { name: name.into(), ..Part::default() };
         loop {
             let mut piece = Vec::new();
@@ -131,7 +124,12 @@ impl Saving {
         }
     }
 
-    fn download(&self, name: &str, request: &str, manifest: &mut Manifest) -> Result<(), Miss> {
+    pub(super) fn download(
+        &self,
+        name: &str,
+        request: &str,
+        manifest: &mut Manifest,
+    ) -> Result<(), Miss> {
         self.cluster.members.retry(|node| {
             let mut response = successful(admin::request(node, request, SNAPSHOT_TIMEOUT))?;
             if response.status != 204 {

@@ -20,7 +20,7 @@ use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
 use super::new_cluster::{FirstStates, service};
-use super::nodes::SNAPSHOT_TIMEOUT;
+use super::nodes::{Cluster, SNAPSHOT_TIMEOUT};
 use super::{Backup, Restore};
 use crate::import::{Founded, count_keys};
 
@@ -58,6 +58,15 @@ impl Backup {
                     "the {count} {noun} are not in the backup: --repository saves them too"
                 ));
             }
+        }
+        let instances = Cluster::find(Some(&admin)).ok().and_then(|it| it.instances().ok());
+        let names = instances.map(|all| Vec::from_iter(all.into_iter().map(|it| it.name)));
+        report["redis_instances_not_saved"] = json!(names);
+        let names = names.map_or("that the cluster may have".into(), |names| names.join(", "));
+        if !names.is_empty() && !self.json {
+            say(&format!(
+                "the Redis instances {names} are not in the backup: --repository saves them too"
+            ));
         }
         print(
             self.json,

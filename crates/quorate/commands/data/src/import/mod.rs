@@ -6,7 +6,9 @@ mod etcd_files;
 mod files;
 mod live;
 mod redis;
+mod redis_aof;
 mod redis_follow;
+mod redis_instance;
 mod redis_sync;
 mod report;
 
@@ -26,10 +28,9 @@ use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
 use complete::Completeness;
-use redis::RedisData;
 use report::Report;
 
-pub(crate) use redis::count_keys;
+pub(crate) use redis::{NAMED_KEYS_MAX, RedisData, count_keys, summary};
 pub(crate) use report::Founded;
 
 /// Create a cluster from ZooKeeper, etcd or Redis data
@@ -40,7 +41,7 @@ pub enum Import {
     Zookeeper(Zookeeper),
     /// Import an etcd or Quorate snapshot into a new cluster
     Etcd(etcd::Etcd),
-    /// Import an RDB file or a running Redis server into a new cluster
+    /// Import Redis' files or a running server into a new cluster or a new instance
     Redis(redis::Redis),
     /// Show the differences between two running ensembles
     Compare(Compare),

@@ -1,5 +1,4 @@
-//! `quorate import redis`: creates a new cluster from an RDB file, which can be downloaded from a
-//! running server.
+//! `quorate import redis`: reads Redis' files, or downloads an RDB file from a running server.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -8,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_cli::admin;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print, tell};
 use quorate_cli::servers::{Endpoints, address, next_step};
 use quorate_client::is_distrust;
 use quorate_keyspace::rdb::{Problem, ReadError, Reader, Record};
@@ -17,23 +16,29 @@ use quorate_redis::Store;
 use quorate_server::unix_ms;
 use serde_json::json;
 
+use super::redis_instance::file_input;
 use super::report::founded_line;
-use super::{found_cluster, redis_follow, redis_sync};
+use super::{found_cluster, redis_aof, redis_follow, redis_sync};
+use crate::backup::Cluster;
+use crate::instance::{Load, Origin, Size, instance_name};
 
-/// Import an RDB file or a running Redis server into a new cluster
+/// Import Redis' files or a running server into a new cluster or a new instance
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate import redis --from /var/lib/redis/dump.rdb --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
   quorate import redis --live 10.0.0.1:6379 --to quorate-data/n1
   quorate import redis --live 10.0.0.1:6379 --follow --to quorate-data/n1
+  quorate import redis --from dump.rdb --instance cache                       into a running cluster
+  quorate import redis --from a.rdb b.rdb c.rdb --instance big --shards 4     the primaries of a Redis Cluster
 
 Stop all writers first, or use --follow. Each key keeps its database number and expiry time. Function libraries are imported, but users,
-settings and cached scripts are not. Without --to nothing is written, and the report shows what would be imported.")]
+settings and cached scripts are not. Without --to or --instance nothing is written, and the report shows what would be imported.")]
 pub(crate) struct Redis {
-    /// RDB file, as written by SAVE or `redis-cli --rdb`
-    #[arg(long, value_name = "FILE", required_unless_present = "live", conflicts_with_all = ["live", "tls"])]
-    from: Option<PathBuf>,
+    /// RDB file, as written by SAVE or `redis-cli --rdb`; or an *.aof file, or an appendonlydir.
+    /// --instance takes several
+    #[arg(long, value_name = "FILE", num_args = 1.., required_unless_present = "live", conflicts_with_all = ["live", "tls"])]
+    from: Vec<PathBuf>,
 
     /// Import from a running server using SYNC. To authenticate, set REDISCLI_AUTH (password) and
     /// QUORATE_REDIS_USER (user name)
@@ -52,6 +57,17 @@ pub(crate) struct Redis {
     #[arg(long, value_name = "DATA_DIR", num_args = 1..)]
     to: Vec<PathBuf>,
 
+    /// Create an instance with this name in a running cluster, and load the data into it
+    #[arg(long, value_name = "NAME", value_parser = instance_name, conflicts_with = "to")]
+    instance: Option<String>,
+
+    #[command(flatten)]
+    size: Size,
+
+    /// Admin address of any running node, for --instance [default: one of --cluster, or 127.0.0.1:8080]
+    #[arg(long, value_name = "HOST:PORT", requires = "instance", conflicts_with = "to")]
+    admin: Option<String>,
+
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -59,15 +75,23 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(super) fn run(self) -> Result<Done, Failure> {
-        let mut data = match &self.from {
-            Some(path) => RedisData::read_file(path)?,
-            None => self.copy()?,
+        self.size.require_instance(self.instance.as_deref())?;
+        if let Some(name) = &self.instance {
+            return self.load_instance(name);
+        }
+        let mut data = match &self.from[..] {
+            [] => self.copy()?,
+            [path] => RedisData::read_file(path)?,
+            _ => {
+                let cause = "only an instance takes several files";
+                return Err(Failure::new(Kind::Usage, "import them", cause, "add --instance NAME"));
+            }
         };
         let found = || found_cluster(&self.to, None, None, Some(&mut data.store));
         let cluster = (!self.to.is_empty()).then(found).transpose()?.map(|id| format!("{id:x}"));
         if self.json {
             let report = json!({
-                "keys": count_keys(&data.store), "libraries": data.libraries, "expired": data.expired,
+                "keys": count_keys(&data.store), "libraries": data.libraries(), "expired": data.expired,
                 "ignored_modules": data.modules,
                 "cluster": cluster, "directories": self.to,
             });
@@ -76,6 +100,29 @@ impl Redis {
             tell(&data.report_line());
             cluster.iter().for_each(|cluster| tell(&founded_line(cluster, &self.to)));
         }
+        Ok(Done::Yes)
+    }
+
+    fn load_instance(&self, name: &str) -> Result<Done, Failure> {
+        // The copy comes first, so that the source never sees the credentials of this host's node.
+        let copy = self.live.is_some().then(|| self.copy()).transpose()?;
+        let inputs = match &copy {
+            Some(copy) => vec![copy.as_input(self.live.clone().unwrap_or_default())],
+            None => self.from.iter().map(|path| file_input(path)).collect::<Result<_, _>>()?,
+        };
+        let mut options = json!({});
+        self.size.apply(&mut options);
+        let load = Load {
+            name,
+            options,
+            inputs,
+            is_memory_given: self.size.maxmemory.is_some(),
+            origin: Origin::Import,
+            settings: Vec::new(),
+            users: Vec::new(),
+        };
+        let loaded = load.run(&Cluster::find(self.admin.as_deref())?)?;
+        print(self.json, &loaded.json(), &loaded.text());
         Ok(Done::Yes)
     }
 
@@ -103,8 +150,8 @@ impl Redis {
 
 /// How far the source's clock may be behind this host's.
 const CLOCK_SKEW_MAX_MS: i64 = 3_600_000;
-/// How many keys of modules an error names.
-const NAMED_KEYS_MAX: usize = 20;
+/// How many keys an error names.
+pub(crate) const NAMED_KEYS_MAX: usize = 20;
 
 /// Counts the keys in all databases.
 pub(crate) fn count_keys(store: &Store) -> usize {
@@ -113,43 +160,42 @@ pub(crate) fn count_keys(store: &Store) -> usize {
 
 /// The contents of an RDB file.
 #[derive(Default)]
-pub(super) struct RedisData {
-    pub(super) store: Store,
-    libraries: usize,
+pub(crate) struct RedisData {
+    pub(crate) store: Store,
     expired: usize,
     /// The modules that have stored something apart from keys.
-    modules: BTreeSet<String>,
+    pub(super) modules: BTreeSet<String>,
     pub(super) now_ms: i64,
 }
 
 impl RedisData {
-    pub(super) fn read_file(path: &Path) -> Result<Self, Failure> {
-        let what = format!("import {}", path.display());
-        let file = File::open(path).map_err(|error| {
-            Failure::new(
-                Kind::Data,
-                &what,
-                error,
-                "give an RDB file, such as /var/lib/redis/dump.rdb",
-            )
-        })?;
-        let mut file = BufReader::new(file);
-        let data = Self::read(&mut file, &what, Kind::Data, unix_ms().cast_signed())?;
-        if file.bytes().next().is_some() {
-            let help = "is it an append-only file? run SAVE and import dump.rdb, or use --live";
-            return Err(Failure::new(Kind::BadInput, what, "more data follows its RDB part", help));
-        }
-        Ok(data)
+    /// An empty keyspace, in which commands run at this time.
+    pub(crate) fn at(now_ms: i64) -> Self {
+        let mut data = Self { now_ms, ..Self::default() };
+        data.store.keyspace_mut().upgrade();
+        data
     }
 
-    fn read(
+    pub(super) fn read_file(path: &Path) -> Result<Self, Failure> {
+        if redis_aof::is_append_only(path) {
+            let mut data = redis_aof::replay(path)?;
+            data.drop_expired();
+            return Ok(data);
+        }
+        let what = format!("import {}", path.display());
+        let mut file = open(path)?;
+        let data = Self::read(&mut file, &what, Kind::Data, unix_ms().cast_signed())?;
+        require_end(file, &what).map(|()| data)
+    }
+
+    pub(super) fn read(
         source: impl Read,
         what: &str,
         if_unreadable: Kind,
         now_ms: i64,
     ) -> Result<Self, Failure> {
-        let (mut data, mut refused) = (Self { now_ms, ..Self::default() }, Vec::new());
-        data.store.keyspace_mut().upgrade();
+        let mut data = Self::at(now_ms);
+        let mut refused = Vec::new();
         for record in Reader::new(source) {
             let record = record.map_err(|error| explain(&error, what, if_unreadable))?;
             refused.extend(data.add(record).err());
@@ -187,13 +233,17 @@ impl RedisData {
             Record::Library(code) => {
                 self.execute(0, &[b"FUNCTION", b"LOAD", &code])
                     .map_err(|error| format!("a function library: {error}"))?;
-                self.libraries += 1;
             }
         }
         Ok(())
     }
 
-    pub(super) fn execute(&mut self, db: usize, args: &[&[u8]]) -> Result<(), String> {
+    pub(crate) fn execute(&mut self, db: usize, args: &[&[u8]]) -> Result<(), String> {
+        self.call(db, args).map(drop)
+    }
+
+    /// Returns the encoded reply.
+    pub(super) fn call(&mut self, db: usize, args: &[&[u8]]) -> Result<Vec<u8>, String> {
         if db >= DATABASES {
             return Err(format!(
                 "it is in database {db}, and Quorate has only 0 to {}",
@@ -211,25 +261,53 @@ impl RedisData {
         );
         match reply.bytes.trim_ascii_end() {
             [b'-', error @ ..] => Err(String::from_utf8_lossy(error).into()),
-            _ => Ok(()),
+            _ => Ok(reply.bytes),
         }
     }
 
-    pub(super) fn report_line(&self) -> String {
-        let (keys, libraries, expired) = (count_keys(&self.store), self.libraries, self.expired);
-        let modules =
-            self.modules.iter().map(|name| format!("; the state of module {name} dropped"));
-        format!(
-            "redis     {keys} keys, {libraries} function libraries; {expired} expired keys dropped{}",
-            modules.collect::<String>()
-        )
+    fn libraries(&self) -> usize {
+        self.store.keyspace().records().take_while(|it| matches!(it, Record::Library(_))).count()
     }
+
+    pub(super) fn report_line(&self) -> String {
+        summary(count_keys(&self.store), self.libraries(), self.expired, &self.modules)
+    }
+}
+
+/// The line that reports what was read.
+pub(crate) fn summary(
+    keys: usize,
+    libraries: usize,
+    expired: usize,
+    modules: &BTreeSet<String>,
+) -> String {
+    let modules = modules.iter().map(|name| format!("; the state of module {name} dropped"));
+    format!(
+        "redis     {keys} keys, {libraries} function libraries; {expired} expired keys dropped{}",
+        modules.collect::<String>()
+    )
+}
+
+pub(super) fn open(path: &Path) -> Result<BufReader<File>, Failure> {
+    File::open(path).map(BufReader::new).map_err(|error| {
+        let help = "give an RDB file, such as /var/lib/redis/dump.rdb";
+        Failure::new(Kind::Data, format!("import {}", path.display()), error, help)
+    })
+}
+
+/// Fails if anything follows the RDB data that has been read.
+pub(super) fn require_end(file: BufReader<File>, what: &str) -> Result<(), Failure> {
+    if file.bytes().next().is_some() {
+        let help = "is it an append-only file? its name must then end in .aof";
+        return Err(Failure::new(Kind::BadInput, what, "more data follows its RDB part", help));
+    }
+    Ok(())
 }
 
 pub(super) const IF_UNSUPPORTED: &str =
     "change or delete this data in Redis, and try again; nothing was written";
 
-fn explain(error: &ReadError, what: &str, if_unreadable: Kind) -> Failure {
+pub(super) fn explain(error: &ReadError, what: &str, if_unreadable: Kind) -> Failure {
     let (kind, help) = match error.problem {
         Problem::Io(_) => (if_unreadable, "check the source, and try again; nothing was written"),
         Problem::Module(_) | Problem::Unsupported(_) => (Kind::BadInput, IF_UNSUPPORTED),

@@ -110,24 +110,32 @@ impl Source {
             }
             other => _ = other?,
         }
-        let count = self.header(b'*')?;
-        (0..count).map(|_| self.argument()).collect::<io::Result<_>>().map(Some)
+        read_command(&mut self.input, &mut self.offset).map(Some)
     }
+}
 
-    fn header(&mut self, kind: u8) -> io::Result<usize> {
-        let mut line = Vec::new();
-        self.offset += (&mut self.input).take(32).read_until(b'\n', &mut line)? as u64;
-        let length = line.strip_prefix(&[kind]).and_then(|it| number(it.trim_ascii_end()));
-        length.ok_or_else(|| io::Error::other("the server has sent something other than a command"))
-    }
+/// Reads a command of a replication stream or an append-only file, and adds its size to `offset`.
+pub(super) fn read_command(input: &mut impl BufRead, offset: &mut u64) -> io::Result<Vec<Vec<u8>>> {
+    let count = read_header(input, offset, b'*')?;
+    (0..count).map(|_| read_argument(input, offset)).collect()
+}
 
-    fn argument(&mut self) -> io::Result<Vec<u8>> {
-        let (length, mut bytes) = (self.header(b'$')?, Vec::new());
-        let mut rest = (&mut self.input).take((length as u64).saturating_add(2));
-        self.offset += rest.read_to_end(&mut bytes)? as u64;
-        bytes.truncate(length);
-        Ok(bytes)
+fn read_header(input: &mut impl BufRead, offset: &mut u64, kind: u8) -> io::Result<usize> {
+    let mut line = Vec::new();
+    *offset += input.take(32).read_until(b'\n', &mut line)? as u64;
+    let length = line.strip_prefix(&[kind]).and_then(|it| number(it.strip_suffix(b"\r\n")?));
+    length.ok_or_else(|| io::Error::other("this is not a whole command"))
+}
+
+fn read_argument(input: &mut impl BufRead, offset: &mut u64) -> io::Result<Vec<u8>> {
+    let length = read_header(input, offset, b'$')?;
+    let mut bytes = Vec::new();
+    *offset += input.take((length as u64).saturating_add(2)).read_to_end(&mut bytes)? as u64;
+    if bytes.get(length..) != Some(b"\r\n") {
+        return Err(io::Error::other("this is not a whole command"));
     }
+    bytes.truncate(length);
+    Ok(bytes)
 }
 
 impl Read for Source {

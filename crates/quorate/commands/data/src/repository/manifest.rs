@@ -30,7 +30,7 @@ wire_format!(struct Manifest { id, cluster, begun_ms, voters, added, omitted, pa
 /// The records, a service's snapshot, or one item of a service.
 #[derive(Default, PartialEq, Debug)]
 pub(crate) struct Part {
-    /// `records`, `SERVICE` or `SERVICE/ITEM`.
+    /// `records`, `SERVICE`, `SERVICE/ITEM` or `redis/INSTANCE/SHARD`.
     pub(crate) name: String,
     pub(crate) bytes: u64,
     pub(crate) pieces: Vec<PieceId>,

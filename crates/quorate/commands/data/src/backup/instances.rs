@@ -1,0 +1,167 @@
+//! Saves and restores the named Redis instances.
+//!
+//! The part `redis/NAME` describes an instance in JSON, and `redis/NAME/SHARD` is the snapshot of
+//! one of its shards. A backup has all parts of an instance, or none.
+
+use quorate_cli::failure::{Failure, Kind, say};
+use quorate_redis::Store;
+use serde_json::json;
+
+use super::nodes::Miss;
+use super::options::unreadable;
+use super::restore::{Report, Restoring, not_in_backup};
+use super::save::Saving;
+use super::saved::state_of;
+use crate::instance::{DEFAULT, Input, Listed, Load, Loaded, Origin, Size, Visitor, instance_name};
+use crate::repository::{Manifest, Part};
+
+const PREFIX: &str = "redis/";
+
+pub(super) fn is_of_instance(part: &Part) -> bool {
+    part.name.starts_with(PREFIX)
+}
+
+impl Saving {
+    pub(super) fn save_instances(&self, manifest: &mut Manifest) -> Result<(), Miss> {
+        for instance in self.cluster.instances()? {
+            let name = format!("{PREFIX}{}", instance.name);
+            if instance.is_loading() {
+                say(&format!("{name}: left out, because its import or restore is unfinished"));
+                continue;
+            }
+            let earlier_parts = manifest.parts.len();
+            let Err(miss) = self.save_instance(&name, &instance, manifest) else { continue };
+            manifest.parts.truncate(earlier_parts);
+            let was_deleted = || {
+                self.cluster
+                    .instances()
+                    .is_ok_and(|all| all.iter().all(|it| it.name != instance.name))
+            };
+            match miss {
+                Miss::Local(_) => return Err(miss),
+                _ if was_deleted() => {}
+                Miss::Refused(_, cause) | Miss::Transient(cause) => {
+                    manifest.omitted.push(format!("{name}: {cause}"))
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn save_instance(
+        &self,
+        name: &str,
+        instance: &Listed,
+        manifest: &mut Manifest,
+    ) -> Result<(), Miss> {
+        manifest.parts.push(self.store_part(name, &mut instance.json().to_string().as_bytes())?);
+        (0..instance.shards).try_for_each(|shard| {
+            self.download(
+                &format!("{name}/{shard}"),
+                &format!("GET /backup/{name}/{shard}"),
+                manifest,
+            )
+        })
+    }
+}
+
+impl Restoring {
+    /// Restores every instance that the cluster lacks.
+    pub(super) fn restore_instances(&self, report: &mut Report) {
+        let names = self.manifest.parts.iter().filter_map(|part| part.name.strip_prefix(PREFIX));
+        let names = Vec::from_iter(names.filter(|name| !name.contains('/')));
+        for name in &names {
+            if let Err(Miss::Refused(409, cause)) = self.cluster.check_name_is_free(name) {
+                say(&format!("{PREFIX}{name}: {cause}"));
+                continue;
+            }
+            match self.load_instance(name, name, &Size::default()) {
+                Ok(loaded) => report.add_instance(loaded),
+                Err(failure) => {
+                    report.left_out.push(format!("{PREFIX}{name}: {}", failure.cause()))
+                }
+            }
+        }
+        if !names.is_empty() {
+            report.restored.push(("instance", report.instances.len() as u64));
+        }
+    }
+
+    pub(super) fn restore_instance(
+        &self,
+        from: &str,
+        to: &str,
+        size: &Size,
+    ) -> Result<Report, Failure> {
+        let usage = |cause| {
+            Failure::new(
+                Kind::Usage,
+                format!("restore the Redis instance {to}"),
+                cause,
+                "give a new name with --as",
+            )
+        };
+        if instance_name(to).map_err(usage)? == DEFAULT {
+            return Err(usage("the default instance is restored only with a whole cluster"));
+        }
+        let mut report = Report { restored: vec![("instance", 1)], ..Report::default() };
+        report.add_instance(self.load_instance(from, to, size)?);
+        Ok(report)
+    }
+
+    fn load_instance(&self, from: &str, to: &str, size: &Size) -> Result<Loaded, Failure> {
+        let (mut options, parts) = if from == DEFAULT {
+            (json!({}), vec!["redis".to_owned()])
+        } else {
+            let Listed { options, shards, .. } = self.saved_instance(from)?;
+            (options, Vec::from_iter((0..shards).map(|shard| format!("{PREFIX}{from}/{shard}"))))
+        };
+        size.apply(&mut options);
+        if from != to {
+            options["password"].take();
+        }
+        let store_of = |part: &str| state_of::<Store>(&self.repository, &self.manifest, part);
+        // All shards have the same settings and users.
+        let first = store_of(&parts[0])?;
+        let mut settings = first.keyspace().changed_settings();
+        let mut users = first.keyspace().changed_users();
+        // A client may have replaced the operator's policy.
+        if first.keyspace().policy_version() > 0 {
+            options["policy"] = json!(first.keyspace().setting("maxmemory-policy"));
+        }
+        // The login to a named instance replaces that to the default one.
+        if from == DEFAULT {
+            settings.retain(|(name, _)| *name != "requirepass");
+            users.retain(|(name, _)| name != DEFAULT);
+        }
+        // A client's limit applies to each shard, so it would evict keys at another size.
+        if from == DEFAULT || size.is_given() {
+            settings.retain(|(name, _)| *name != "maxmemory");
+        }
+        let mut inputs = vec![Input::of_keyspace(parts[0].clone(), first.keyspace())];
+        for part in &parts[1..] {
+            let read =
+                move |visit: &mut Visitor| store_of(part)?.keyspace().records().try_for_each(visit);
+            inputs.push(Input { name: part.clone(), read: Box::new(read) });
+        }
+        let origin = Origin::Backup;
+        let is_memory_given = size.maxmemory.is_some();
+        Load { name: to, options, is_memory_given, inputs, origin, settings, users }
+            .run(&self.cluster)
+    }
+
+    fn saved_instance(&self, name: &str) -> Result<Listed, Failure> {
+        let part =
+            self.manifest.part(&format!("{PREFIX}{name}")).ok_or_else(|| not_in_backup(name))?;
+        let json =
+            self.repository.joined(&part.pieces).and_then(|it| Ok(serde_json::from_slice(&it)?));
+        json.and_then(|json| Listed::parse(&json)).map_err(unreadable)
+    }
+}
+
+impl Report {
+    fn add_instance(&mut self, mut loaded: Loaded) {
+        self.left_out.append(&mut loaded.left_out);
+        self.instances.push(loaded);
+    }
+}

@@ -1,0 +1,148 @@
+//! Checks and measures the data of a load. Each key is created in a local keyspace and deleted
+//! again, so the memory that this takes is one value and a hash of each key.
+
+use std::collections::{BTreeSet, HashMap};
+
+use quorate_cli::failure::{Failure, Kind, say};
+use quorate_keyspace::rdb::{Problem, Record, Rewrite};
+use quorate_keyspace::{SLOTS, Slots, slot_of};
+
+use super::{Load, Origin, PART_BYTES};
+use crate::import::{NAMED_KEYS_MAX, RedisData};
+
+/// What a shard needs beyond its keys, so that it accepts the last one.
+const SPARE_BYTES: u64 = 64 << 10;
+
+#[derive(Default)]
+pub(crate) struct Census {
+    pub(crate) keys: u64,
+    pub(crate) expired: u64,
+    /// The code of each function library.
+    pub(crate) libraries: Vec<Vec<u8>>,
+    /// The modules that have stored something apart from keys.
+    pub(crate) modules: BTreeSet<String>,
+    now_ms: i64,
+    /// The memory of each slot's keys.
+    slot_bytes: Vec<u64>,
+}
+
+struct Counter<'a> {
+    load: &'a Load<'a>,
+    census: Census,
+    scratch: RedisData,
+    /// The input of each key, by a hash of its database and name.
+    seen: HashMap<[u8; 16], u32>,
+}
+
+impl Census {
+    pub(super) fn take(load: &Load, now_ms: i64) -> Result<Self, Failure> {
+        let census = Self { now_ms, slot_bytes: vec![0; SLOTS], ..Self::default() };
+        let mut counter =
+            Counter { load, census, scratch: RedisData::at(now_ms), seen: HashMap::new() };
+        let mut problems = Vec::new();
+        for (name, value) in load.encoding_settings() {
+            let command = ["CONFIG", "SET", name, value].map(str::as_bytes);
+            problems.extend(counter.scratch.execute(0, &command).err());
+        }
+        let refusal = |problems: &[String]| {
+            let help = match load.origin {
+                Origin::Import => {
+                    "give each primary's file once, or change this data in Redis; nothing was created"
+                }
+                Origin::Backup => {
+                    "restore it without --shards, and change this data; nothing was created"
+                }
+            };
+            Failure::new(Kind::BadInput, load.what(), problems.join("; "), help)
+        };
+        for (number, input) in (0..).zip(&load.inputs) {
+            (input.read)(&mut |record| match counter.add(number, record) {
+                Ok(()) => Ok(()),
+                Err(_) if problems.len() >= NAMED_KEYS_MAX => {
+                    problems.push("and more".into());
+                    Err(refusal(&problems))
+                }
+                Err(problem) => {
+                    problems.push(format!("{}: {problem}", input.name));
+                    Ok(())
+                }
+            })?;
+        }
+        if problems.is_empty() { Ok(counter.census) } else { Err(refusal(&problems)) }
+    }
+
+    /// Both passes skip the keys that had expired when the first began.
+    pub(super) fn is_live(&self, deadline_ms: Option<i64>) -> bool {
+        deadline_ms.is_none_or(|deadline_ms| deadline_ms > self.now_ms)
+    }
+
+    /// The least `maxmemory` that holds the keys. Shards get equal parts, so the fullest decides.
+    pub(super) fn memory_needed(&self, shards: u64) -> u64 {
+        let bytes_of = |shard| {
+            let Slots { first, last } = Slots::of_shard(shard as usize, shards as usize);
+            self.slot_bytes[first.into()..=last.into()].iter().sum::<u64>()
+        };
+        ((0..shards).map(bytes_of).max().unwrap_or(0) + SPARE_BYTES) * shards
+    }
+}
+
+impl Counter<'_> {
+    fn add(&mut self, input: u32, record: Record) -> Result<(), String> {
+        let named = |key: &[u8], cause: String| format!("key \"{}\": {cause}", key.escape_ascii());
+        match record {
+            Record::Key { deadline_ms, .. } if !self.census.is_live(deadline_ms) => {
+                self.census.expired += 1
+            }
+            Record::Key { db, key, deadline_ms, payload } => {
+                self.admit(input, db, &key)
+                    .and_then(|()| Rewrite::of(&key, deadline_ms, payload, PART_BYTES))
+                    .and_then(|rewrite| self.measure(db, &key, &rewrite))
+                    .map_err(|cause| named(&key, cause))?;
+            }
+            Record::ModuleKey { key, module } => {
+                return Err(named(&key, Problem::Module(module).to_string()));
+            }
+            Record::ModuleState(module) => _ = self.census.modules.insert(module),
+            // Every shard has a copy.
+            Record::Library(code) if self.census.libraries.contains(&code) => {}
+            Record::Library(code) => {
+                match self.scratch.execute(0, &[b"FUNCTION", b"LOAD", &code]) {
+                    Ok(()) => self.census.libraries.push(code),
+                    Err(cause) if self.load.origin == Origin::Backup => {
+                        say(&format!(
+                            "{}: shards differ in a function library, so the first is used: {cause}",
+                            self.load.name
+                        ));
+                    }
+                    Err(cause) => return Err(format!("a function library: {cause}")),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, input: u32, db: usize, key: &[u8]) -> Result<(), String> {
+        if db > 0 && self.load.shards().is_some() {
+            return Err(format!(
+                "it is in database {db}, and an instance with shards has only database 0"
+            ));
+        }
+        let mut hash = [0; 16];
+        blake3::Hasher::new().update(&db.to_be_bytes()).update(key).finalize_xof().fill(&mut hash);
+        match self.seen.insert(hash, input) {
+            Some(first) => Err(format!("it is also in {}", self.load.inputs[first as usize].name)),
+            None => Ok(()),
+        }
+    }
+
+    fn measure(&mut self, db: usize, key: &[u8], rewrite: &Rewrite) -> Result<(), String> {
+        let used = |scratch: &RedisData| scratch.store.keyspace().stats().used_memory;
+        let before = used(&self.scratch);
+        for command in &rewrite.commands {
+            self.scratch.execute(db, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
+        }
+        self.census.slot_bytes[usize::from(slot_of(key))] += used(&self.scratch) - before;
+        self.census.keys += 1;
+        self.scratch.execute(db, &[b"DEL", key])
+    }
+}

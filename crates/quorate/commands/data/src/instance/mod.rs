@@ -1,0 +1,243 @@
+//! Creates a Redis instance in a running cluster, and loads data into it as a client.
+//!
+//! The data is read twice. The first pass checks and measures it, before anything is created. The
+//! instance is then marked as loading, which keeps applications out until all keys are counted.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | the steps |
+//! | `size` | the options `--shards` and `--maxmemory` |
+//! | `census` | the first pass |
+//! | `requests` | the requests to the admin port |
+//! | `loader` | the connection to the Redis port |
+
+mod census;
+mod loader;
+mod requests;
+mod size;
+
+use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::terminal::bytes;
+use quorate_keyspace::Keyspace;
+use quorate_keyspace::rdb::{Record, Rewrite};
+use serde_json::{Value, json};
+
+use crate::backup::{Cluster, Miss};
+use crate::import::summary;
+use census::Census;
+use loader::Loader;
+pub(crate) use requests::{Listed, instance_name};
+pub(crate) use size::Size;
+
+/// The name of the Redis that every cluster has.
+pub(crate) const DEFAULT: &str = "default";
+/// The most data in one command. The smallest shard has room for this beyond its `maxmemory`.
+const PART_BYTES: usize = 256 << 10;
+const MIB: u64 = 1 << 20;
+/// These settings decide the encodings, and so the memory, of the values that are loaded.
+const ENCODING_SETTINGS: [&str; 5] = ["hash-", "set-", "zset-", "hll-", "stream-"];
+
+pub(crate) type Visitor<'a> = dyn FnMut(Record) -> Result<(), Failure> + 'a;
+type Read<'a> = dyn Fn(&mut Visitor) -> Result<(), Failure> + 'a;
+
+/// A file or a shard.
+pub(crate) struct Input<'a> {
+    pub(crate) name: String,
+    /// Visits all records, from the start.
+    pub(crate) read: Box<Read<'a>>,
+}
+
+/// An instance to create, and what to load into it.
+pub(crate) struct Load<'a> {
+    pub(crate) name: &'a str,
+    /// The body of the request that creates it.
+    pub(crate) options: Value,
+    /// Whether the operator has chosen the `maxmemory` in the options.
+    pub(crate) is_memory_given: bool,
+    pub(crate) inputs: Vec<Input<'a>>,
+    pub(crate) origin: Origin,
+    /// Values for `CONFIG SET`.
+    pub(crate) settings: Vec<(&'static str, String)>,
+    /// The names and rules of ACL users.
+    pub(crate) users: Vec<(String, Vec<Vec<u8>>)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// Whatever is in doubt is refused, because the operator can still change the source.
+    Import,
+    /// A backup cannot be changed, so the load adapts where it can, and says so.
+    Backup,
+}
+
+/// An instance that has been loaded.
+pub(crate) struct Loaded {
+    name: String,
+    census: Census,
+    /// Its description by the admin port.
+    instance: Value,
+    /// Only a cluster without users has one.
+    password: Option<String>,
+    /// What the instance has refused apart from keys and libraries, each with the reason.
+    pub(crate) left_out: Vec<String>,
+}
+
+impl<'a> Input<'a> {
+    pub(crate) fn of_keyspace(name: String, keyspace: &'a Keyspace) -> Self {
+        Self { name, read: Box::new(|visit| keyspace.records().try_for_each(visit)) }
+    }
+}
+
+impl Load<'_> {
+    pub(crate) fn run(mut self, cluster: &Cluster) -> Result<Loaded, Failure> {
+        let what = self.what();
+        cluster.check_name_is_free(self.name).map_err(|miss| miss.into_failure(&what))?;
+        let mut loader = Loader::new(cluster, self.name)?;
+        let census = Census::take(&self, cluster.time_ms().cast_signed())?;
+        let needed = census.memory_needed(self.shards().unwrap_or(1));
+        self.fit_memory(needed)?;
+        self.fit_replicas(cluster);
+        // Nothing may be evicted, so the policy comes last.
+        let policy = self.options["policy"].take();
+        self.options["loading"] = true.into();
+        let failed = |miss: Miss| miss.into_failure(&what);
+        if let Some(unfinished) = cluster.delete_unfinished(self.name).map_err(failed)? {
+            loader.wait_until_deleted(unfinished.options["password"].as_str())?;
+        }
+        let created = cluster.create_instance(self.name, &self.options).map_err(failed)?;
+        let roomy = (needed + needed / 2).next_multiple_of(MIB);
+        if self.options["maxmemory"].is_null()
+            && created["instance"]["maxmemory"].as_u64() < Some(roomy)
+        {
+            let grown = cluster.change_instance(self.name, &json!({ "maxmemory": roomy }));
+            grown.map_err(|miss| loader.failure(Kind::Refused, failed(miss).cause()))?;
+        }
+        let password = created["password"].as_str().map(str::to_owned);
+        let left_out = self.fill(&mut loader, password.as_deref(), &census)?;
+        let opened = json!({ "loading": false, "policy": policy });
+        let instance = cluster.change_instance(self.name, &opened).map_err(failed)?;
+        Ok(Loaded { name: self.name.into(), census, instance, password, left_out })
+    }
+
+    fn what(&self) -> String {
+        format!("load the Redis instance {}", self.name)
+    }
+
+    fn shards(&self) -> Option<u64> {
+        self.options["shards"].as_u64()
+    }
+
+    fn encoding_settings(&self) -> impl Iterator<Item = &(&'static str, String)> {
+        let is_encoding = |name: &str| ENCODING_SETTINGS.iter().any(|it| name.starts_with(it));
+        self.settings.iter().filter(move |(name, _)| is_encoding(name))
+    }
+
+    /// Raises a saved `maxmemory` that does not hold the data, and refuses a given one.
+    fn fit_memory(&mut self, needed: u64) -> Result<(), Failure> {
+        let Some(limit) = self.options["maxmemory"].as_u64().filter(|it| *it < needed) else {
+            return Ok(());
+        };
+        let raised = needed.next_multiple_of(MIB);
+        if self.is_memory_given {
+            let cause = format!("the keys do not fit into {}", bytes(limit));
+            let help = format!("give --maxmemory at least {}M; nothing was created", raised / MIB);
+            return Err(Failure::new(Kind::BadInput, self.what(), cause, help));
+        }
+        // A full cache is slightly above its limit.
+        say(&format!(
+            "{}: maxmemory is raised to {}M, so that all keys fit",
+            self.name,
+            raised / MIB
+        ));
+        self.options["maxmemory"] = raised.into();
+        Ok(())
+    }
+
+    /// A backup can be restored into a smaller cluster.
+    fn fit_replicas(&mut self, cluster: &Cluster) {
+        let nodes = cluster.survey.cluster.members.len() + cluster.survey.cluster.workers.len();
+        if self.options["replicas"].as_u64() > Some(nodes as u64) {
+            say(&format!(
+                "{}: the replicas are lowered to {nodes}, the number of nodes",
+                self.name
+            ));
+            self.options["replicas"] = nodes.into();
+        }
+    }
+
+    /// Returns the settings and users that the instance has refused.
+    fn fill(
+        &self,
+        loader: &mut Loader,
+        password: Option<&str>,
+        census: &Census,
+    ) -> Result<Vec<String>, Failure> {
+        loader.log_in(password)?;
+        for (name, value) in self.encoding_settings() {
+            loader.call(name, &["CONFIG", "SET", name, value])?;
+        }
+        for code in &census.libraries {
+            loader.call("a function library", &[&b"FUNCTION"[..], b"LOAD", b"REPLACE", code])?;
+        }
+        let mut sent = 0;
+        for input in &self.inputs {
+            (input.read)(&mut |record| match record {
+                Record::Key { db, key, deadline_ms, payload } if census.is_live(deadline_ms) => {
+                    sent += 1;
+                    let rewrite = Rewrite::of(&key, deadline_ms, payload, PART_BYTES);
+                    let rewrite = rewrite.map_err(|cause| loader.failure(Kind::BadInput, cause))?;
+                    loader.add_key(db, key, &rewrite)
+                }
+                _ => Ok(()),
+            })?;
+        }
+        if sent != census.keys {
+            return Err(loader.failure(Kind::Data, "the input has changed while it was read"));
+        }
+        loader.check_key_count()?;
+        self.configure(loader)
+    }
+
+    fn configure(&self, loader: &mut Loader) -> Result<Vec<String>, Failure> {
+        let settings = self.settings.iter().map(|(name, value)| {
+            (format!("the setting {name}"), ["CONFIG", "SET", name, value].map(Vec::from).to_vec())
+        });
+        let users = self.users.iter().map(|(name, rules)| {
+            let start = ["ACL", "SETUSER", name, "reset"].map(Vec::from);
+            (format!("the ACL user {name}"), [&start[..], rules].concat())
+        });
+        let mut left_out = Vec::new();
+        for (subject, command) in settings.chain(users) {
+            if let Err(cause) = loader.try_call(&command)? {
+                left_out.push(format!("{subject} of {}: {cause}", self.name));
+            }
+        }
+        Ok(left_out)
+    }
+}
+
+impl Loaded {
+    pub(crate) fn json(&self) -> Value {
+        let Census { keys, expired, libraries, modules, .. } = &self.census;
+        json!({
+            "instance": self.instance, "password": self.password, "keys": keys, "expired": expired,
+            "libraries": libraries.len(), "ignored_modules": modules,
+        })
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let Self { name, census, .. } = self;
+        let summary = summary(
+            census.keys as usize,
+            census.libraries.len(),
+            census.expired as usize,
+            &census.modules,
+        );
+        let login = match &self.password {
+            Some(password) => format!("log in as {name}, with the password {password}"),
+            None => format!("users need the grant redis@{name}"),
+        };
+        let memory = bytes(self.instance["maxmemory"].as_u64().unwrap_or_default());
+        format!("{summary}\nloaded    instance {name}, with a maxmemory of {memory}; {login}")
+    }
+}
