@@ -152,6 +152,11 @@ fn zxid(text: &str) -> Result<Zxid, String> {
 }
 
 impl Import {
+    /// Whether the command needs no running cluster.
+    pub fn is_local(&self) -> bool {
+        !matches!(self, Self::Redis(redis::Redis { instance: Some(_), .. }))
+    }
+
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         match self {

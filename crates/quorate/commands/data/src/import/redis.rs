@@ -58,8 +58,10 @@ pub(crate) struct Redis {
     to: Vec<PathBuf>,
 
     /// Create an instance with this name in a running cluster, and load the data into it
-    #[arg(long, value_name = "NAME", value_parser = instance_name, conflicts_with = "to")]
-    instance: Option<String>,
+    #[arg(long, value_name = "NAME", value_parser = instance_name)]
+    // With `--tls`, the source would be sent the token of the cluster's user.
+    #[arg(conflicts_with_all = ["to", "tls"])]
+    pub(super) instance: Option<String>,
 
     #[command(flatten)]
     size: Size,
@@ -104,7 +106,6 @@ impl Redis {
     }
 
     fn load_instance(&self, name: &str) -> Result<Done, Failure> {
-        // The copy comes first, so that the source never sees the credentials of this host's node.
         let copy = self.live.is_some().then(|| self.copy()).transpose()?;
         let inputs = match &copy {
             Some(copy) => vec![copy.as_input(self.live.clone().unwrap_or_default())],
