@@ -38,7 +38,7 @@ NUMBERED_WRITES = [f"SET n{i} {i}" for i in range(5000)]
 NUMBERED_READS = [f"GET n{i}" for i in range(0, 5000, 7)]
 ALL_READS = [*SHARDED_READS, *LARGE_READS, *NUMBERED_READS]
 KEYS = 16 + 2 + 5000
-REPOSITORY = ["--repository", "backups", "--password-file", "password"]
+REPOSITORY = ["--repository", "backups"]
 
 
 class Scene:
@@ -117,7 +117,9 @@ def an_append_only_directory_replaces_an_unfinished_load(scene: Scene) -> None:
     reads = [*READS, "PEXPIRETIME revived", "EXISTS gone"]
     with real_redis(cluster.dir, "--appendonly", "yes", "--appendfsync", "always") as source:
         send(source, [*WRITES, "MULTI", "SET revived 1 PX 100", "PEXPIREAT revived 32503680000000", "EXEC", "SET gone 1", "DEL gone"])
-        expected = send(source, reads)
+    # The file lacks a consumer group's count of reads, so the reference is a Redis that has replayed it.
+    with real_redis(cluster.dir, "--appendonly", "yes") as restarted:
+        expected = send(restarted, reads)
     assert cluster.request(scene.proof, ADMIN, "POST", "/redis/instances/plain", {"loading": True, "maxmemory": 16 << 20})[0] < 300
     cluster.refused(cluster.admin, "quorate export redis --instance plain --to x.rdb", "unfinished")
     cluster.quorate("import", "redis", "--from", "appendonlydir", "--instance", "plain")
@@ -138,8 +140,7 @@ def a_backup_holds_every_instance(scene: Scene) -> None:
         for i in range(120):
             cache.setrange(f"k{i}", 100_000, "x")
     send(f"{HOST}:{REDIS}", [f"AUTH {scene.proof.token}", *WRITES], cluster.context(Proof()))
-    (cluster.dir / "password").write_text("sesame")
-    assert {"redis/big", "redis/big/0", "redis/big/1", "redis/cache/0"} <= set(scene.json("backup", *REPOSITORY)["parts"])
+    assert {"redis/big", "redis/big/0", "redis/big/1", "redis/cache/0"} <= set(scene.json("backup", *REPOSITORY, "--unencrypted-secrets")["parts"])
     assert "instances big, cache are not in the backup" in cluster.run(cluster.admin, "quorate backup --to one.backup --unencrypted-secrets").stderr
 
 
@@ -173,7 +174,7 @@ def an_instance_is_restored_under_another_name(scene: Scene) -> None:
 def a_new_cluster_gets_all_instances(scene: Scene) -> None:
     place, binary = scene.cluster.dir, scene.cluster.binary
     scene.cluster.stop_all()
-    restore: list[str | Path] = ["restore", "--repository", place / "backups", "--password-file", place / "password"]
+    restore: list[str | Path] = ["restore", "--repository", place / "backups"]
     assert "--finish" in quorate(binary, *restore, "--to", place / "drill/n1")
     log = place / "drill.log"
     command: list[str | Path] = [binary, "up", "--dir", place / "drill", "--nodes", "1", "--port-offset", "0"]
