@@ -1,9 +1,11 @@
 //! Tests of the keyspace through its public interface.
 
+mod copies;
 mod formats;
 mod legacy_lua;
 mod lua;
 mod properties;
 mod rdb;
+mod scopes;
 mod scripts;
 mod support;
