@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn the_first_format_of_a_policy_opens() {
         let mut entry = Vec::new();
-        Entry::Expire.encode(&mut entry);
+        WireWriter::append(&mut entry, |out| Entry::Expire.encode(out));
         entry.splice(Stamp::BYTES.., *b"\x06\0\0\0\x02\0\0\0\x03lru");
         assert!(matches!(
             Entry::decode(&entry),
