@@ -11,6 +11,7 @@ from typing import Any
 
 import redis
 from hosts import DIRECT, wait_until
+from instance_cluster import Instances, at_port
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -44,9 +45,18 @@ class Layout:
         """Sets the build of the commands, and of the nodes that start from here on."""
         self.nodes.binary = os.path.abspath(binary)
 
+    def instances(self) -> Instances:
+        return Instances(lambda *words: self.nodes.quorate(*words, "--admin", self.nodes.admin(1), timeout=120))
+
+    def redis_address(self, i: int) -> str:
+        return str(self.nodes.address(REDIS_BASE, i))
+
+    def url_at(self, url: str, i: int) -> str:
+        return at_port(url, int(self.redis_address(i).split(":")[1]))
+
     def client(self, i: int, timeout: float = 30) -> Any:
         """A client that never sends a command twice."""
-        host, port = self.nodes.address(REDIS_BASE, i).split(":")
+        host, port = self.redis_address(i).split(":")
         return redis.Redis(host, int(port), socket_timeout=timeout, socket_connect_timeout=1, retry=Retry(NoBackoff(), 0))
 
     def status(self, i: int) -> Any:
