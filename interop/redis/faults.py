@@ -32,7 +32,7 @@ APPEND = """redis.call('RPUSH', KEYS[1], -1) for i = 1, ARGV[2] do end
 READ = "for i = 1, ARGV[1] do end return redis.call('LRANGE', KEYS[1], 0, -1)"
 
 
-def append(client: Any, key: int, number: int) -> None:
+def append(client: Any, key: int | str, number: int) -> None:
     if number % 3 == 0:
         client.rpush(key, number)
     elif number % 3 == 1:
@@ -41,7 +41,7 @@ def append(client: Any, key: int, number: int) -> None:
         client.pipeline().rpush(key, -1).rpop(key).rpush(key, number).execute()
 
 
-def read(client: Any, key: int, number: int) -> list[int]:
+def read(client: Any, key: int | str, number: int) -> list[int]:
     items = client.eval_ro(READ, 1, key, 300_000 if number % 4 == 0 else 0) if number % 3 == 0 else client.lrange(key, 0, -1)
     return [int(item) for item in items]
 

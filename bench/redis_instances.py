@@ -1,0 +1,170 @@
+"""Measures named Redis instances on one machine, and prints two Markdown tables: their costs, and their growth with the number of nodes.
+
+    target/interop-venv/bin/python bench/redis_instances.py --quorate target/release/quorate
+
+Nodes that share a machine's cores cannot show a speed-up, so growth is measured in writes for each CPU second of the busiest node.
+A node's CPU time and memory include those of its Redis processes. The nodes use no TLS, and every write is synced on three of them.
+"""
+
+import argparse
+import json
+import os
+import statistics
+import subprocess
+import sys
+import time
+from collections import defaultdict
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/redis"))
+from instance_capacity import MB, NAME, capped_nodes, create_largest, fill, shards_for
+from instance_cluster import connect, tag_of
+from layout import Layout
+
+# Importing `instance_capacity` has put the floods on the path.
+from flood import process_tree  # isort: skip
+
+CLIENTS, KEYS, VALUE_BYTES, IDLE_INSTANCES = 48, 10_000, 100, 8
+PIPELINES = (1, 32)
+LOADS = {"SET": "--pipeline 1", "SET, pipelines of 32": "--pipeline 32", "GET": "--reads 100", "GET, pipelines of 32": "--reads 100 --pipeline 32"}
+Row = list[str]
+
+
+def processes(layout: Layout, node: int) -> list[int]:
+    return list(process_tree(layout.nodes.pid(node)))
+
+
+def cpu_seconds(layout: Layout) -> list[float]:
+    """Reads the clocks of `clock_getcpuclockid`, because the ticks in /proc are too coarse for an idle process."""
+    return [sum(time.clock_gettime(~pid << 3 | 2) for pid in processes(layout, i)) for i in layout.ids]
+
+
+def private_mib(layout: Layout) -> float:
+    """The memory of all nodes that no other process shares."""
+    lines = [line for i in layout.ids for pid in processes(layout, i) for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()]
+    return sum(int(line.split()[1]) for line in lines if line.startswith("Private_")) / 1024
+
+
+def idle(layout: Layout, seconds: float) -> tuple[float, float]:
+    """The private MiB of all nodes, and the percentage of a core that they use."""
+    time.sleep(3)
+    before, began = sum(cpu_seconds(layout)), time.monotonic()
+    time.sleep(seconds)
+    return private_mib(layout), 100 * (sum(cpu_seconds(layout)) - before) / (time.monotonic() - began)
+
+
+def rate(layout: Layout, url: str, flags: str, seconds: int) -> float:
+    login = urlsplit(url)
+    environment = {**os.environ, **({"QUORATE_REDIS_USER": str(login.username), "REDISCLI_AUTH": login.password} if login.password else {})}
+    flags += f" --servers {login.hostname}:{login.port} --clients {CLIENTS} --keys {KEYS} --seconds {seconds} --warmup 0 --json"
+    result = json.loads(subprocess.check_output([layout.nodes.binary, "bench", "redis", *flags.split()], env=environment).splitlines()[-1])
+    assert not result["errors"], result
+    return float(result["operations_per_second"])
+
+
+def measure_idle(layout: Layout, seconds: float) -> list[Row]:
+    instances, first_writes = layout.instances(), []
+    before = idle(layout, seconds)
+    for number in range(IDLE_INSTANCES):
+        began = time.monotonic()
+        with connect(instances.create(f"idle{number}", "--maxmemory", "8M")["url"]) as client:
+            assert client.set("first", 1)
+        first_writes.append(time.monotonic() - began)
+    for number in range(IDLE_INSTANCES):
+        instances.settled(f"idle{number}")
+    mib, percent = ((now - then) / (3 * IDLE_INSTANCES) for now, then in zip(idle(layout, seconds), before, strict=True))
+    for number in range(IDLE_INSTANCES):
+        instances.quorate("redis", "delete", f"idle{number}")
+    return [
+        ["an idle replica: private memory, with its node's growth", f"{mib:.1f} MiB", "8 MiB"],
+        ["an idle replica: CPU time, with its node's growth", f"{percent:.2f}% of a core", "0.2%"],
+        ["from `create` to the first write", f"{statistics.median(first_writes):.2f} s, at most {max(first_writes):.2f} s", "1 s"],
+    ]
+
+
+def measure_costs(options: argparse.Namespace) -> list[Row]:
+    """Each load runs at its instance's head. The three cases take turns, and the rates are medians."""
+    rates: dict[tuple[str, str], list[float]] = defaultdict(list)
+    with capped_nodes(options.quorate, 3, 4_000 * MB) as layout:
+        instances = layout.instances()
+        assert layout.client(1).ping()
+        layout.wait_for_chain(lambda chain: len(chain) == 3)
+        rows = measure_idle(layout, 4 * options.seconds)
+
+        def run(case: str, url: str) -> None:
+            rate(layout, url, "--fill --reads 100", 1)
+            for load, flags in LOADS.items():
+                rates[load, case].append(rate(layout, url, flags, options.seconds))
+
+        def default() -> str:
+            return f"redis://{layout.redis_address(next(it for it in layout.status(1)['views'] if it['name'] == 'redis')['serving'][0])}"
+
+        for _ in range(options.rounds):
+            run("alone", default())
+            url = instances.create("named", "--maxmemory", "64M")["url"]
+            instances.settled("named")
+            run("beside", default())
+            run("named", layout.url_at(url, instances.settled("named")["shards"][0]["primary"]))
+            instances.quorate("redis", "delete", "named")
+    for case, base, text, target in (("named", "alone", "a named instance against `default`", "0.95"), ("beside", "alone", "`default` with an idle instance against without", "")):
+        for load in LOADS:
+            measured, compared = statistics.median(rates[load, case]), statistics.median(rates[load, base])
+            rows.append([f"{text}: {load}", f"{measured / compared:.2f} ({measured:,.0f} and {compared:,.0f} a second)", target])
+    return rows
+
+
+def write(layout: Layout, url: str, shards: list[Any], pipeline: int, writes: int) -> tuple[float, float]:
+    """Writes as cluster clients do, to each shard at its primary. Returns the writes per second, and per CPU second of the busiest node."""
+    each = max(1, writes // (CLIENTS * pipeline)) * CLIENTS * pipeline // len(shards)
+    flags = f"-q -c {CLIENTS // len(shards)} -P {pipeline} -r {KEYS // len(shards)} -n {each}".split()
+    before, began = cpu_seconds(layout), time.monotonic()
+    commands = [["redis-benchmark", "-u", layout.url_at(url, it["primary"]), *flags, "SET", f"{tag_of(it)}__rand_int__", "x" * VALUE_BYTES] for it in shards]
+    loads = [subprocess.Popen(["timeout", "300", *it], stdout=subprocess.DEVNULL) for it in commands]
+    assert not any([load.wait() for load in loads]), "the load failed"  # noqa: C419 (every load must end)
+    seconds, busiest = time.monotonic() - began, max(now - then for now, then in zip(cpu_seconds(layout), before, strict=True))
+    return each * len(shards) / seconds, each * len(shards) / busiest
+
+
+def measure_growth(options: argparse.Namespace, nodes: int) -> list[float]:
+    """The keys, the fullest node's MB, and both rates for each depth of pipelines."""
+    with capped_nodes(options.quorate, nodes, options.megabytes * MB) as layout:
+        url, rates = create_largest(layout, options.megabytes * MB), list[float]()
+        shards = layout.instances().settled(NAME, lambda it: len({shard["primary"] for shard in it["shards"]}) == len(it["shards"]))["shards"]
+        for pipeline in PIPELINES:
+            trial, _ = write(layout, url, shards, pipeline, 50 * CLIENTS * pipeline)
+            rates += write(layout, url, shards, pipeline, int(trial * 3 * options.seconds))
+        for shard in shards:
+            connect(layout.url_at(url, shard["primary"])).flushall()
+        capacity = fill(layout, url, options.value_bytes)
+    return [capacity.keys, capacity.peak_bytes / MB, *rates]
+
+
+def print_table(header: Row, rows: list[Row]) -> None:
+    print(*("| " + " | ".join(row) + " |" for row in (header, ["---"] * len(header), *rows)), "", sep="\n", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--seconds", type=int, default=1, help="of one load; the other measurements take a multiple")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 12], choices=(3, 6, 9, 12))
+    parser.add_argument("--megabytes", type=int, default=500, help="each node's memory, for the growth")
+    parser.add_argument("--value-bytes", type=int, default=1_000, help="for the capacity")
+    parser.add_argument("--only", choices=("costs", "growth"))
+    options = parser.parse_args()
+    if options.only != "growth":
+        print_table(["three nodes", "measured", "target"], measure_costs(options))
+    if options.only != "costs":
+        found = {nodes: measure_growth(options, nodes) for nodes in options.nodes}
+        header = [f"nodes of {options.megabytes} MB", "shards", f"keys of {options.value_bytes:,} bytes", "fullest node, MB"]
+        header += [f"{rate}, pipelines of {pipeline}" for pipeline in PIPELINES for rate in ("writes a second", "for each CPU second of the busiest node")]
+        cells = {nodes: [f"{it:,.0f} ({it / base:.2f})" for it, base in zip(row, found[options.nodes[0]], strict=True)] for nodes, row in found.items()}
+        print_table(header, [[str(nodes), str(shards_for(nodes)), *row] for nodes, row in cells.items()])
+        print("In brackets: against the first row. For twelve nodes, the target is 3 for the keys and for the writes for each CPU second.")
+
+
+if __name__ == "__main__":
+    main()
