@@ -45,6 +45,8 @@ def reads(cluster: InstanceCluster, login: str, token: str, node: int) -> dict[s
                 found[key] = client.get(key).decode()
             except (redis.AuthenticationError, redis.exceptions.NoPermissionError):
                 pass
+            except redis.ResponseError as error:
+                assert "there is no Redis instance" in str(error) or "name the instance" in str(error), error
     return found
 
 

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import redis
-from instance_cluster import InstanceCluster, Record, eventually, namespaces, refusal, wait_until
+from instance_cluster import InstanceCluster, Record, eventually, namespaces, refusal, wait_until, wait_until_busy
 
 FOLDER = Path(__file__).resolve().parent / "clients"
 # Job queues must never be evicted.
@@ -91,16 +91,9 @@ def flush(cluster: InstanceCluster, _: str, url: str) -> None:
 def loop(cluster: InstanceCluster, url: str, meanwhile: Callable[[], None]) -> None:
     client = cluster.client(url)
 
-    def is_busy() -> bool:
-        try:
-            client.set("probe", 1)
-        except redis.ResponseError as error:
-            return "BUSY" in str(error)
-        return False
-
     with ThreadPoolExecutor() as threads:
         script = threads.submit(refusal, cluster.client(url).eval, "while true do end", 0)
-        wait_until("a busy instance", is_busy, 50)
+        wait_until_busy(client)
         meanwhile()
         assert client.script_kill() and "killed" in script.result()
 

@@ -110,7 +110,11 @@ def main() -> int:
 
     def measure(count: int) -> str:
         with capped_nodes(args.quorate, count, cap := args.megabytes * MB) as layout:
-            found = fill(layout, create_largest(layout, cap), args.value_bytes)
+            try:
+                found = fill(layout, create_largest(layout, cap), args.value_bytes)
+            except Exception:
+                print(*(f"n{i}:\n{layout.nodes.log(i)[-3000:]}" for i in layout.ids), sep="\n")
+                raise
         assert found.peak_bytes <= cap, found
         keys[count] = found.keys
         return f"{found.keys} keys in {found.maxmemory // MB} MB; the fullest node peaked at {found.peak_bytes // MB} MB"

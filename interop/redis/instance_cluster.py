@@ -24,7 +24,7 @@ from secure_cluster import ADMIN, HOST, REDIS, SENTINEL, Proof, SecureCluster
 
 __all__ = [
     "ADMIN", "HOST", "REDIS", "SENTINEL", "InstanceCluster", "Instances", "Proof", "Record",
-    "alive", "at_port", "connect", "eventually", "namespaces", "refusal", "tag_of", "wait_until",
+    "alive", "at_port", "connect", "eventually", "namespaces", "refusal", "tag_of", "wait_until", "wait_until_busy",
 ]
 
 # These limits detect a hang, not a slow machine.
@@ -156,6 +156,19 @@ def refusal(request: Callable[..., object], *arguments: object) -> str:
     except (redis.ResponseError, redis.AuthenticationError) as error:
         return f"{getattr(error, 'status_code', None) or ''} {error}".strip()
     raise AssertionError(f"{arguments} was answered with {reply!r}")
+
+
+def wait_until_busy(client: Any) -> None:
+    """Asks with a read, because a write that arrives before a script is overdue waits for it."""
+
+    def is_busy() -> bool:
+        try:
+            client.get("probe")
+        except redis.ResponseError as error:
+            return "BUSY" in str(error)
+        return False
+
+    wait_until("a busy instance", is_busy, 50)
 
 
 def eventually(what: str, request: Callable[..., object], *arguments: object) -> None:

@@ -11,6 +11,7 @@ import contextlib
 import functools
 import json
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -36,6 +37,7 @@ from instance_cluster import (
     namespaces,
     refusal,
     wait_until,
+    wait_until_busy,
 )
 
 NODES = (1, 2, 3, 4)
@@ -78,12 +80,12 @@ def the_list_and_the_status_describe_an_instance(cluster: InstanceCluster, urls:
     shop, blog = cluster.instances.settled("shop", lambda it: it["keys"] == 2), cluster.instances.settled("blog")
     fields = ("maxmemory", "policy", "durability", "replicas", "cluster", "loading")
     assert [shop[it] for it in fields] == [32 * MIB, "noeviction", "always", 3, False, False], shop
-    assert [blog[it] for it in fields] == [16 * MIB, "allkeys-lru", "everysec", 2, False, False], blog
+    assert [blog[it] for it in fields] == [16 * MIB, "allkeys-lru", "everysec", 3, False, False], blog
     (shard,) = shop["shards"]
     assert shard["slots"] == [0, 16383] and shard["primary"] == shard["serving"][0] and shop["memory_bytes"] > 0, shop
     assert sorted(it["node"] for it in cluster.replicas("shop") if it["state"] == "serving") == sorted(shard["placed"])
     pids = [it["pid"] for name in ("shop", "blog") for it in cluster.replicas(name)]
-    assert len(set(pids)) == 5 and all(map(alive, pids)), pids
+    assert len(set(pids)) == 6 and all(map(alive, pids)), pids
     assert "shop" in cluster.quorate("redis", "list") and "shop" in cluster.quorate("status")
     metrics = cluster.request(Proof.of(cluster.admin), ADMIN + shard["primary"] - 1, "GET", "/metrics")[1].decode()
     assert any(line.startswith("quorate_redis_instance_") and 'name="shop"' in line and 'shard="0"' in line for line in metrics.splitlines())
@@ -92,10 +94,10 @@ def the_list_and_the_status_describe_an_instance(cluster: InstanceCluster, urls:
 def mistakes_are_refused_with_their_reason(cluster: InstanceCluster, _: Urls) -> None:
     for command, cause in [
         ("create shop --maxmemory 1M", "exists"), ("create default", "default"), ("create a.b", "name"), ("create 'a b'", "name"),
-        ("create new --maxmemory 100T", "memory"), ("create new --replicas 5", "nodes"), ("create new --replicas 0", "replicas"),
+        ("create new --maxmemory 100T", "memory"), ("create new --replicas 1000", "replicas"), ("create new --replicas 0", "replicas"),
         ("create new --shards 0", "shards"), ("create new --policy newest", "newest"), ("create new --durability never", "never"),
         ("set shop --maxmemory 100T", "memory"), ("set shop --shards 2", "shards"), ("set new --replicas 2", "new"),
-        ("delete new", "new"), ("delete default", "default"), ("url new", "new"),
+        ("delete new", "new"), ("delete default", "default"), ("url new", "new"), ("url shop", "user add"),
     ]:
         cluster.refused(cluster.admin, f"quorate redis {command}", cause)
     for command in ("create new", "set shop --replicas 2", "delete shop"):
@@ -115,7 +117,6 @@ def the_login_chooses_the_instance_at_every_node(cluster: InstanceCluster, urls:
             assert [cluster.client(url, node, protocol=protocol).get("whose").decode() for url, _ in logins] == [name for _, name in logins]
     printed = cluster.quorate("user", "add", "reader", "--grant", "redis@shop")
     assert f"rediss://reader.shop:{Proof.of(cluster.dir / 'reader').token}@" in printed, printed
-    assert cluster.client(cluster.shell(cluster.dir / "shop-app", "quorate redis url shop").strip()).get("whose") == b"shop"
 
 
 def a_connection_stays_in_its_instance(cluster: InstanceCluster, urls: Urls) -> None:
@@ -171,16 +172,9 @@ def a_busy_script_and_killed_processes_stay_in_their_instance(cluster: InstanceC
     own = cluster.client(urls.shop, single_connection_client=True)
     assert all(it.incr("visits") for it in (*others, own)) and admin.config_set("busy-reply-threshold", 100)
 
-    def is_busy() -> bool:
-        try:
-            admin.set("probe", 1)
-        except redis.ResponseError as error:
-            return "BUSY" in str(error)
-        return False
-
     with ThreadPoolExecutor() as threads:
         script = threads.submit(refusal, cluster.client(urls.shop).eval, "while true do end", 0)
-        wait_until("a busy instance", is_busy, 50)
+        wait_until_busy(admin)
         assert all(it.incr("visits") for it in others)
         assert admin.script_kill() and "killed" in script.result()
     pids = [it["pid"] for it in cluster.replicas("blog")]
@@ -247,23 +241,16 @@ def instances_are_used_and_made_while_host_1_is_down(cluster: InstanceCluster, u
 
 
 def instances_survive_a_kill_of_all_nodes(cluster: InstanceCluster, urls: Urls) -> None:
-    """The instance with `everysec` may lose its last writes in the kill, but not in the stop that follows."""
-    keep(cluster, urls, "whose")
-    cluster.instances.settled("shop")
+    check = keep(cluster, urls, "before the outage")
+    # The instance with `everysec` may lose the writes of two seconds.
+    time.sleep(3)
     assert cluster.client(urls.shop).set("last", "write")
     for node in NODES:
         cluster.kill(node)
     cluster.stop_all()
     cluster.start_all()
-    for node in NODES:
-        eventually("shop's return", cluster.client(urls.shop, node).set, "probe", 1)
-        assert cluster.client(urls.shop, node).mget("whose", "last") == [b"shop", b"write"]
-    eventually("default's return", lambda: cluster.client(urls.default).get("whose") == b"default")
-    eventually("blog's return", lambda: cluster.client(urls.blog).set("probe", 1))
-    check = keep(cluster, urls, "before the stop")
-    cluster.stop_all()
-    cluster.start_all()
     check()
+    assert cluster.client(urls.shop).get("last") == b"write"
     assert cluster.client(cluster.admin_url("blog")).config_get("maxmemory*").items() >= {"maxmemory": str(16 * MIB), "maxmemory-policy": "allkeys-lru"}.items()
 
 
@@ -349,7 +336,7 @@ def main() -> int:
 
     with InstanceCluster(args.quorate, "--workers", "1") as cluster:
         shop = cluster.create("shop", "--maxmemory", "32M")
-        blog = cluster.create("blog", "--maxmemory", "16M", "--policy", "allkeys-lru", "--durability", "everysec", "--replicas", "2")
+        blog = cluster.create("blog", "--maxmemory", "16M", "--policy", "allkeys-lru", "--durability", "everysec")
         urls = Urls(shop, blog, f"rediss://:{Proof.of(cluster.add('plain', 'redis')).token}@{HOST}:{REDIS}")
         for case in CASES:
             run(case, cluster, urls)

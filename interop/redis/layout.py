@@ -46,7 +46,7 @@ class Layout:
         self.nodes.binary = os.path.abspath(binary)
 
     def instances(self) -> Instances:
-        return Instances(lambda *words: self.nodes.quorate(*words, "--admin", self.nodes.admin(1), timeout=120))
+        return Instances(lambda noun, *words: self.nodes.quorate(noun, "--admin", self.nodes.admin(1), *words, timeout=120))
 
     def redis_address(self, i: int) -> str:
         return str(self.nodes.address(REDIS_BASE, i))

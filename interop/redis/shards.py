@@ -144,7 +144,7 @@ def a_shard_that_is_down_affects_only_its_own_keys(cluster: InstanceCluster, loa
     client = cluster.client(load.url, max(set(cluster.running()) - victims), single_connection_client=True)
     assert all(client.set(key, 1) for key in survivors)
     identity = client.client_setname("unbroken") and client.client_getname()
-    # All at once, so that the chain does not shrink first.
+    # All stop at once, so that the chain does not shrink first.
     for victim in victims:
         os.kill(cluster.pids()[victim], signal.SIGSTOP)
     for victim in victims:
@@ -152,7 +152,8 @@ def a_shard_that_is_down_affects_only_its_own_keys(cluster: InstanceCluster, loa
     try:
         for key, count in survivors.items():
             if count == 0:
-                assert "CLUSTERDOWN" in refusal(client.incr, key) and "CLUSTERDOWN" in refusal(client.get, key)
+                # The read comes first. A write that a dying replica may have seen has no answer, so it closes its connection.
+                assert "CLUSTERDOWN" in refusal(client.get, key) and "CLUSTERDOWN" in refusal(client.incr, key)
         # A shard that has lost two replicas on the same nodes takes no writes, because of `min_replicas`.
         for key, count in survivors.items():
             assert count < 1 or client.get(key) == b"1"

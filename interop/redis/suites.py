@@ -3,10 +3,13 @@
     suites.py tcl      --quorate target/release/quorate [--node 2 | --gateway] [UNIT ...]
     suites.py redis-py --quorate target/release/quorate [--protocol 2] [UNIT ...]
     suites.py tcl      --redis-server /usr/bin/redis-server
+    suites.py redis-py-cluster --quorate target/release/quorate [UNIT ...]
+    suites.py redis-py-cluster --redis-server target/redis-servers/valkey-9/bin/valkey-server
 
 Each unit gets a new server. The run fails if a test fails that known-SUITE.txt does not list, or if a listed test
-passes whose line does not start with "sometimes". Both suites connect to fixed ports such as 6379 and flush what
+passes whose line does not start with "sometimes". The suites connect to fixed ports such as 6379 and flush what
 they find, so everything runs in a private network namespace.
+`redis-py-cluster` gets three shards on six nodes, as it expects.
 The output of each unit is kept in target/redis-suites/logs.
 """
 
@@ -27,7 +30,10 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
 import namespaces
 from cluster import QuorateCluster, is_free, wait_until
+from dataset import quorate as run_command
 from gateway import find_gateway
+from instance_cluster import Instances
+from valkey_cluster import NODES, SHARDS, valkey_cluster
 
 HERE = Path(__file__).resolve().parent
 UNITS = {
@@ -37,9 +43,12 @@ UNITS = {
         "type/stream", "type/stream-cgroups", "geo", "hyperloglog", "bitops", "bitfield", "sort", "dump", "functions",
     ],
     "redis-py": ["commands", "pipeline", "lock", "scripting", "pubsub", "encoding", "connection_pool", "monitor", "function"],
+    "redis-py-cluster": ["cluster", "cluster_transaction"],
 }
 TCL_TAGS = "-needs:debug -needs:repl -needs:config-maxmemory -slow"
-EXCLUDED_MARKERS = ["onlycluster", "redismod", "fixed_client", "multidb_integration", "replica", "ssl", "cp_integration"]
+EXCLUDED_MARKERS = ["redismod", "fixed_client", "multidb_integration", "replica", "ssl", "cp_integration"]
+# Some cluster tests expect a node at port 16379.
+CLUSTER_OFFSET = 10_000
 UNFINISHED = "(the unit did not finish)"
 
 
@@ -90,10 +99,13 @@ def parse_arguments() -> argparse.Namespace:
 def run_unit(args: argparse.Namespace, place: Path, unit: str) -> Results:
     log = place / "logs" / ("quorate" if args.quorate else "redis") / args.suite / f"{unit}.txt"
     log.parent.mkdir(parents=True, exist_ok=True)
+    if args.suite == "redis-py-cluster":
+        with sharded_instance(args.quorate, log.with_suffix(".server.txt")) if args.quorate else redis_cluster(args.redis_server) as url:
+            return run_redis_py(place, unit, url, "onlynoncluster", args, log)
     with quorate(args.quorate, None if args.gateway else args.node, log.with_suffix(".server.txt")) if args.quorate else redis(args.redis_server) as port:
         if args.suite == "tcl":
             return run_tcl(place, unit, port, args.timeout_s, log)
-        return run_redis_py(place, unit, port, args.protocol, args.timeout_s, log)
+        return run_redis_py(place, unit, f"redis://localhost:{port}/0", "onlycluster", args, log)
 
 
 @contextlib.contextmanager
@@ -117,6 +129,25 @@ def redis(binary: str) -> Iterator[int]:
             server.kill()
 
 
+@contextlib.contextmanager
+def sharded_instance(binary: str, log: Path) -> Iterator[str]:
+    """Runs a cluster, yields the URL of an instance with shards, and saves the cluster's output in `log`."""
+    cluster = QuorateCluster(binary, more=["--workers", str(NODES - 3)])
+    cluster.offset = CLUSTER_OFFSET
+    with cluster:
+        instances = Instances(lambda noun, *words: run_command(cluster.binary, noun, "--dir", cluster.data, *words))
+        url = instances.create("suite", "--shards", str(SHARDS), "--maxmemory", "192M")["url"]
+        instances.settled("suite", lambda it: len({shard["primary"] for shard in it["shards"]}) == SHARDS)
+        yield f"{url}/0"
+        log.write_text(cluster.said())
+
+
+@contextlib.contextmanager
+def redis_cluster(binary: str) -> Iterator[str]:
+    with valkey_cluster(binary, CLUSTER_OFFSET) as servers:
+        yield f"redis://127.0.0.1:{min(servers)}/0"
+
+
 def run_tcl(place: Path, unit: str, port: int, timeout_s: int, log: Path) -> Results:
     command = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port), "--single", f"unit/{unit}"]
     run_logged([*command, "--tags", TCL_TAGS, "--durable", "--timeout", str(timeout_s)], place / "redis", log)
@@ -132,11 +163,11 @@ def run_tcl(place: Path, unit: str, port: int, timeout_s: int, log: Path) -> Res
     return results
 
 
-def run_redis_py(place: Path, unit: str, port: int, protocol: str, timeout_s: int, log: Path) -> Results:
-    url, report = f"redis://localhost:{port}/0", log.with_suffix(".xml")
+def run_redis_py(place: Path, unit: str, url: str, excluded: str, args: argparse.Namespace, log: Path) -> Results:
+    report = log.with_suffix(".xml")
     report.unlink(missing_ok=True)
-    command = [str(place / "venv/bin/pytest"), f"tests/test_{unit}.py", "-m", f"not ({' or '.join(EXCLUDED_MARKERS)})", "--tb=short"]
-    command += [f"--redis-url={url}", f"--redis-mod-url={url}", f"--protocol={protocol}", f"--timeout={timeout_s}", f"--junit-xml={report}"]
+    command = [str(place / "venv/bin/pytest"), f"tests/test_{unit}.py", "-m", f"not ({' or '.join([excluded, *EXCLUDED_MARKERS])})", "--tb=short"]
+    command += [f"--redis-url={url}", f"--redis-mod-url={url}", f"--protocol={args.protocol}", f"--timeout={args.timeout_s}", f"--junit-xml={report}"]
     # pytest exits with 1 if it ran all tests and some failed.
     if run_logged(command, place / "redis-py", log) not in (0, 1) or not report.exists():
         return Results(failed=[(UNFINISHED, f"see {log}")])

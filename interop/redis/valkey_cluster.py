@@ -12,9 +12,9 @@ SHARDS, NODES = 3, 6
 
 
 @contextlib.contextmanager
-def valkey_cluster(program: str) -> Iterator[dict[int, subprocess.Popen[bytes]]]:
-    """Runs three shards with one replica each, from Redis' default port on. Yields the servers, by port."""
-    ports, servers = range(REDIS, REDIS + NODES), {}
+def valkey_cluster(program: str, offset: int = 0) -> Iterator[dict[int, subprocess.Popen[bytes]]]:
+    """Runs three shards with one replica each, from Redis' default port plus `offset` on. Yields the servers, by port."""
+    ports, servers = range(REDIS + offset, REDIS + offset + NODES), {}
     options = ["--bind", HOST, "--save", "", "--cluster-enabled", "yes", "--cluster-node-timeout", "2000"]
     # A replica appears in CLUSTER SLOTS only after its first ping from the primary.
     options += ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"]

@@ -17,7 +17,11 @@ backlog = [Queue("backlog", connection).enqueue("operator.mul", number, number) 
 with subprocess.Popen(WORKER, stdin=subprocess.DEVNULL, stdout=sys.stderr) as worker:
     try:
         for number in rounds():
-            assert Queue(connection=connection).enqueue("operator.mul", number, number).latest_result(timeout=120).return_value == number * number
+            job = Queue(connection=connection).enqueue("operator.mul", number, number)
+            # A longer wait would exceed redis-py's default timeout while the worker starts.
+            while not (result := job.latest_result(timeout=1)):
+                assert worker.poll() is None
+            assert result.return_value == number * number
         subprocess.run([*WORKER, "--burst", "--worker-class", "rq.SimpleWorker", "backlog"], stdout=sys.stderr, check=True)
         assert [job.return_value() for job in backlog] == [number * number for number in BACKLOG]
         assert worker.poll() is None
