@@ -3,7 +3,7 @@
 //! The level and the hold share one record, so a hold is either in time or tells the new level.
 
 use quorate_contracts::NodeId;
-use quorate_roster::{Change, Records, Section};
+use quorate_roster::{Change, Records, Replicas, Section};
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal::{NotYet, Refused};
@@ -69,7 +69,7 @@ pub(crate) fn raised(survey: Survey<'_>) -> Option<Level> {
     may_rise(survey.view, level).then_some(Level { level, is_held: false })
 }
 
-/// The level that all members understand.
+/// The level that all members understand, and the running workers that apply the entries of a chain.
 fn offered(survey: Survey<'_>) -> Result<u32, Refusal> {
     let mut level = u32::MAX;
     for member in survey.view.placement.roster.members.keys() {
@@ -81,5 +81,11 @@ fn offered(survey: Survey<'_>) -> Result<u32, Refusal> {
         }
         level = level.min(report.build_level);
     }
-    Ok(level)
+    let rows = survey.view.placement.table.groups.values();
+    let holders = rows.filter_map(|row| match &row.replicas {
+        Replicas::Chain { nodes, .. } => Some(nodes),
+        Replicas::Raft => None,
+    });
+    let reports = holders.flatten().filter_map(|node| survey.reports.get(node));
+    Ok(reports.map(|it| it.build_level).fold(level, u32::min))
 }

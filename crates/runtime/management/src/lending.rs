@@ -11,7 +11,7 @@ use quorate_roster::{NodeRow, Placement, Replicas, Role};
 use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceRoom, Plan};
 use quorate_runtime::chains::Instances;
 use quorate_runtime::config::MemberAddress;
-use quorate_runtime::level::{ClusterLevel, MEMORY_POOL};
+use quorate_runtime::level::{self, ClusterLevel, MEMORY_POOL};
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::records::{ClusterRecords, RecordError, Records};
 use quorate_runtime::tasks::spawn_essential;
@@ -206,6 +206,7 @@ fn room_for_instances(
         all.saturating_sub(plan.shares().map(|(name, share)| kept(name, share.memory_bytes)).sum())
     };
     let bytes = placement.table.nodes.iter().map(|(node, row)| match placement.role(*node) {
+        _ if row.registration.level() < level::INSTANCES => (*node, 0),
         Some(Role::Worker) => (*node, on_worker(node, row)),
         _ => (*node, pool.unclaimed(&claims)),
     });

@@ -6,6 +6,7 @@ use quorate_chain::{
 };
 use quorate_contracts::NodeId;
 use quorate_redis::{POLICIES, Slots};
+use quorate_runtime::level::INSTANCES;
 use quorate_runtime::users::check_name;
 use serde::{Deserialize, Serialize};
 
@@ -156,6 +157,14 @@ impl Options {
         let shards = self.shards.unwrap_or(1);
         if instances.live.contains_key(name) {
             return Err(format!("the instance {name} exists; `quorate redis set` changes it"));
+        }
+        let is_old = |node: &NodeId| {
+            let row = cluster.placement.table.nodes.get(node);
+            cluster.reachable.contains(node)
+                && row.is_some_and(|it| it.registration.level() < INSTANCES)
+        };
+        if let Some(old) = cluster.nodes().find(is_old) {
+            return Err(format!("{old} runs a build without instances; upgrade it first"));
         }
         let chains = instances.chains().count();
         if chains + shards > CHAINS_MAX {

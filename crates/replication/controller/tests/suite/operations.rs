@@ -1,12 +1,12 @@
 //! The guard, rolling restarts, demotions and levels.
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{GroupId, NodeId};
 use quorate_controller::guard::{Loss, may_lose};
 use quorate_controller::levels::{self, Level};
 use quorate_controller::operation::demote;
 use quorate_controller::restarts::{self, End, Wish};
 use quorate_controller::{Refusal, RunId, Sickness};
-use quorate_roster::{Edit, Promotion, RoleChange};
+use quorate_roster::{Edit, GroupRow, Promotion, Replicas, RoleChange, TableEdit};
 
 use crate::cluster::{Cluster, LEVEL, Setup, assert_outcome};
 
@@ -149,13 +149,20 @@ fn a_demotion_respects_the_number_of_voters() {
 #[test]
 fn the_level_rises_unless_it_is_held_or_a_member_is_older() {
     let hold: Setup = |it| it.apply(it.survey(|it| levels::hold(it.view).store(it.view))).unwrap();
-    let cases: [(&str, Setup, bool, &str); 7] = [
+    let old_replica: Setup = |it| {
+        let replicas = Replicas::Chain { length: 1, nodes: [NodeId(5)].into() };
+        let to = GroupRow { service: "redis".into(), shard: 0, replicas };
+        it.edit(Edit::Table(TableEdit::PlaceGroup { group: GroupId(4), from: None, to }));
+        it.report(5).build_level = LEVEL;
+    };
+    let cases: [(&str, Setup, bool, &str); 8] = [
         ("all are new", |_| {}, true, "ok"),
         ("it is held", hold, false, "ok"),
         ("a host has the file", |it| it.report(2).holds_level = true, false, "n2 has not passed"),
         ("a member is old", |it| it.report(2).build_level = LEVEL, false, "older build: n2"),
         ("a member is down", |it| it.stop(2, 0), false, "n2 does not answer"),
         ("a worker is old", |it| it.report(5).build_level = LEVEL, true, "older build: n5"),
+        ("an old worker has a chain's replica", old_replica, false, "older build: n5"),
         ("a worker is down", |it| it.stop(5, 0), true, "ok"),
     ];
     for (what, setup, rises, finish) in cases {

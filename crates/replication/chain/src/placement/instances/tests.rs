@@ -1,3 +1,5 @@
+//! Tests the placement of instances, with chains that follow their rows at once.
+
 use std::sync::Arc;
 use std::time::Duration;
 
