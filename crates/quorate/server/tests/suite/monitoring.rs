@@ -40,6 +40,7 @@ fn names(expression: &str) -> Vec<String> {
         })
         .collect();
     let bare = bare.replace("(job, group)", " ").replace("(job, kind, name)", " ");
+    let bare = bare.replace("(job, name)", " ");
     let words = bare.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let named = words.filter(|word| word.starts_with(|first: char| first.is_ascii_alphabetic()));
     named.filter(|word| !PROMQL.contains(word)).map(str::to_string).collect()
@@ -75,6 +76,7 @@ fn rules_and_dashboard_name_metrics_that_exist() {
         ..NodeStatus::default()
     };
     status.services.redis.state = RedisState::Serving;
+    status.services.redis.instances.push(Default::default());
     let mut metrics = Metrics::default();
     FilesStatus { state: FilesState::Failed, ..FilesStatus::default() }
         .add_metrics(&Default::default(), &mut metrics);
