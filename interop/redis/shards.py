@@ -136,12 +136,21 @@ def writes_resume_after_kills(cluster: InstanceCluster, load: Load, kills: int, 
     return f"all shards wrote again after {statistics.median(pauses):.1f} s, at most {max(pauses):.1f} s"
 
 
+def is_down(client: Any, key: str) -> bool:
+    try:
+        client.get(key)
+    except redis.RedisError as error:
+        return isinstance(error, redis.exceptions.ClusterDownError)
+    return False
+
+
 def a_shard_that_is_down_affects_only_its_own_keys(cluster: InstanceCluster, load: Load) -> str:
     shards = cluster.instances.settled(NAME)["shards"]
     victims = min((set(it["placed"]) for it in shards), key=lambda nodes: len(nodes & VOTERS))
     assert len(victims & VOTERS) <= 1, f"every shard has two voters: {shards}"
     survivors = {f"{tag_of(it)}outage": len(set(it["placed"]) - victims) for it in shards}
-    client = cluster.client(load.url, max(set(cluster.running()) - victims), single_connection_client=True)
+    node = max(set(cluster.running()) - victims)
+    client = cluster.client(load.url, node, single_connection_client=True)
     assert all(client.set(key, 1) for key in survivors)
     identity = client.client_setname("unbroken") and client.client_getname()
     # All stop at once, so that the chain does not shrink first.
@@ -152,7 +161,8 @@ def a_shard_that_is_down_affects_only_its_own_keys(cluster: InstanceCluster, loa
     try:
         for key, count in survivors.items():
             if count == 0:
-                # The read comes first. A write that a dying replica may have seen has no answer, so it closes its connection.
+                # A request that a dying replica may have seen has no answer, and closes its connection.
+                wait_until("the node to notice the outage", lambda key=key: is_down(cluster.client(load.url, node, socket_timeout=20), key), 60)
                 assert "CLUSTERDOWN" in refusal(client.get, key) and "CLUSTERDOWN" in refusal(client.incr, key)
         # A shard that has lost two replicas on the same nodes takes no writes, because of `min_replicas`.
         for key, count in survivors.items():
