@@ -114,6 +114,16 @@ def replicas_and_heads_are_spread(cluster: InstanceCluster, _: Load) -> None:
     assert list(replicas_of(instance).values()) == [2] * (len(VOTERS) + WORKERS), instance
 
 
+def kill_replica(cluster: InstanceCluster, chooser: random.Random) -> bool:
+    """Fails if the chosen process has ended since its node's status, as a head does that steps down."""
+    pid = chooser.choice(cluster.replicas(NAME))["pid"]
+    with contextlib.suppress(ProcessLookupError):
+        if pid:
+            os.kill(pid, signal.SIGKILL)
+            return True
+    return False
+
+
 def writes_resume_after_kills(cluster: InstanceCluster, load: Load, kills: int, chooser: random.Random) -> str:
     """Kills in turn a head's node, a replica's process, and a voter together with a worker that shares no shard with it."""
     pauses = []
@@ -121,7 +131,7 @@ def writes_resume_after_kills(cluster: InstanceCluster, load: Load, kills: int, 
         shards = cluster.instances.settled(NAME)["shards"]
         victims = [chooser.choice(shards)["primary"]] if number % 3 == 0 else []
         if number % 3 == 1:
-            os.kill(chooser.choice(cluster.replicas(NAME))["pid"], signal.SIGKILL)
+            wait_until("the kill of a replica", lambda: kill_replica(cluster, chooser), 60)
         elif number % 3 == 2:
             voter = chooser.choice(sorted(VOTERS))
             neighbours = {node for it in shards if voter in it["placed"] for node in it["placed"]}
