@@ -79,7 +79,7 @@ def flood(cluster: InstanceCluster, name: str, url: str) -> None:
 
     with ThreadPoolExecutor() as threads:
         refused = sum(threads.map(write, (1, 2, 3)))
-    assert MAXMEMORY / 2 < cluster.client(url).dbsize() * 10_000 < MAXMEMORY * 1.25
+    assert MAXMEMORY / 2 < len(cluster.client(url).keys("flood:*")) * 10_000 < MAXMEMORY * 1.25
     assert bool(refused) == (POLICIES[name] == "noeviction"), refused
 
 
