@@ -25,7 +25,7 @@ pub const MEMORY_POOL: u32 = 8;
 pub const CHUNK_LAYOUT: u32 = 9;
 /// The namespace is saved in checkpoints, and may grow beyond the memory.
 pub const CHECKPOINTS: u32 = 10;
-/// A service can have named instances, whose chains come and go.
+/// A service can have named instances. Their chains are created and deleted at run time.
 pub const INSTANCES: u32 = 11;
 
 /// The cluster's level, as far as this node knows it.

@@ -451,7 +451,7 @@ impl Connector {
         Self { own: LocalMember { lane, ..self.own }, ..self.clone() }
     }
 
-    /// Returns a connector whose connections begin with these bytes, for a lane with several uses.
+    /// Returns a connector that sends these bytes first, for a lane with several uses.
     pub(crate) fn with_preamble(&self, preamble: Vec<u8>) -> Self {
         Self { preamble, ..self.clone() }
     }

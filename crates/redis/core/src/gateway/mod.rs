@@ -73,7 +73,7 @@ impl Gateway {
         Self::of_shard(config, seed, 0)
     }
 
-    /// Creates the gateway to one of several chains, whose links have ids of their own.
+    /// Creates the gateway to one of several chains. Each has its own range of link ids.
     pub(crate) fn of_shard(config: GatewayConfig, seed: u64, shard: usize) -> Self {
         Self {
             config,

@@ -122,7 +122,7 @@ impl Client {
         }
     }
 
-    /// Resumes the sessions whose replies the client has read.
+    /// Resumes each session once the client has read its replies.
     pub(super) fn writable(&mut self, shards: &mut Shards) {
         self.awaits_writable = false;
         self.own_bytes = 0;

@@ -36,7 +36,7 @@ pub struct SlotMap {
 pub struct ShardNodes {
     /// The node that clients are sent to.
     pub primary: NodeId,
-    /// The nodes whose replicas serve.
+    /// The nodes with a serving replica.
     pub serving: Vec<NodeId>,
 }
 

@@ -75,7 +75,7 @@ impl Server {
         switch_message(&self.config.sentinel.master_name, &old, &new)
     }
 
-    /// Publishes `+switch-master` for each other instance whose head has changed.
+    /// Publishes `+switch-master` for each other instance that has a new head.
     pub(super) fn announce_other_masters(&mut self, before: &[Master], store: &Store) {
         for old in before {
             let mut masters = self.config.instance.other_masters.iter();

@@ -74,7 +74,7 @@ pub struct DescribedShard {
     pub slots: [u16; 2],
     /// The nodes that must run a replica.
     pub placed: Vec<u64>,
-    /// The nodes whose replicas serve, from head to tail. This may be a second out of date.
+    /// The nodes with a serving replica, from head to tail. This may be a second out of date.
     pub serving: Vec<u64>,
     /// The node that cluster and Sentinel clients are sent to.
     pub primary: u64,

@@ -39,7 +39,7 @@ pub(super) struct Control {
     orders: Vec<Order>,
     minds: BTreeMap<NodeId, Mind>,
     replace_after: Duration,
-    /// The chain whose processes cannot run.
+    /// The chain that is kept down.
     broken: Option<usize>,
 }
 
