@@ -27,6 +27,8 @@ pub const CHUNK_LAYOUT: u32 = 9;
 pub const CHECKPOINTS: u32 = 10;
 /// A service can have named instances, whose chains come and go.
 pub const INSTANCES: u32 = 11;
+/// Buckets can have versions, locks and policies, and users narrow grants and several access keys.
+pub const VERSIONS: u32 = 12;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]

@@ -15,6 +15,7 @@ use quorate_runtime::users::{
 
 /// The grant that admits a user. Its scopes are prefixes, for which any text will do.
 pub(crate) const GRANT: GrantKind = GrantKind { name: "etcd", check_scope: Some(|_| Ok(())) };
+pub(crate) const READ_GRANT: GrantKind = GrantKind { name: "read:etcd", ..GRANT };
 /// The only method that needs no user.
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 /// The largest request of a client that is no user yet.
@@ -40,6 +41,9 @@ fn rights(Login { user, .. }: &Login) -> Arc<Rights> {
         user: user.name.clone(),
         number: user.number,
         prefixes: user.scope(GRANT.name).map_or(Some(Vec::new()), |scope| scope.into_parts()),
+        readable: user
+            .scope(READ_GRANT.name)
+            .map_or(Vec::new(), |it| it.into_parts().unwrap_or(vec![String::new()])),
         may_back_up: user.has(BACKUP),
         may_change_members: user.has(MEMBERS),
         is_admin: user.is_admin(),

@@ -40,7 +40,7 @@ impl Api {
         let Some(login) = users.current().by_password(&request.name, &request.password) else {
             return if is_anonymous(context) { Err(Refusal::AuthFailed.into()) } else { Ok(None) };
         };
-        if login.user.scope(GRANT.name).is_none() {
+        if !login.user.may_enter(GRANT.name) {
             users.refusals().record(&login.user.name, GRANT.name, "log in", GRANT.name.into());
             return Err(Refusal::PermissionDenied.into());
         }

@@ -92,7 +92,7 @@ impl ChainAdapter for RedisAdapter {
         let grant = grant_name(&self.config.instance.name);
         for login in users.logins() {
             let Credential { id, token_sha256, .. } = login.credential();
-            let Some(scope) = login.user.scope(&grant) else {
+            let Some(scope) = crate::scopes::scope_of(&login.user, &grant) else {
                 accounts.add_outsider(&login.user.name, token_sha256);
                 continue;
             };

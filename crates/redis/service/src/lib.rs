@@ -15,6 +15,7 @@
 //! | `adapter` | carries bytes between the sockets and `quorate_redis::Server` |
 //! | `output` | bounds the unsent output of all clients |
 //! | `refusals` | tells the node what its users were denied |
+//! | `scopes` | the patterns of a user's grants |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page that shows the chain |
 
@@ -31,6 +32,7 @@ mod process;
 mod refusals;
 mod relay;
 mod replica;
+mod scopes;
 mod service;
 mod sockets;
 mod status;

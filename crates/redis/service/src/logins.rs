@@ -87,7 +87,7 @@ fn for_user(user: &User, name: &[u8]) -> Choice {
     let named = split_login(name).map(|(_, instance)| instance.escape_ascii().to_string());
     let chosen = match (named, granted.first()) {
         (Some(named), _) => named,
-        (None, Some(first)) if user.scope(CHAIN.name).is_none() => {
+        (None, Some(first)) if !user.may_enter(CHAIN.name) => {
             if granted.len() > 1 {
                 let user = &user.name;
                 return Choice::Refuse(format!(
@@ -99,9 +99,9 @@ fn for_user(user: &User, name: &[u8]) -> Choice {
         (None, _) => return Choice::default_instance(),
     };
     let grant = grant_name(&chosen);
-    match user.scope(&grant) {
-        Some(_) => Choice::Instance(chosen),
-        None => Choice::Forbid { user: user.name.clone(), grant },
+    match user.may_enter(&grant) {
+        true => Choice::Instance(chosen),
+        false => Choice::Forbid { user: user.name.clone(), grant },
     }
 }
 
@@ -161,12 +161,14 @@ mod tests {
                 token_sha256: digest(name.as_bytes()),
                 ..Default::default()
             }],
+            access_keys: Vec::new(),
         };
         let users = [
             ("one", "redis@shop:a* redis@shop:b*"),
             ("two", "redis@shop redis@cache"),
             ("both", "redis:x* redis@shop"),
             ("late", "redis@gone"),
+            ("reader", "read:redis@shop"),
             ("root", "admin"),
         ];
         let users = Users::from_iter(users.map(user));
@@ -181,6 +183,8 @@ mod tests {
             ("both both", "default"),
             ("both.shop both", "shop"),
             ("default late", "ERR"),
+            ("default reader", "shop"),
+            ("reader.cache reader", "WRONGPASS"),
             ("root root", "default"),
             ("root.new root", "LOADING"),
             ("quorate.new root", "new"),

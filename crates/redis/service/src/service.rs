@@ -84,6 +84,8 @@ pub const WEB: Web = Web {
     grants: &[
         GrantKind { name: CHAIN.name, check_scope: Some(Granted::check_pattern) },
         GrantKind { name: "redis@INSTANCE", check_scope: Some(Granted::check_pattern) },
+        GrantKind { name: "read:redis", check_scope: Some(Granted::check_pattern) },
+        GrantKind { name: "read:redis@INSTANCE", check_scope: Some(Granted::check_pattern) },
     ],
     ..Web::new(Page {
         name: "redis",

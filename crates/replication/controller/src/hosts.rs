@@ -34,7 +34,13 @@ pub fn needs_credential(view: View<'_>, held: Option<&str>, issuer: &str) -> boo
 pub fn add_credential(view: View<'_>, held: Option<&str>, new: Credential, number: u32) -> Change {
     let name = host_user_name(view.node);
     let grants = [ADMIN.into()].into();
-    let mut user = own_user(view).unwrap_or(User { name, number, grants, credentials: Vec::new() });
+    let mut user = own_user(view).unwrap_or(User {
+        name,
+        number,
+        grants,
+        credentials: Vec::new(),
+        access_keys: Vec::new(),
+    });
     user.credentials.retain(|credential| Some(&*credential.id) == held);
     user.credentials.push(new);
     view.store(put(view.records, Section::USERS, &user.name, &user))

@@ -10,6 +10,7 @@
 //! | `POST /users/NAME/keep` | `id` | ends all credentials but this one, or but the newest |
 //! | `POST /users/NAME/renew` | `days`, `token_sha256` | adds a certificate to the credential with this token, and answers with it |
 //! | `POST /users/NAME/renewed` | `id`, `certificate_sha256` | says that the user has stored that certificate |
+//! | `POST /users/NAME/keys`, `DELETE /users/NAME/keys/ID` | | adds a further access key and answers with it, or ends one |
 //! | `GET /users/NAME/refusals` | | lists what the nodes have lately refused the user |
 //!
 //! The users that voters keep for their hosts are neither listed nor changed here.
@@ -20,14 +21,15 @@ use axum::Router;
 use axum::extract::{Extension, FromRequest, FromRequestParts, Path, Request};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use bytes::Bytes;
 use quorate_runtime::config::Caller;
+use quorate_runtime::level::VERSIONS;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::records::{Issued, RecordError, Section};
 use quorate_runtime::users::{
-    ADMIN, Certificate, Credential, Grant, GrantKind, Login, Refusal, Secrets, User, Users,
-    check_name, new_user, put_user, read_users,
+    ADMIN, Certificate, Credential, Grant, GrantKind, Login, Mode, Refusal, Secrets, User, Users,
+    check_name, new_access_key, new_user, put_user, read_users,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -50,6 +52,8 @@ pub(crate) fn routes(web: &[&Web], is_enforced: bool) -> Router<AdminHandle> {
         .route("/users/{name}/keep", post(keep))
         .route("/users/{name}/renew", post(renew))
         .route("/users/{name}/renewed", post(renewed))
+        .route("/users/{name}/keys", post(add_key))
+        .route("/users/{name}/keys/{id}", delete(remove_key))
         .route("/users/{name}/refusals", get(refusals))
         .route_layer(Extension(Kinds(is_enforced.then_some(kinds))))
 }
@@ -92,6 +96,14 @@ struct Body {
     certificate_sha256: String,
 }
 
+/// The parameters in a route's path.
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+    #[serde(default)]
+    id: String,
+}
+
 /// A request about the user `name`, from an administrator or from that user.
 struct Call {
     admin: AdminHandle,
@@ -110,8 +122,8 @@ impl FromRequest<AdminHandle> for Call {
             let cause = "only a cluster that `quorate init` has made has users";
             return Err(Error(StatusCode::CONFLICT, cause.into()));
         };
-        let name = Path::<String>::from_request_parts(&mut head, admin).await;
-        let name = name.map(|Path(name)| name).unwrap_or_default();
+        let name = Path::<Named>::from_request_parts(&mut head, admin).await;
+        let name = name.map(|Path(it)| it.name).unwrap_or_default();
         let login = head.extensions.remove::<Login>().filter(|login| login.user.name == name);
         if login.is_none() && !head.extensions.get::<Caller>().is_some_and(|it| it.has(ADMIN)) {
             let cause = "another user's credentials need the grant `admin`";
@@ -162,6 +174,20 @@ impl Call {
             edit(&mut user).map(|()| Some(user))
         })
         .await
+    }
+
+    /// Refuses what an older member would not enforce, or would drop from the user's record.
+    async fn require_level(&self, what: &str) -> Result<(), Error> {
+        let level = self.admin.ask(NODES_TIMEOUT, async |node| node.roles.level().level).await;
+        let cause = format!("{what} needs all members to run this release; finish the upgrade");
+        level.is_ok_and(|it| it >= VERSIONS).then_some(()).ok_or(Error(StatusCode::CONFLICT, cause))
+    }
+
+    async fn check_modes(&self) -> Result<(), Error> {
+        match self.body.grants.iter().find(|grant| grant.mode() != Mode::Full) {
+            Some(narrow) => self.require_level(&format!("the grant `{narrow}`")).await,
+            None => Ok(()),
+        }
     }
 
     fn missing(&self) -> String {
@@ -239,9 +265,11 @@ impl Call {
     }
 }
 
-fn describe(User { name, grants, credentials, .. }: &User) -> Value {
+fn describe(User { name, grants, credentials, access_keys, .. }: &User) -> Value {
     let public = |it: &Credential| json!({ "id": it.id, "expires_unix_s": it.expires_unix_s });
-    json!({ "name": name, "grants": grants, "credentials": credentials.iter().map(public).collect::<Value>() })
+    let credentials: Value = credentials.iter().map(public).collect();
+    let access_keys: Value = access_keys.iter().map(|key| key.access_key.as_str()).collect();
+    json!({ "name": name, "grants": grants, "credentials": credentials, "access_keys": access_keys })
 }
 
 async fn list(call: Call) -> Response {
@@ -251,6 +279,7 @@ async fn list(call: Call) -> Response {
 }
 
 async fn add(call: Call) -> Answer {
+    call.check_modes().await?;
     let (secrets, credential) = call.issue().await?;
     let added = call.store(|old, users| {
         if old.is_some() {
@@ -275,6 +304,7 @@ async fn remove(call: Call) -> Answer {
 }
 
 async fn grant(call: Call) -> Answer {
+    call.check_modes().await?;
     let user = call.change(|user| user.grant(&call.body.grants, &call.kinds)).await?;
     call.answer(user.as_ref(), None, call.prepare(user.clone()).await)
 }
@@ -326,6 +356,21 @@ async fn renewed(call: Call) -> Answer {
     let Body { id, certificate_sha256, .. } = &call.body;
     let adopted = call.change_credential(|it| it.id == *id, |it| it.adopt(certificate_sha256));
     call.answer(adopted.await?.as_ref(), None, None)
+}
+
+async fn add_key(call: Call) -> Answer {
+    call.require_level("a further access key").await?;
+    let key = new_access_key().map_err(|error| RecordError::Refused(error.to_string()))?;
+    call.change(|user| user.add_access_key(key.clone())).await?;
+    let body = json!({ "access_key": key.access_key, "secret_key": key.secret_key });
+    let detail = Extension(AuditDetail(key.access_key));
+    Ok((detail, [(header::CACHE_CONTROL, "no-store")], json_response(StatusCode::OK, body))
+        .into_response())
+}
+
+async fn remove_key(Path(Named { id, .. }): Path<Named>, call: Call) -> Answer {
+    let user = call.change(|user| user.remove_access_key(&id)).await?;
+    call.answer(user.as_ref(), None, None)
 }
 
 async fn refusals(call: Call) -> Answer {

@@ -36,7 +36,7 @@ pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
-pub const BUILD_LEVEL: u32 = 11;
+pub const BUILD_LEVEL: u32 = 12;
 
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

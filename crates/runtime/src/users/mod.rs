@@ -110,7 +110,7 @@ impl UserWatch {
             }
             return None;
         };
-        if login.user.scope(grant).is_none() {
+        if !login.user.may_enter(grant) {
             self.refusals.record(&login.user.name, grant, "log in", grant.into());
             return None;
         }
@@ -169,8 +169,8 @@ impl Secrets {
     /// Completes a certificate with random secrets. Also returns what the user's record keeps.
     pub fn generate(issued: Issued) -> std::io::Result<(Self, Credential)> {
         let Issued { certificate, key, ca, fingerprint, issuer, expires_unix_s } = issued;
-        let (id, token, secret_key) = (random_hex(8)?, random_hex(32)?, random_hex(20)?);
-        let access_key = format!("QK{}", random_hex(9)?.to_uppercase());
+        let Credential { id, access_key, secret_key, .. } = new_access_key()?;
+        let token = random_hex(32)?;
         let credential = Credential {
             id: id.clone(),
             token_sha256: digest(token.as_bytes()),
@@ -188,6 +188,17 @@ impl Secrets {
     }
 }
 
+/// Makes a credential that has only an access key.
+pub fn new_access_key() -> std::io::Result<Credential> {
+    let access_key = format!("QK{}", random_hex(9)?.to_uppercase());
+    Ok(Credential {
+        id: random_hex(8)?,
+        access_key,
+        secret_key: random_hex(20)?,
+        ..Credential::default()
+    })
+}
+
 fn random_hex(bytes: usize) -> std::io::Result<String> {
     let mut random = vec![0; bytes];
     getrandom::fill(&mut random).map_err(std::io::Error::other)?;
@@ -201,7 +212,13 @@ pub fn new_user(name: &str, credential: Credential, others: &Users) -> std::io::
         let number = (crate::os::random_u64()? >> 34) as u32 | 1 << 30;
         if others.iter().all(|other| other.number != number) {
             let (grants, credentials) = (Default::default(), vec![credential]);
-            return Ok(User { name: name.into(), number, grants, credentials });
+            return Ok(User {
+                name: name.into(),
+                number,
+                grants,
+                credentials,
+                access_keys: Vec::new(),
+            });
         }
     }
 }

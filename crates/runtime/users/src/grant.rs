@@ -15,9 +15,37 @@ pub const MEMBERS: &str = "members";
 /// The grant to read metrics, and the dashboard without the services' data.
 pub const STATUS: &str = "status";
 
+/// Stands for a grant in a refusal that none would prevent.
+pub const NO_GRANT: &str = "none";
+
 const SCOPE_BYTES_MAX: usize = 256;
 
-/// A permission, written `NAME` or `NAME:SCOPE`.
+/// What a grant allows in its scope.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// Everything.
+    Full,
+    /// Only reading. The grant starts with `read:`.
+    Read,
+    /// Only writing. The grant starts with `write:`.
+    Write,
+}
+
+impl Mode {
+    /// All modes.
+    pub const ALL: [Self; 3] = [Self::Full, Self::Read, Self::Write];
+
+    /// Splits a grant into its mode and the rest.
+    fn split(text: &str) -> (Self, &str) {
+        let after = |start, mode| Some((mode, text.strip_prefix(start)?));
+        after("read:", Self::Read)
+            .or_else(|| after("write:", Self::Write))
+            .unwrap_or((Self::Full, text))
+    }
+}
+
+/// A permission, written `NAME` or `NAME:SCOPE`. A name can start with a [`Mode`], so whatever looks
+/// for a service's plain name finds only full grants.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Grant {
@@ -57,9 +85,19 @@ impl Grant {
         Self { name: name.into(), scope: scope.map(Into::into) }
     }
 
+    /// What the grant allows in its scope.
+    pub fn mode(&self) -> Mode {
+        Mode::split(&self.name).0
+    }
+
+    /// The name without the mode.
+    pub fn service(&self) -> &str {
+        Mode::split(&self.name).1
+    }
+
     /// The instance that the grant names, if it is for one of this service.
     pub fn instance_of(&self, service: &str) -> Option<&str> {
-        self.name.strip_prefix(service)?.strip_prefix('@')
+        self.service().strip_prefix(service)?.strip_prefix('@')
     }
 
     /// Refuses a grant that none of `kinds` can enforce.
@@ -91,8 +129,11 @@ fn check_text(scope: &str) -> Result<(), String> {
 
 impl From<&str> for Grant {
     fn from(text: &str) -> Self {
-        match text.split_once(':') {
-            Some((name, scope)) => Self { name: name.into(), scope: Some(scope.into()) },
+        match Mode::split(text).1.split_once(':') {
+            Some((_, scope)) => {
+                let name = &text[..text.len() - scope.len() - 1];
+                Self { name: name.into(), scope: Some(scope.into()) }
+            }
             None => Self { name: text.into(), scope: None },
         }
     }

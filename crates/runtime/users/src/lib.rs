@@ -16,6 +16,8 @@ mod table;
 mod tests;
 mod user;
 
-pub use grant::{ADMIN, BACKUP, Grant, GrantKind, MEMBERS, STATUS, Scope, is_below};
+pub use grant::{
+    ADMIN, BACKUP, Grant, GrantKind, MEMBERS, Mode, NO_GRANT, STATUS, Scope, is_below,
+};
 pub use table::{Login, Users};
 pub use user::{Certificate, Credential, User, check_name, digest, host_user_name};

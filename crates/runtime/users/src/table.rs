@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::grant::Mode;
 use crate::user::{Credential, User, digest};
 
 /// A copy of all users at one moment.
@@ -25,7 +26,10 @@ pub struct Login {
 impl Login {
     /// The credential that the user has shown.
     pub fn credential(&self) -> &Credential {
-        &self.user.credentials[self.position]
+        self.user
+            .all_credentials()
+            .nth(self.position)
+            .expect("a login names one of its user's credentials")
     }
 }
 
@@ -40,7 +44,7 @@ impl FromIterator<User> for Users {
     fn from_iter<I: IntoIterator<Item = User>>(users: I) -> Self {
         let mut table = Self::default();
         for user in users.into_iter().map(Arc::new) {
-            for (position, credential) in user.credentials.iter().enumerate() {
+            for (position, credential) in user.all_credentials().enumerate() {
                 let login = Login { user: user.clone(), position };
                 let others = credential.other_certificates.iter().map(|it| &it.sha256);
                 for certificate in others.chain([&credential.certificate_sha256]) {
@@ -94,14 +98,17 @@ impl Users {
     /// A login that has been proved earlier, if its credential is still valid.
     pub fn by_credential(&self, name: &str, id: &str) -> Option<Login> {
         let user = self.by_name(name)?.clone();
-        let position = user.credentials.iter().position(|credential| credential.id == id)?;
+        let position = user.all_credentials().position(|credential| credential.id == id)?;
         Some(Login { user, position })
     }
 
     /// Whether a login's credential is still valid, and these grants of its user are unchanged.
     pub fn upholds(&self, login: &Login, grants: &[&str]) -> bool {
         let now = self.by_credential(&login.user.name, &login.credential().id);
-        now.is_some_and(|now| grants.iter().all(|it| now.user.scope(it) == login.user.scope(it)))
+        let is_same = |now: &User, grant| {
+            Mode::ALL.iter().all(|it| now.reach(grant, *it) == login.user.reach(grant, *it))
+        };
+        now.is_some_and(|now| grants.iter().all(|grant| is_same(&now.user, grant)))
     }
 
     /// Whether no other person could manage users if this one ceased to be an administrator.

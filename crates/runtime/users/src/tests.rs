@@ -27,7 +27,13 @@ fn grants(text: &str) -> Vec<Grant> {
 
 fn user(name: &str, granted: &str, id: &str) -> User {
     let grants = grants(granted).into_iter().collect();
-    User { name: name.into(), number: 7, grants, credentials: vec![credential(id)] }
+    User {
+        name: name.into(),
+        number: 7,
+        grants,
+        credentials: vec![credential(id)],
+        access_keys: Vec::new(),
+    }
 }
 
 #[test]
@@ -193,4 +199,17 @@ fn a_password_is_the_token_of_the_named_user_and_an_empty_proof_is_none() {
     let users = Users::from_iter([user("ann", "", "1"), bob]);
     assert!(users.by_password("ann", "token 1").is_some());
     assert!(users.by_password("ann", "token 2").or(users.by_access_key("")).is_none());
+}
+
+/// The fixture of the stored format of level 12.
+#[test]
+fn a_record_with_narrow_grants_and_a_further_key_is_read_and_written_alike() {
+    let stored = r#"{"name":"ann","number":7,"grants":["read:tree:/a","write:tree"],"credentials":[],"access_keys":[{"id":"1","token_sha256":"","certificate_sha256":"","expires_unix_s":0,"access_key":"K","secret_key":"hush"}]}"#;
+    let ann: User = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&ann).unwrap(), stored);
+    assert!(ann.may_enter("tree") && ann.scope("tree").is_none());
+    assert_eq!(ann.scope("read:tree"), Some(Scope::Only(vec!["/a".into()])));
+    let users = Users::from_iter([ann]);
+    assert!(users.by_access_key("K").is_some());
+    assert!(users.by_token("").is_none() && users.by_certificate(b"").is_none());
 }

@@ -8,10 +8,11 @@ use quorate_contracts::{NodeId, hex};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::grant::{ADMIN, Grant, GrantKind, Scope};
+use crate::grant::{ADMIN, Grant, GrantKind, Mode, Scope};
 
 const NAME_BYTES_MAX: usize = 32;
 const GRANTS_MAX: usize = 64;
+const ACCESS_KEYS_MAX: usize = 16;
 const OTHER_CERTIFICATES_MAX: usize = 8;
 const HOST_PREFIX: &str = "root@n";
 /// Names to which services or clients give a meaning of their own.
@@ -28,6 +29,9 @@ pub struct User {
     pub grants: BTreeSet<Grant>,
     /// The valid credentials, oldest first. There are two during a rotation.
     pub credentials: Vec<Credential>,
+    /// Further credentials that have only an access key. Rotations leave them alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub access_keys: Vec<Credential>,
 }
 
 /// The proofs of a user's name that were issued together.
@@ -142,6 +146,50 @@ impl User {
         (!parts.is_empty()).then_some(Scope::Only(parts))
     }
 
+    /// The part of a service that full grants cover, together with those of this mode.
+    pub fn reach(&self, service: &str, mode: Mode) -> Option<Scope> {
+        let counts =
+            |it: &&Grant| it.service() == service && [Mode::Full, mode].contains(&it.mode());
+        let parts: Option<Vec<String>> =
+            self.grants.iter().filter(counts).map(|it| it.scope.clone()).collect();
+        match parts.filter(|_| !self.is_admin()) {
+            Some(parts) => (!parts.is_empty()).then_some(Scope::Only(parts)),
+            None => Some(Scope::All),
+        }
+    }
+
+    /// Whether the user has any grant for a service.
+    pub fn may_enter(&self, service: &str) -> bool {
+        self.is_admin() || self.grants.iter().any(|grant| grant.service() == service)
+    }
+
+    /// The credentials, followed by the further access keys.
+    pub fn all_credentials(&self) -> impl Iterator<Item = &Credential> {
+        self.credentials.iter().chain(&self.access_keys)
+    }
+
+    /// Adds a further access key.
+    pub fn add_access_key(&mut self, key: Credential) -> Result<(), String> {
+        if self.access_keys.len() >= ACCESS_KEYS_MAX {
+            return Err(format!("a user can have at most {ACCESS_KEYS_MAX} further access keys"));
+        }
+        self.access_keys.push(key);
+        Ok(())
+    }
+
+    /// Ends a further access key.
+    pub fn remove_access_key(&mut self, id: &str) -> Result<(), String> {
+        let at = self.access_keys.iter().position(|key| key.access_key == id);
+        let missing = || {
+            format!(
+                "{} has no further access key {id:?}; `quorate user rotate` replaces the one in the user's folder",
+                self.name
+            )
+        };
+        self.access_keys.remove(at.ok_or_else(missing)?);
+        Ok(())
+    }
+
     /// Adds grants. If one is refused, none is added.
     pub fn grant(&mut self, grants: &[Grant], kinds: &[GrantKind]) -> Result<(), String> {
         grants.iter().try_for_each(|grant| grant.check(kinds))?;
@@ -153,11 +201,12 @@ impl User {
         Ok(())
     }
 
-    /// Removes grants. A name without a scope removes that grant with all its scopes. Fails if the
-    /// user lacks one of them, since a mistyped revocation must not seem to have worked.
+    /// Removes grants. A name without a scope removes that grant with all its scopes, and a service's
+    /// name also with all its modes. Fails if the user lacks one of them, since a mistyped revocation must not seem to have worked.
     pub fn revoke(&mut self, grants: &[Grant]) -> Result<(), String> {
         let covers = |asked: &Grant, held: &Grant| {
-            asked == held || asked.name == held.name && asked.scope.is_none()
+            asked == held
+                || asked.scope.is_none() && [&held.name, held.service()].contains(&&*asked.name)
         };
         let is_held = |asked: &&Grant| self.grants.iter().any(|held| covers(asked, held));
         if let Some(missing) = grants.iter().find(|asked| !is_held(asked)) {

@@ -42,7 +42,7 @@ use super::clients::ClientLimits;
 use super::dashboard::{self, DashboardClient};
 use super::listening::{Listening, Waiting};
 use super::relay::Relay;
-use super::users::GRANT;
+use super::users::{GRANT, READ_GRANT};
 use super::{admin, config, metrics};
 use crate::{Config, Status};
 
@@ -87,7 +87,10 @@ pub const WEB: Web = Web {
     admin_routes: admin::routes,
     admin_only_paths: &admin::RESETS,
     rules: admin::RULES,
-    grants: &[GrantKind { name: GRANT, check_scope: Some(Scope::check_path) }],
+    grants: &[
+        GrantKind { name: GRANT, check_scope: Some(Scope::check_path) },
+        GrantKind { name: READ_GRANT, check_scope: Some(Scope::check_path) },
+    ],
 };
 
 /// The key of the plaintext port in an entry of `members`. Without it, clients must use TLS.

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 /// The grant that admits a user of the cluster.
 pub(crate) const GRANT: &str = "zookeeper";
+pub(crate) const READ_GRANT: &str = "read:zookeeper";
 /// How long a client without a certificate has to log in. A person may type it in `zkCli.sh`.
 const LOGIN_TIME: Duration = Duration::from_secs(30);
 
@@ -35,7 +36,11 @@ impl std::fmt::Debug for Visitor {
 
 fn rights(login: &Login) -> Box<Rights> {
     let subtrees = login.user.scope(GRANT).map_or(Some(Vec::new()), Scope::into_parts);
-    Box::new(Rights { subtrees, may_change_members: login.user.has(MEMBERS) })
+    let readable = login
+        .user
+        .scope(READ_GRANT)
+        .map_or(Vec::new(), |it| it.into_parts().unwrap_or(vec!["/".into()]));
+    Box::new(Rights { subtrees, readable, may_change_members: login.user.has(MEMBERS) })
 }
 
 impl Visitor {

@@ -34,6 +34,8 @@ pub struct Rights {
     /// The prefixes of the keys that the user may use, or `None` for all keys. They are UTF-8, so
     /// their last byte is never 0xff.
     pub prefixes: Option<Vec<String>>,
+    /// The prefixes of further keys that the user may only read. An empty one stands for all keys.
+    pub readable: Vec<String>,
     /// Whether the user may download snapshots.
     pub may_back_up: bool,
     /// Whether the user may change members and move leaders.
@@ -66,12 +68,17 @@ impl Request {
 #[derive(Clone, Copy)]
 pub(super) struct Confined<'a> {
     prefixes: &'a [String],
+    readable: &'a [String],
     number: u32,
 }
 
 impl Rights {
     pub(super) fn confined(&self) -> Option<Confined<'_>> {
-        Some(Confined { prefixes: self.prefixes.as_ref()?, number: self.number })
+        Some(Confined {
+            prefixes: self.prefixes.as_ref()?,
+            readable: &self.readable,
+            number: self.number,
+        })
     }
 }
 
@@ -136,6 +143,13 @@ impl Confined<'_> {
         self.prefixes.iter().any(|prefix| covers(prefix.as_bytes(), KeyRange::of(key, range_end)))
     }
 
+    pub(super) fn may_read(self, key: &[u8], range_end: &[u8]) -> bool {
+        let is_within = |prefix: &String| {
+            prefix.is_empty() || covers(prefix.as_bytes(), KeyRange::of(key, range_end))
+        };
+        self.has_keys(key, range_end) || self.readable.iter().any(is_within)
+    }
+
     pub(super) fn has_lease(self, id: i64) -> bool {
         id >> 32 == i64::from(self.number)
     }
@@ -167,9 +181,9 @@ impl Confined<'_> {
     }
 
     fn may_txn(self, txn: &pb::TxnRequest) -> bool {
-        txn.compare.iter().all(|compare| self.has_keys(&compare.key, &compare.range_end))
+        txn.compare.iter().all(|compare| self.may_read(&compare.key, &compare.range_end))
             && txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
-                Some(Op::RequestRange(range)) => self.has_keys(&range.key, &range.range_end),
+                Some(Op::RequestRange(range)) => self.may_read(&range.key, &range.range_end),
                 Some(Op::RequestPut(put)) => self.may_put(put),
                 Some(Op::RequestDeleteRange(it)) => self.has_keys(&it.key, &it.range_end),
                 Some(Op::RequestTxn(nested)) => self.may_txn(nested),
@@ -182,11 +196,13 @@ impl Confined<'_> {
         match request {
             Request::Range(range)
             | Request::RangePiece { range, .. }
-            | Request::RangeBytes(range, _) => self.has_keys(&range.key, &range.range_end),
+            | Request::RangeBytes(range, _) => self.may_read(&range.key, &range.range_end),
             Request::Put(put) => self.may_put(put),
             Request::DeleteRange(range) => self.has_keys(&range.key, &range.range_end),
             Request::Txn(txn) => self.may_txn(txn),
-            Request::LeaseGrant(grant) => grant.id == 0 || self.has_lease(grant.id),
+            Request::LeaseGrant(grant) => {
+                !self.prefixes.is_empty() && (grant.id == 0 || self.has_lease(grant.id))
+            }
             Request::LeaseRevoke(lease) => self.has_lease(lease.id),
             Request::LeaseTimeToLive(lease) => self.has_lease(lease.id),
             Request::Alarm(alarm) => !changes_alarms(alarm),
@@ -205,7 +221,8 @@ mod tests {
 
     #[test]
     fn a_prefix_covers_no_key_and_no_lease_of_a_neighbour() {
-        let user = Confined { prefixes: &["/app/".into()], number: 7 };
+        let user =
+            Confined { prefixes: &["/app/".into()], readable: &["/seen/".into()], number: 7 };
         let range = |key: &'static str, end: &'static str| {
             let (key, range_end) = (key.into(), end.into());
             Request::Range(pb::RangeRequest { key, range_end, ..Default::default() })
@@ -229,6 +246,15 @@ mod tests {
             (range("/app/", "\0"), false),
             (range("/app", "/app0"), false),
             (range("/apple", ""), false),
+            (range("/seen/", "/seen0"), true),
+            (nested(put("/seen/a", 0)), false),
+            (
+                Request::DeleteRange(pb::DeleteRangeRequest {
+                    key: "/seen/a".into(),
+                    ..Default::default()
+                }),
+                false,
+            ),
             (nested(put("/app/a", own)), true),
             (nested(put("/app/a", other)), false),
             (nested(put("/b", 0)), false),

@@ -51,7 +51,8 @@ impl Rights {
 impl Confined<'_> {
     fn missing(self, verb: &str, key: &[u8], end: &[u8]) -> Option<Ungranted> {
         const SHOWN_BYTES_MAX: usize = 256;
-        if self.has_keys(key, end) {
+        let writes = matches!(verb, "put" | "delete");
+        if self.has_keys(key, end) || (!writes && self.may_read(key, end)) {
             return None;
         }
         let shown = |key: &[u8]| {

@@ -1,6 +1,7 @@
 //! `quorate user`: manages the users of a cluster that `quorate init` has made.
 
 mod connection;
+mod keys;
 mod reach;
 mod refusals;
 mod renew;
@@ -21,8 +22,10 @@ use connection::Connection;
 use reach::{of_granting, of_revoking};
 
 const HELP: &str = "Grants:
-  zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]   s3[:BUCKET]
+  zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]   s3[:BUCKET[/PREFIX]]
   redis@INSTANCE[:PATTERN]   a Redis instance of `quorate redis create`
+  read:GRANT         only read there, as in read:etcd:/shop/
+  write:s3[:SCOPE]   only upload
   jobs, guests       run jobs, which also need `files`; run guests
   status             read metrics, and the dashboard without data
   backup             take backups, which hold all data and every user's S3 secret
@@ -63,7 +66,7 @@ enum Verb {
     /// Give a user further grants
     #[command(after_help = HELP)]
     Grant(Grants),
-    /// Take grants from a user; a service without a scope means all its scopes
+    /// Take grants from a user; a service without a scope means all its scopes and modes
     Revoke(Grants),
     /// Show what the nodes have lately refused a user, and the grants that would allow it
     Refusals {
@@ -85,6 +88,9 @@ enum Verb {
         #[arg(long, conflicts_with_all = ["keep_old", "to", "days"])]
         finish: bool,
     },
+    /// Add or end further access keys for S3
+    #[command(subcommand)]
+    Key(keys::Verb),
     /// Remove a user, close the user's connections and kill the user's jobs; the data stays
     Remove {
         /// User name
@@ -127,6 +133,9 @@ struct Described {
     grants: Vec<Grant>,
     /// Oldest first.
     credentials: Vec<Validity>,
+    /// The ids of the further access keys.
+    #[serde(default)]
+    access_keys: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -182,6 +191,7 @@ impl User {
             Verb::Renew(issue) => issue.renew(&cluster)?,
             Verb::Rotate { issue, finish: true, .. } => keep(&cluster, &issue.name, "")?,
             Verb::Rotate { issue, keep_old, .. } => issue.run(&cluster, None, !keep_old)?,
+            Verb::Key(verb) => verb.run(&cluster)?,
             Verb::Remove { name } => remove(&cluster, name)?,
         };
         print(self.json, &value, text.trim_end());
@@ -221,6 +231,9 @@ fn list(cluster: &Connection) -> Output {
     let mut table = Table::new([left("user"), left("certificate"), left("grants")]);
     for user in &users {
         table.row([user.name.clone().into(), user.certificate().into(), user.grants().into()]);
+        for id in &user.access_keys {
+            table.row([String::new(), format!("access key {id}"), String::new()].map(Into::into));
+        }
     }
     Ok((json!(users), table.text(quorate_cli::terminal::colours())))
 }
@@ -280,8 +293,9 @@ impl Issue {
             keep(cluster, name, &secrets.id)?;
             user.credentials.retain(|credential| credential.id == secrets.id);
         }
-        let is_granted =
-            |service: &str| user.grants.iter().any(|it| it.name == service || it.name == ADMIN);
+        let is_granted = |service: &str| {
+            user.grants.iter().any(|it| it.service() == service || it.name == ADMIN)
+        };
         let urls = redis_urls(&user, &secrets.token, cluster);
         let mut text = format!(
             "{} has the credentials of {name} (grants: {}; the certificate {}).\n{}",

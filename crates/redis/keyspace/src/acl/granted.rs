@@ -21,6 +21,8 @@ const WITH_OWN_KEYS: &str = "keys scan dbsize randomkey flushdb flushall config|
     client|no-touch pubsub|numsub pubsub|shardnumsub";
 /// Marks the current rules. [`Granted::check_pattern`] refuses it, so no user has it as a pattern.
 const OWN_KEYS: &str = "__keys:own ";
+/// Precedes a pattern that allows only reading. No pattern can start with it.
+const READ_ONLY: char = '?';
 /// The characters that have a meaning in a pattern.
 const SPECIAL: &[u8] = b"*?[\\";
 /// The start of the channels that announce changes to all keys.
@@ -37,6 +39,13 @@ impl<'a> Granted<'a> {
     /// Builds the text that stands for a user. Without patterns, the user may use all keys.
     pub fn describe(name: &str, credential: &str, patterns: Option<&[String]>) -> String {
         format!("{name} {credential} {}", patterns.map_or("*".into(), |all| all.join(" ")))
+    }
+
+    /// Adds the patterns that a user may only read, or else all keys, to the user's other patterns.
+    pub fn with_readable(mut patterns: Vec<String>, readable: Option<Vec<String>>) -> Vec<String> {
+        let readable = readable.unwrap_or(vec!["*".into()]);
+        patterns.extend(readable.iter().map(|pattern| format!("{READ_ONLY}{pattern}")));
+        patterns
     }
 
     /// The text for the same user under the current rules. Every replica must know those.
@@ -78,11 +87,23 @@ impl<'a> Granted<'a> {
         self.patterns == "*"
     }
 
-    pub(crate) fn matches(self, name: &[u8]) -> bool {
-        self.patterns.split(' ').any(|pattern| glob_matches(pattern.as_bytes(), name))
+    fn readable(self) -> impl Iterator<Item = &'a str> {
+        self.patterns.split(' ').map(|pattern| pattern.strip_prefix(READ_ONLY).unwrap_or(pattern))
     }
 
-    /// Whether every name that matches `pattern` is in the scope. In doubt, the answer is no.
+    fn writable(self) -> impl Iterator<Item = &'a str> {
+        self.patterns.split(' ').filter(|pattern| !pattern.starts_with(READ_ONLY))
+    }
+
+    pub(crate) fn may_read(self, name: &[u8]) -> bool {
+        self.readable().any(|pattern| pattern == "*" || glob_matches(pattern.as_bytes(), name))
+    }
+
+    pub(crate) fn may_write(self, name: &[u8]) -> bool {
+        self.writable().any(|pattern| glob_matches(pattern.as_bytes(), name))
+    }
+
+    /// Whether the user may read every name that matches `pattern`. In doubt, the answer is no.
     fn contains(self, pattern: &[u8]) -> bool {
         let prefix = pattern.split(|byte| SPECIAL.contains(byte)).next().unwrap_or_default();
         let covers = |own: &str| {
@@ -90,15 +111,17 @@ impl<'a> Granted<'a> {
             let takes_any_suffix = own.ends_with('*') && !own.contains(['[', '\\']);
             (takes_any_suffix || prefix == pattern) && glob_matches(own.as_bytes(), prefix)
         };
-        self.patterns
-            .split(' ')
-            .any(|own| own.as_bytes() == pattern || self.has_own_keys && covers(own))
+        self.readable()
+            .any(|own| own == "*" || own.as_bytes() == pattern || self.has_own_keys && covers(own))
     }
 
     fn may_run(self, command: &Command, args: Args) -> bool {
         // Nobody could log in as an ACL user, so creating one would only mislead.
         if self.has_all() {
             return command.name != "acl|setuser";
+        }
+        if matches!(command.name, "flushdb" | "flushall") && self.writable().next().is_none() {
+            return false;
         }
         command.key_specs[0].is_some() && !command.is_admin()
             || command.name.starts_with("command")
@@ -114,16 +137,17 @@ impl<'a> Granted<'a> {
             return None;
         }
         let mut denied = None;
-        command.for_each_key(args, |key| denied = denied.or((!self.matches(key)).then_some(key)));
+        let may_use = if command.is_write() { Self::may_write } else { Self::may_read };
+        command.for_each_key(args, |key| denied = denied.or((!may_use(self, key)).then_some(key)));
         denied.map(Denial::Key).or_else(|| self.denied_channel(command, args).map(Denial::Channel))
     }
 
     fn denied_channel<'b>(self, command: &Command, args: Args<'b>) -> Option<&'b [u8]> {
         let mut names = args.iter().skip(1).copied();
         match command.name {
-            "publish" | "spublish" => names.next().filter(|name| !self.matches(name)),
-            "subscribe" | "ssubscribe" => names.find(|name| !self.matches(name)),
-            "pubsub|numsub" | "pubsub|shardnumsub" => names.skip(1).find(|it| !self.matches(it)),
+            "publish" | "spublish" => names.next().filter(|name| !self.may_write(name)),
+            "subscribe" | "ssubscribe" => names.find(|name| !self.may_read(name)),
+            "pubsub|numsub" | "pubsub|shardnumsub" => names.skip(1).find(|it| !self.may_read(it)),
             "psubscribe" => names.find(|pattern| !self.contains(pattern)),
             _ => None,
         }
@@ -169,6 +193,26 @@ mod tests {
             for line in lines.split(", ") {
                 assert_eq!([&old, &new].map(|user| is_allowed(user, line)), expected, "{line}");
             }
+        }
+    }
+
+    #[test]
+    fn a_read_only_pattern_allows_no_write_and_no_message() {
+        for (patterns, allowed, denied) in [
+            (
+                Granted::with_readable(vec!["a:*".into()], Some(vec!["r:*".into()])),
+                "MGET r:1 a:1, SET a:1 x, SUBSCRIBE r:1, PSUBSCRIBE r:1*, EVAL x 1 r:1, FLUSHDB",
+                "SET r:1 x, GETEX r:1, RENAME r:1 a:1, PUBLISH r:1 x, GET c, SET xr:1 x",
+            ),
+            (
+                Granted::with_readable(Vec::new(), None),
+                "GET c, SCAN 0, KEYS *, PSUBSCRIBE c*",
+                "DEL c, FLUSHDB, FLUSHALL, SWAPDB 0 1, CONFIG SET x y",
+            ),
+        ] {
+            let user = Granted::upgrade(&Granted::describe("ann", "1", Some(&patterns)));
+            allowed.split(", ").for_each(|line| assert!(is_allowed(&user, line), "{line}"));
+            denied.split(", ").for_each(|line| assert!(!is_allowed(&user, line), "{line}"));
         }
     }
 

@@ -33,7 +33,7 @@ pub(crate) fn database_index(arg: &[u8]) -> Result<usize> {
 /// Tells whether the caller may see a key.
 fn is_visible(view: View) -> impl Fn(&&Entry) -> bool + Copy {
     let scope = Granted::scope_of(view.caller.user);
-    move |entry| scope.is_none_or(|scope| scope.matches(entry.key()))
+    move |entry| scope.is_none_or(|scope| scope.may_read(entry.key()))
 }
 
 fn dbsize(view: View, _: Args, reply: &mut Reply) -> Result {
@@ -112,7 +112,7 @@ fn flush_scope(context: &mut Context, scope: Granted) {
     // A removal moves the last key, which has been visited, into the gap.
     for position in (0..context.view().database().len()).rev() {
         let key = context.view().database().at(position).key();
-        if scope.matches(key) {
+        if scope.may_write(key) {
             let key = key.to_vec();
             context.remove(&key);
             context.keyspace.counters.changes.update(|count| count + 1);

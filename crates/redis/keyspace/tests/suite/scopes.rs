@@ -59,3 +59,13 @@ fn a_flush_in_a_script_spares_other_keys_at_every_replica() {
     call(legacy, script);
     assert_eq!([sizes(head), sizes(tail), sizes(legacy)], [[3, 3]; 3]);
 }
+
+#[test]
+fn a_flush_spares_what_the_user_may_only_read() {
+    let session = &mut shared(Session::new());
+    let patterns = Granted::with_readable(vec!["a:*".into()], Some(vec!["b:*".into()]));
+    session.caller.user = Granted::upgrade(&Granted::describe("ann", "1", Some(&patterns))).leak();
+    call(session, "FLUSHALL");
+    assert_eq!(sizes(session), [3, 3]);
+    assert!(call(session, "KEYS *").contains("b:3"));
+}

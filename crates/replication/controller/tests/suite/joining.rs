@@ -61,7 +61,13 @@ fn credential(id: &str, issuer: &str, expires_unix_s: u64) -> Credential {
 
 fn add_user(cluster: &mut Cluster, number: u32, grant: &str, issuers: &[&str]) {
     let credentials = issuers.iter().map(|issuer| credential(issuer, issuer, 0)).collect();
-    let user = User { name: "ann".into(), number, grants: [grant.into()].into(), credentials };
+    let user = User {
+        name: "ann".into(),
+        number,
+        grants: [grant.into()].into(),
+        credentials,
+        access_keys: Vec::new(),
+    };
     cluster.store(|records| vec![put(records, Section::USERS, "ann", &user)]);
 }
 

@@ -32,7 +32,7 @@ impl MemberClient {
     /// Lets a voter prepare the services that a worker does not run.
     pub async fn prepare_on_voter(&self, user: &User) -> Result<(), String> {
         let voter = self.relay.get().ok_or("this worker reaches no voter")?;
-        let user = User { credentials: Vec::new(), ..user.clone() };
+        let user = User { credentials: Vec::new(), access_keys: Vec::new(), ..user.clone() };
         let request = MemberRequest::Prepare(serde_json::json!(user).to_string().into());
         match self.ask(voter, request, PREPARE_TIMEOUT).await {
             Ok(Ok(_)) => Ok(()),

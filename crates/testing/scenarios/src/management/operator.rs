@@ -53,7 +53,13 @@ fn records(edits: impl IntoIterator<Item = RecordEdit>) -> Change {
 
 fn application_user(trust: Trust, from: &Records) -> RecordEdit {
     let credentials = vec![credential(trust.issuer(), trust, u64::MAX)];
-    let user = User { name: APPLICATION.into(), number: 0, grants: [].into(), credentials };
+    let user = User {
+        name: APPLICATION.into(),
+        number: 0,
+        grants: [].into(),
+        credentials,
+        access_keys: Vec::new(),
+    };
     put(from, Section::USERS, APPLICATION, &user)
 }
 

@@ -14,10 +14,12 @@ const KEEPER_PROBES: [&str; 3] =
     ["/keeper/feature_flags", "/keeper/api_version", "/keeper/availability_zone"];
 
 /// What a user of the cluster may do.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rights {
     /// The subtrees that the user may use, or `None` for the whole tree.
     pub subtrees: Option<Vec<String>>,
+    /// Further subtrees that the user may only read.
+    pub readable: Vec<String>,
     /// Whether the user may send `reconfig`.
     pub may_change_members: bool,
 }
@@ -58,12 +60,13 @@ impl Rights {
 
     /// Clients read the list of servers to follow changes of the ensemble.
     fn may_read(&self, path: &str) -> bool {
-        self.owns(path) || path == CONFIG
+        self.owns(path) || path == CONFIG || self.readable.iter().any(|top| is_below(path, top))
     }
 
     /// Clients check that the ancestors of a path exist before they create it.
     fn may_probe(&self, path: &str) -> bool {
-        self.may_read(path) || self.subtrees.iter().flatten().any(|top| is_below(top, path))
+        self.may_read(path)
+            || self.subtrees.iter().flatten().chain(&self.readable).any(|top| is_below(top, path))
     }
 
     fn allows_op(&self, op: &Op<'_>) -> bool {
@@ -78,8 +81,8 @@ impl Rights {
             Op::Create { path, .. }
             | Op::Delete { path, .. }
             | Op::SetData { path, .. }
-            | Op::SetAcl { path, .. }
-            | Op::Check { path, .. } => self.owns(path),
+            | Op::SetAcl { path, .. } => self.owns(path),
+            Op::Check { path, .. } => *path != CONFIG && self.may_read(path) || self.owns(path),
             Op::Multi(ops) => ops.iter().all(|op| self.allows_op(op)),
             Op::BadFlags | Op::Refused(_) | Op::Sync { .. } | Op::CloseSession => true,
         }
@@ -244,7 +247,11 @@ mod tests {
 
     #[test]
     fn a_scope_covers_its_subtree_and_not_its_neighbours() {
-        let rights = Rights { subtrees: Some(vec!["/t/app".into()]), may_change_members: false };
+        let rights = Rights {
+            subtrees: Some(vec!["/t/app".into()]),
+            readable: vec!["/r/seen".into()],
+            may_change_members: false,
+        };
         let create = |path, mode| Op::Create { path, data: None, acl: Vec::new(), mode };
         let [plain, numbered] = [CreateMode::Persistent, CreateMode::EphemeralSequential];
         let delete = |path| (2, Op::Delete { path, version: -1 });
@@ -265,6 +272,11 @@ mod tests {
             (Request::GetChildren { path: "/", watch: false, stat: false }, false),
             (Request::MultiRead(vec![(4, "/t/app"), (4, "/t/b")]), false),
             (Request::AddWatch { path: "/t", mode: 1 }, false),
+            (Request::GetData { path: "/r/seen/a", watch: true }, true),
+            (Request::AddWatch { path: "/r/seen", mode: 1 }, true),
+            (Request::Exists { path: "/r", watch: false }, true),
+            (Request::Write(create("/r/seen/a", plain)), false),
+            (Request::Multi(vec![delete("/t/app/a"), delete("/r/seen/a")]), false),
         ] {
             assert_eq!(rights.allows(&request), expected, "{request:?}");
             if !expected {

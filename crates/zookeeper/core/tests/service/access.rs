@@ -297,8 +297,7 @@ fn the_configured_x509_subject_is_the_superuser() {
 fn a_request_outside_the_users_scope_is_refused_in_order() {
     let mut bench = Bench::new(1);
     let (user, _) = bench.client(0);
-    let rights =
-        Box::new(Rights { subtrees: Some(vec!["/app".into()]), may_change_members: false });
+    let rights = Box::new(Rights { subtrees: Some(vec!["/app".into()]), ..Rights::default() });
     bench.tell(0, ClientRequest::Confined { connection: user.connection, rights });
     for (xid, path) in [(1, "/app"), (2, "/apple"), (3, "/app/x")] {
         let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
@@ -317,7 +316,7 @@ fn reconnect_with_a(
     session: &ConnectResponse,
 ) -> (Client, Option<ConnectResponse>) {
     let client = bench.open(0);
-    let rights = Box::new(Rights { subtrees: Some(vec!["/a".into()]), may_change_members: false });
+    let rights = Box::new(Rights { subtrees: Some(vec!["/a".into()]), ..Rights::default() });
     bench.tell(0, ClientRequest::Confined { connection: client.connection, rights });
     let request = ConnectRequest {
         timeout_ms: 6_000,
@@ -397,7 +396,7 @@ fn anonymous(
 }
 
 fn log_in(bench: &mut Bench, Client { connection, .. }: Client, subtree: &str) {
-    let rights = Rights { subtrees: Some(vec![subtree.into()]), may_change_members: false };
+    let rights = Rights { subtrees: Some(vec![subtree.into()]), ..Rights::default() };
     let subject = "CN=ann".into();
     bench.tell(0, ClientRequest::LoggedIn { connection, rights: Box::new(rights), subject });
     bench.settle();

@@ -143,7 +143,7 @@ impl Server {
             range_end: create.range_end.clone(),
             ..Default::default()
         };
-        context.check(|user| user.has_keys(key, &create.range_end)).map_err(status_text)?;
+        context.check(|user| user.may_read(key, &create.range_end)).map_err(status_text)?;
         self.caller(step.now, &context, step.store)
             .and_then(|caller| step.store.may_range(caller.as_ref(), &request))
             .map_err(status_text)?;

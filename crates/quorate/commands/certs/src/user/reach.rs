@@ -25,6 +25,13 @@ pub(super) fn of_granting(grant: &Grant) -> Option<&'static str> {
             "every directory in the root is a bucket, so this user can change the files in all of \
              them, whatever their permissions are"
         }
+        "read:s3" if grant.scope.is_none() => {
+            "every directory in the root is a bucket, so this user can read the files in all of them, \
+             whatever their permissions are"
+        }
+        "write:s3" => {
+            "an upload replaces an object with the same key, unless the bucket has versioning"
+        }
         _ => return None,
     })
 }

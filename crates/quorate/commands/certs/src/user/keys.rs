@@ -1,0 +1,60 @@
+//! `quorate user key`: further access keys of a user, so that each application can have its own.
+
+use clap::Subcommand;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::connection::Connection;
+use super::{Output, change, name};
+
+#[derive(Subcommand)]
+pub(super) enum Verb {
+    /// Add an access key with the user's grants, and print it as variables for a shell
+    Add {
+        /// User name
+        #[arg(value_parser = name)]
+        name: String,
+    },
+    /// End an access key that `add` has made; `quorate user list` shows the ids
+    Remove {
+        /// User name
+        #[arg(value_parser = name)]
+        name: String,
+        /// The key's id
+        #[arg(value_parser = id)]
+        id: String,
+    },
+}
+
+fn id(text: &str) -> Result<String, &'static str> {
+    let is_id = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    is_id.then(|| text.into()).ok_or("an id has only letters and digits")
+}
+
+#[derive(Serialize, Deserialize)]
+struct Added {
+    access_key: String,
+    secret_key: String,
+}
+
+impl Verb {
+    pub(super) fn run(&self, cluster: &Connection) -> Output {
+        match self {
+            Self::Add { name } => {
+                let what = format!("add an access key for {name}");
+                let key: Added =
+                    cluster.send(&what, &format!("POST /users/{name}/keys"), &json!({}))?;
+                let Added { access_key, secret_key } = &key;
+                let text = format!(
+                    "export AWS_ACCESS_KEY_ID={access_key}\nexport AWS_SECRET_ACCESS_KEY={secret_key}"
+                );
+                Ok((json!(key), text))
+            }
+            Self::Remove { name, id } => {
+                let what = format!("remove the access key {id}");
+                change(cluster, &what, &format!("DELETE /users/{name}/keys/{id}"), json!({}))?;
+                Ok((json!({ "removed": id }), format!("removed the access key {id} of {name}")))
+            }
+        }
+    }
+}
