@@ -29,6 +29,7 @@ mod reader;
 mod records;
 mod replies;
 mod request;
+mod rewind;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -43,5 +44,6 @@ pub use records::{RECORD_BYTES_MAX, Record, RecordReader, RecordWriter};
 pub use replies::{
     Block, Chunkserver, Deleted, Fsck, Health, Problem, ReplicaState, Status, Summary,
 };
+pub use rewind::Rewound;
 pub use transport::{Files, Options};
 pub use writer::{APPEND_BYTES_MAX, Create, Writer};

@@ -6,7 +6,7 @@
 use crate::command::{Change, Command, DONE, Edit, Outcome};
 use crate::error::error;
 use crate::inode::{Inode, Kind};
-use crate::objects::ObjectAsk;
+use crate::objects::{ObjectAsk, ObjectChange};
 use crate::query::{Answer, Ask, Query};
 use crate::resolve::SNAPSHOTS;
 use crate::schema::DATA_TABLES;
@@ -27,7 +27,7 @@ fn depth(path: &str) -> usize {
 /// Whether a change deletes permanently.
 fn deletes(change: &Change) -> bool {
     match change {
-        Change::Object(change) => change.deletes(),
+        Change::Object(change) | Change::ObjectWith { change, .. } => change.deletes(),
         Change::Delete { keep_ms: 0, .. }
         | Change::Truncate { length: 0 }
         | Change::Expunge
@@ -38,8 +38,15 @@ fn deletes(change: &Change) -> bool {
 
 /// The size above which a change is refused. Changes that prepare a deletion get a quarter more
 /// than the limit, and permanent deletion and refilling are never refused.
-fn threshold(change: &Change, limit: u64) -> u64 {
+fn threshold(change: &Change, adds_marker: bool, limit: u64) -> u64 {
+    let guards_bucket = matches!(
+        change.object(),
+        Some(
+            ObjectChange::Tick | ObjectChange::SetPolicy { .. } | ObjectChange::SetLegalHold { .. }
+        )
+    );
     match change {
+        _ if adds_marker || guards_bucket => limit.saturating_add(limit / 4),
         _ if deletes(change) => u64::MAX,
         Change::Refill { .. } => u64::MAX,
         Change::Delete { .. }
@@ -62,7 +69,7 @@ impl Namespace {
 
     pub(crate) fn edit_within(&mut self, edit: &Edit, limit: u64, is_step: bool) -> Outcome {
         let used = if limit == u64::MAX { 0 } else { self.memory_bytes() };
-        if used <= threshold(&edit.change, limit) {
+        if used <= limit || used <= threshold(&edit.change, self.adds_marker(edit), limit) {
             return self.edit(edit, is_step);
         }
         self.repetition(edit).unwrap_or_else(|| {
@@ -108,7 +115,7 @@ impl Namespace {
                     depth(destination) > QUICK_DEPTH || has_many_extents()
                 }
                 Change::Rename { destination, .. } => depth(destination) > QUICK_DEPTH,
-                Change::Object(change) => {
+                Change::Object(change) | Change::ObjectWith { change, .. } => {
                     depth(change.key()) > QUICK_DEPTH || self.copies_much(change)
                 }
                 _ => false,
@@ -133,7 +140,13 @@ impl Query {
         let scans = match self.ask {
             Ask::Trash | Ask::Walk { .. } => true,
             Ask::List { .. } => self.path.contains(SNAPSHOTS),
-            Ask::Object(ref ask) => matches!(**ask, ObjectAsk::List(_) | ObjectAsk::Uploads { .. }),
+            Ask::Object(ref ask) | Ask::ObjectUnder { ref ask, .. } => matches!(
+                **ask,
+                ObjectAsk::List(_)
+                    | ObjectAsk::Uploads { .. }
+                    | ObjectAsk::Versions { .. }
+                    | ObjectAsk::Rewind(_)
+            ),
             _ => false,
         };
         let rows = depth(&self.path) + answer.map_or(0, Answer::memory_bytes) / 256;

@@ -8,7 +8,7 @@ use crate::codec::Ordered;
 use crate::error::Error;
 use crate::extent::{ChunkId, Extent};
 use crate::inode::Inode;
-use crate::objects::ObjectChange;
+use crate::objects::{ObjectChange, Terms, VersionId};
 use crate::xattrs::XattrChange;
 
 /// An authenticated user.
@@ -106,7 +106,9 @@ impl Edit {
             | Change::Append { extents, .. }
             | Change::Refill { extents, .. }
             | Change::Import { extents, .. } => *extents = uploaded,
-            Change::Object(change) => change.set_extents(uploaded),
+            Change::Object(change) | Change::ObjectWith { change, .. } => {
+                change.set_extents(uploaded)
+            }
             _ => {}
         }
     }
@@ -176,6 +178,8 @@ pub enum Change {
     /// Like `Clone`, but the copy of a private S3 object is private. All members must have cluster
     /// level 5.
     Copy { destination: String },
+    /// Like `Object`, on certain terms. All members must have cluster level 12.
+    ObjectWith { change: Box<ObjectChange>, terms: Box<Terms> },
 }
 wire_format!(Ordered: enum Change {
     1 => Create { options, extents }, 2 => Append { record, extents }, 3 => MakeDirectory { mode },
@@ -186,9 +190,26 @@ wire_format!(Ordered: enum Change {
     17 => AllowSnapshots { allowed }, 18 => CreateSnapshot { name }, 19 => RenameSnapshot { old, new },
     20 => DeleteSnapshot { name }, 21 => Xattr { name, change }, 22 => Object(change),
     23 => Refill { ranges, extents }, 24 => Import { inode, extents }, 25 => Copy { destination },
+    26 => ObjectWith { change, terms },
 });
 
 impl Change {
+    /// A change in a bucket, in the oldest form that can express it.
+    pub fn of_object(change: ObjectChange, terms: Terms) -> Self {
+        match terms == Terms::default() {
+            true => Self::Object(change.into()),
+            false => Self::ObjectWith { change: change.into(), terms: terms.into() },
+        }
+    }
+
+    /// The change in a bucket, if this is one.
+    pub fn object(&self) -> Option<&ObjectChange> {
+        match self {
+            Self::Object(change) | Self::ObjectWith { change, .. } => Some(change),
+            _ => None,
+        }
+    }
+
     /// Whether the work grows with the extents of existing files, so that it may need
     /// [`Command::Step`].
     pub fn handles_extents(&self) -> bool {
@@ -199,7 +220,7 @@ impl Change {
                 | Self::Clone { .. }
                 | Self::Copy { .. }
                 | Self::SetReplication { .. }
-        ) || matches!(self, Self::Object(change) if change.copies())
+        ) || self.object().is_some_and(ObjectChange::copies)
     }
 }
 
@@ -276,8 +297,18 @@ pub enum Done {
         /// Whether the record had been appended before.
         duplicate: bool,
     },
+    /// A version of an object was added, changed or deleted.
+    Version {
+        /// The version's id.
+        id: VersionId,
+        /// Whether it is a delete marker.
+        is_marker: bool,
+    },
 }
-wire_format!(Ordered: enum Done { 1 => Bool(value), 2 => Chunk(id), 3 => Appended { offset, duplicate }, 4 => Snapshot(unix_ms) });
+wire_format!(Ordered: enum Done {
+    1 => Bool(value), 2 => Chunk(id), 3 => Appended { offset, duplicate }, 4 => Snapshot(unix_ms),
+    5 => Version { id, is_marker },
+});
 
 /// The result of a command. A command that fails does not change any file.
 pub type Outcome = Result<Done, Error>;

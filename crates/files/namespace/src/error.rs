@@ -63,11 +63,22 @@ pub enum ErrorKind {
     Precondition,
     /// The source of a write has changed since the gateway read it.
     Stale,
+    /// The key has no version with this id.
+    NoVersion,
+    /// The version is a delete marker, where an object is needed.
+    DeleteMarker,
+    /// Object lock protects the version.
+    Locked,
+    /// The bucket does not have object lock.
+    NoLocks,
+    /// The bucket's policy is not the one that the gateway has assumed.
+    OtherPolicy,
 }
 wire_format!(Ordered: enum ErrorKind {
     1 => NotFound, 2 => Exists, 3 => NotDirectory, 4 => NotEmpty, 5 => Denied, 6 => InvalidPath, 7 => InvalidArgument,
     8 => NameTooLong, 9 => NameQuota, 10 => SpaceQuota, 11 => Acl, 12 => Snapshot, 13 => ReadOnly, 14 => Fenced, 15 => Other,
     16 => MemoryFull, 17 => Unfinished, 18 => NoBucket, 19 => NoUpload, 20 => Precondition, 21 => Stale,
+    22 => NoVersion, 23 => DeleteMarker, 24 => Locked, 25 => NoLocks, 26 => OtherPolicy,
 });
 
 impl fmt::Display for Error {

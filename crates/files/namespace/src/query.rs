@@ -1,5 +1,6 @@
 //! Namespace queries and their answers. Long answers are paginated.
 
+use bytes::Bytes;
 use quorate_contracts::wire_format;
 
 use crate::codec::Ordered;
@@ -67,10 +68,13 @@ pub enum Ask {
     Admit { id: Option<CallId>, change: Change },
     /// Returns [`Answer::Object`]. All members must have cluster level 4.
     Object(Box<ObjectAsk>),
+    /// Like `Object`, if the bucket's policy has this digest. All members must have cluster level 12.
+    ObjectUnder { policy: Bytes, ask: Box<ObjectAsk> },
 }
 wire_format!(Ordered: enum Ask {
     1 => Status, 2 => Summary, 3 => Access { bits }, 4 => List { after }, 5 => Read { offset, length, file_id },
     6 => Trash, 7 => Walk { after }, 8 => Admit { id, change }, 9 => Object(ask),
+    10 => ObjectUnder { policy, ask },
 });
 
 /// The answer to a query.

@@ -8,6 +8,7 @@ use crate::command::{CallId, Caller, Change};
 use crate::error::{Result, ensure, error};
 use crate::extent::Extent;
 use crate::inode::File;
+use crate::objects::is_hidden;
 use crate::query::{Answer, Ask, Query, Slice, WalkedFile};
 use crate::resolve::{SNAPSHOTS, open_file, steps};
 use crate::schema;
@@ -34,7 +35,11 @@ impl Namespace {
             Ask::Trash => steps(path).map(|_| Answer::Trash(self.list_trash(caller, path))),
             Ask::Walk { after } => self.walk(query, after),
             Ask::Admit { id, change } => self.admit(query, *id, change),
-            Ask::Object(ask) => self.ask_objects(path, ask).map(Answer::Object),
+            Ask::Object(ask) => self.ask_objects(caller, path, ask).map(Answer::Object),
+            Ask::ObjectUnder { policy, ask } => {
+                self.check_policy(path, policy)?;
+                self.ask_objects(caller, path, ask).map(Answer::Object)
+            }
         }
     }
 
@@ -54,7 +59,9 @@ impl Namespace {
             if version.0.is_directory() {
                 caller.check(&version.0, EXECUTE, pair[0].path)?;
             }
-            version = self.enter(&version, pair[1].name).ok_or_else(|| match ask {
+            let entered = self.enter(&version, pair[1].name);
+            let entered = entered.filter(|_| caller.superuser || !is_hidden(pair[1].name));
+            version = entered.ok_or_else(|| match ask {
                 Ask::List { .. } => error!(NotFound, "File {path} does not exist."),
                 Ask::Access { .. } => error!(NotFound, "Path not found: {path}"),
                 _ => error!(NotFound, "File does not exist: {path}"),
@@ -85,7 +92,9 @@ impl Namespace {
     ) -> Result<Entries<'_>> {
         caller.check(inode, READ | EXECUTE, path)?;
         if *epoch != SNAPSHOT_LIST {
-            return Ok(Box::new(self.children(inode.id, *epoch, after)));
+            let sees_all = caller.superuser;
+            let entries = self.children(inode.id, *epoch, after);
+            return Ok(Box::new(entries.filter(move |(name, _)| sees_all || !is_hidden(name))));
         }
         let snapshots = self.store.scan(schema::snapshots(inode.id), &successor(after));
         Ok(Box::new(snapshots.map(|row| row.into_named())))
@@ -96,7 +105,8 @@ impl Namespace {
         if !version.0.is_directory() {
             return Ok(Answer::Listing { entries: vec![(String::new(), version.0)], remaining: 0 });
         }
-        let mut all = self.entries(&query.caller, &version, &query.path, after)?;
+        let all = self.entries(&query.caller, &version, &query.path, after)?;
+        let mut all = all.filter(|(name, _)| !is_hidden(name));
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while entries.len() < PAGE_ENTRIES
             && bytes < PAGE_BYTES

@@ -5,6 +5,7 @@ use crate::access::{EXECUTE, WRITE};
 use crate::command::Caller;
 use crate::error::{Result, ensure, error};
 use crate::inode::{File, Inode, Kind, Usage};
+use crate::objects::is_hidden;
 use crate::schema::ABOVE_ROOT;
 use crate::state::Namespace;
 use crate::versions::CURRENT;
@@ -110,6 +111,7 @@ impl<'a> ResolvedPath<'a> {
 
     /// Checks that the caller may create, replace or remove the entry.
     pub(crate) fn check_entry(&self) -> Result<()> {
+        self.check_unversioned()?;
         for pair in self.steps[self.inodes.len() - 1..].windows(2) {
             check_name(pair[1].name, pair[0].path, self.path())?;
         }
@@ -165,6 +167,18 @@ impl Namespace {
     /// Resolves a path in the current tree. The caller must have permission to traverse every
     /// directory in the path.
     pub(crate) fn trail<'a>(&self, caller: &'a Caller, path: &'a str) -> Result<ResolvedPath<'a>> {
+        let trail = self.any_trail(caller, path)?;
+        let hides = trail.steps[..trail.inodes.len()].iter().any(|step| is_hidden(step.name));
+        ensure!(!hides, Denied, "Permission denied: only S3 can change {path}");
+        Ok(trail)
+    }
+
+    /// Like [`Self::trail`], also through the hidden entries of a bucket.
+    pub(crate) fn any_trail<'a>(
+        &self,
+        caller: &'a Caller,
+        path: &'a str,
+    ) -> Result<ResolvedPath<'a>> {
         let steps = steps(path)?;
         let frozen = steps.iter().rev().skip(1).any(|step| step.name == SNAPSHOTS);
         ensure!(!frozen, ReadOnly, "Modification on a read-only snapshot is disallowed");

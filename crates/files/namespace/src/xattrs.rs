@@ -106,6 +106,7 @@ impl Namespace {
         change: &XattrChange,
     ) -> Outcome {
         trail.caller.check_xattr(name)?;
+        trail.check_unversioned()?;
         let (inode, path) = (trail.existing()?, trail.path());
         if inode.is_directory() && inode.permission & STICKY != 0 {
             trail.caller.check_owner(inode, path)?;

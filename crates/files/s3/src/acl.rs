@@ -1,15 +1,14 @@
-//! Access control lists. Only what they allow everyone is stored, because a key's grant allows
-//! everything in its buckets.
+//! Access control lists. Only what they allow everyone is stored, because single users have grants
+//! and policies.
 //!
 //! A bucket's list opens its listing. It also opens the objects without a list of their own if the
 //! bucket became public before cluster level 5, or was created with `bucket_acl_opens_objects`.
 
 use bytes::Bytes;
-use quorate_namespace::objects::{Opened, Settings};
+use quorate_namespace::objects::{Object, Settings};
 
 use crate::error::{Result, ensure, error};
 use crate::request::Request;
-use crate::routes::Access;
 use crate::xml::Child::{Group, Groups, Text, Unsupported};
 use crate::xml::{Element, Xml, malformed};
 
@@ -22,6 +21,29 @@ pub(crate) const OPENS_OBJECTS: &str = "acl-opens-objects";
 const HEADER: &str = "x-amz-acl";
 const ROOT: &str = "AccessControlPolicy";
 const EVERYONE: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
+const KEY_HOLDERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
+
+/// What a list allows the clients without a grant.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Access {
+    Private,
+    /// Those with any valid key may list a bucket.
+    ReadWithKey,
+    Read,
+    Write,
+}
+
+impl Access {
+    /// Whether an object with this list is public.
+    pub(crate) fn of_object(self) -> Result<bool> {
+        ensure!(
+            self != Self::ReadWithKey,
+            NotImplemented,
+            "The ACL authenticated-read is not supported for objects"
+        );
+        Ok(self >= Self::Read)
+    }
+}
 
 #[derive(Clone, Copy)]
 pub(crate) struct BucketAcl {
@@ -46,16 +68,17 @@ impl BucketAcl {
         let name = match self.access {
             Access::Read => "public-read",
             Access::Write => "public-read-write",
-            Access::Private | Access::Owner => return "private".into(),
+            Access::ReadWithKey => return "authenticated-read".into(),
+            Access::Private => return "private".into(),
         };
         format!("{name}{}", if self.opens_objects { "" } else { LISTING_ONLY }).into()
     }
 }
 
 /// Whether anyone may read an object.
-pub(crate) fn is_public(opened: &Opened) -> bool {
-    opened.object.attributes.is_public.unwrap_or_else(|| {
-        let bucket = BucketAcl::of(&opened.settings);
+pub(crate) fn is_public(object: &Object, settings: &Settings) -> bool {
+    object.attributes.is_public.unwrap_or_else(|| {
+        let bucket = BucketAcl::of(settings);
         bucket.opens_objects && bucket.access >= Access::Read
     })
 }
@@ -63,6 +86,7 @@ pub(crate) fn is_public(opened: &Opened) -> bool {
 fn canned(name: &str) -> Result<Access> {
     match name {
         "private" | "bucket-owner-read" | "bucket-owner-full-control" => Ok(Access::Private),
+        "authenticated-read" => Ok(Access::ReadWithKey),
         "public-read" => Ok(Access::Read),
         "public-read-write" => Ok(Access::Write),
         _ => Err(error!(NotImplemented, "The canned ACL {name} is not supported")),
@@ -82,7 +106,7 @@ pub(crate) fn of_header(request: &Request) -> Result<Option<Access>> {
 pub(crate) fn of_new_object(request: &Request) -> Result<Option<bool>> {
     let access = of_header(request)?;
     let is_left_open = request.header(HEADER) == Some("bucket-owner-full-control");
-    Ok(access.filter(|_| !is_left_open).map(|access| access >= Access::Read))
+    access.filter(|_| !is_left_open).map(Access::of_object).transpose()
 }
 
 /// What a list allows everyone. Its other grants must be to `owners`.
@@ -132,6 +156,9 @@ pub(crate) fn document(owner: &str, access: Access) -> Vec<u8> {
     Xml::document(ROOT, |xml| {
         xml.user("Owner", owner);
         xml.element("AccessControlList", |xml| {
+            if access == Access::ReadWithKey {
+                xml.grant("Group", |xml| xml.leaf("URI", KEY_HOLDERS), "READ");
+            }
             public.for_each(|(_, permission)| xml.grant("Group", everyone, permission));
             xml.grant(
                 "CanonicalUser",

@@ -44,10 +44,7 @@ pub(crate) fn of_request(request: &Request) -> Result<Attributes> {
         metadata: names
             .filter_map(|it| Some((it.strip_prefix(METADATA)?.into(), joined(request, it))))
             .collect(),
-        tags: checked_tags(
-            parse_pairs(request.header("x-amz-tagging").unwrap_or_default())?,
-            OBJECT_TAGS_MAX,
-        )?,
+        tags: tags_of_request(request)?,
         is_public: acl::of_new_object(request)?,
     };
     let bytes: usize = attributes
@@ -62,6 +59,10 @@ pub(crate) fn of_request(request: &Request) -> Result<Attributes> {
         "An object's headers and metadata have at most {BYTES_MAX} bytes"
     );
     Ok(attributes)
+}
+
+pub(crate) fn tags_of_request(request: &Request) -> Result<Tags> {
+    checked_tags(parse_pairs(request.header("x-amz-tagging").unwrap_or_default())?, OBJECT_TAGS_MAX)
 }
 
 fn checked_tags(pairs: Vec<(String, String)>, count_max: usize) -> Result<Tags> {

@@ -1,20 +1,25 @@
 //! The course of a request: parse, authenticate, authorize, execute.
 
+use std::cell::RefCell;
+use std::fmt::Display;
+
+use bytes::Bytes;
 use http::Method;
 use http::request::Parts;
-use quorate_namespace::Edit;
 use quorate_namespace::objects::{
-    Bucket, ObjectAnswer, ObjectAsk, ObjectChange, Opened, Span, is_bucket_name,
+    Bucket, ObjectAnswer, ObjectAsk, ObjectChange, Terms, VersionId, is_bucket_name,
 };
+use quorate_namespace::{Ask, Done, Edit};
 
-use crate::acl::BucketAcl;
+use crate::access::BucketRules;
 use crate::auth::{Identity, Verifier};
-use crate::error::{Code, Error, Result, ensure, error};
+use crate::error::{Code, Error, Result, ensure};
 use crate::host::{self, Exchange, answer};
+use crate::lookup::{VERSION_ID, parse_version};
 use crate::payload::Payload;
 use crate::request::Request;
 use crate::response::{Response, WithHeaders, xml_bytes};
-use crate::routes::{Access, Operation};
+use crate::routes::Operation;
 use crate::xml::Element;
 use crate::{cors, health};
 
@@ -36,9 +41,15 @@ pub(crate) struct Call<'a, E> {
     pub(crate) exchange: &'a mut E,
     pub(crate) request: Request,
     pub(crate) identity: Identity,
-    /// What the client may do in the bucket.
-    pub(crate) access: Access,
-    operation: &'static str,
+    /// The version that the request names.
+    pub(crate) version: Option<VersionId>,
+    /// The bucket's rules, if the request has read them.
+    pub(crate) rules: BucketRules,
+    /// The digest of the cached policy that has allowed the request, until the namespace confirms it.
+    pub(crate) assumed: RefCell<Option<Bytes>>,
+    pub(crate) operation: &'static str,
+    /// Headers that the response gets also if it is an error.
+    headers: RefCell<Vec<(&'static str, String)>>,
     cors: Option<Element>,
 }
 
@@ -50,7 +61,10 @@ pub async fn serve(exchange: &mut impl Exchange, head: Parts) -> (Response, Serv
         exchange,
         request,
         identity,
-        access: Access::Private,
+        version: None,
+        rules: BucketRules::default(),
+        assumed: RefCell::default(),
+        headers: RefCell::default(),
         operation: "Unknown",
         cors: None,
     };
@@ -59,11 +73,9 @@ pub async fn serve(exchange: &mut impl Exchange, head: Parts) -> (Response, Serv
     let response = result.unwrap_or_else(|error| xml_bytes(error.code.status(), error.to_xml(&id)));
     let response =
         call.cors.iter().fold(response, |it, rule| cors::add_headers(it, &call.request, rule));
+    let response =
+        call.headers.take().into_iter().fold(response, |it, (name, value)| it.with(name, value));
     (response.with("x-amz-request-id", id), served)
-}
-
-pub(crate) fn denied() -> Error {
-    error!(AccessDenied, "Access Denied")
 }
 
 impl<E: Exchange> Call<'_, E> {
@@ -88,44 +100,10 @@ impl<E: Exchange> Call<'_, E> {
         self.identity = verifier.identify(&mut self.request)?;
         let operation = Operation::of(&self.request)?;
         self.operation = operation.name();
-        self.authorize(operation.needs()).await?;
+        let version = self.request.parameter("versionId").filter(|_| operation.takes_version());
+        self.version = version.map(parse_version).transpose()?;
+        self.authorize(operation).await?;
         self.execute(operation).await
-    }
-
-    /// The error for a request that may not use a bucket.
-    pub(crate) fn refuse(&self, bucket: &str) -> Error {
-        if self.identity.key.is_some() {
-            self.exchange.note_refusal(self.operation, bucket);
-        }
-        denied()
-    }
-
-    pub(crate) async fn authorize(&mut self, needs: Access) -> Result<()> {
-        let is_for_service = self.request.bucket.is_empty() && self.request.key.is_empty();
-        self.access = match &self.identity.key {
-            Some(key) if is_for_service || key.allows(&self.request.bucket) => Access::Owner,
-            _ if needs == Access::Owner => Access::Private,
-            _ => Box::pin(self.public_access()).await?,
-        };
-        (self.access >= needs).then_some(()).ok_or_else(|| self.refuse(&self.request.bucket))?;
-        if let Some(owner) = self.request.header("x-amz-expected-bucket-owner") {
-            ensure!(
-                Box::pin(self.bucket()).await?.owner == owner,
-                AccessDenied,
-                "The bucket has another owner"
-            );
-        }
-        Ok(())
-    }
-
-    /// What anyone may do in the bucket. A key is refused alike in all buckets outside its grant.
-    async fn public_access(&self) -> Result<Access> {
-        match self.bucket().await {
-            Err(error) if error.code == Code::NoSuchBucket && self.identity.key.is_some() => {
-                Err(denied())
-            }
-            bucket => Ok(BucketAcl::of(&bucket?.settings).access),
-        }
     }
 
     fn served(&self, error: Option<&Error>) -> Served {
@@ -147,7 +125,46 @@ impl<E: Exchange> Call<'_, E> {
         self.identity.key.as_ref().map_or("anonymous", |key| &key.user)
     }
 
+    pub(crate) fn has_versions(&self) -> bool {
+        (self.exchange.settings().has_versions)()
+    }
+
+    pub(crate) fn require_versions(&self, feature: &str) -> Result<()> {
+        ensure!(
+            self.has_versions(),
+            ServiceUnavailable,
+            "{feature} needs all members to run this release; finish the upgrade"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn add_header(&self, name: &'static str, value: impl Display) {
+        self.headers.borrow_mut().push((name, value.to_string()));
+    }
+
+    /// Whether a call on an assumed policy must be repeated. If so, authorizes the request again.
+    pub(crate) async fn must_repeat<T>(&self, result: &Result<T>) -> Result<bool> {
+        match result {
+            Err(error) if error.code == Code::OperationAborted => {
+                Box::pin(self.reconsider()).await.map(|()| true)
+            }
+            Err(_) => Ok(false),
+            Ok(_) => {
+                self.assumed.take();
+                Ok(false)
+            }
+        }
+    }
+
     pub(crate) async fn ask(&self, ask: ObjectAsk) -> Result<ObjectAnswer> {
+        let assumed = self.assumed.borrow().clone();
+        if let Some(policy) = assumed {
+            let ask = Ask::ObjectUnder { policy, ask: ask.clone().into() };
+            let result = host::query(&*self.exchange, &self.request.bucket, ask).await;
+            if !self.must_repeat(&result).await? {
+                return result;
+            }
+        }
         host::ask(&*self.exchange, &self.request.bucket, ask).await
     }
 
@@ -156,24 +173,49 @@ impl<E: Exchange> Call<'_, E> {
         Ok(bucket)
     }
 
-    pub(crate) async fn open(&self, span: Span) -> Result<Opened> {
-        answer!(
-            ObjectAnswer::Opened(opened) =
-                self.ask(ObjectAsk::Open { key: self.key(), span }).await?
-        );
-        Ok(*opened)
-    }
-
     pub(crate) fn key(&self) -> String {
         self.request.key.clone()
     }
 
-    pub(crate) fn edit(&self, change: ObjectChange) -> Edit {
-        host::edit(&*self.exchange, self.user(), &self.request.bucket, change)
+    pub(crate) fn edit(&self, change: ObjectChange, terms: Terms) -> Result<Edit> {
+        let terms = Terms { policy: self.assumed.borrow().clone(), ..terms };
+        if terms != Terms::default() {
+            self.require_versions("A version or a lock")?;
+        }
+        Ok(host::edit(&*self.exchange, self.user(), &self.request.bucket, change, terms))
+    }
+
+    /// The terms of a change that a version's lock may forbid.
+    pub(crate) fn terms_for_locked(&self, version: Option<VersionId>) -> Result<Terms> {
+        let bypasses_governance = self.bypasses_governance()?;
+        let is_time_agreed = self.exchange.is_time_agreed();
+        Ok(Terms { version, bypasses_governance, is_time_agreed, ..Terms::default() })
+    }
+
+    pub(crate) async fn apply(&self, change: ObjectChange, terms: Terms) -> Result<Done> {
+        if self.assumed.borrow().is_some() {
+            let edit = self.edit(change.clone(), terms.clone())?;
+            let result = self.exchange.edit(edit).await;
+            if !self.must_repeat(&result).await? {
+                return result;
+            }
+        }
+        self.exchange.edit(self.edit(change, terms)?).await
     }
 
     pub(crate) async fn change(&self, change: ObjectChange) -> Result<()> {
-        self.exchange.edit(self.edit(change)).await.map(drop)
+        self.change_with(change, Terms::default()).await
+    }
+
+    pub(crate) async fn change_with(&self, change: ObjectChange, terms: Terms) -> Result<()> {
+        self.apply(change, terms).await.map(|done| self.announce_change(done))
+    }
+
+    /// Tells the client which version it has written or changed.
+    pub(crate) fn announce_change(&self, done: Done) {
+        if let Done::Version { id: id @ VersionId::Numbered(_), .. } = done {
+            self.add_header(VERSION_ID, id);
+        }
     }
 
     pub(crate) fn payload(&mut self) -> Result<Payload> {

@@ -15,6 +15,30 @@ pub(crate) fn iso(unix_ms: i64) -> String {
     format!("{}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}.000Z", at.year(), at.day())
 }
 
+/// Like [`iso`], with the milliseconds.
+pub(crate) fn iso_exact(unix_ms: i64) -> String {
+    iso(unix_ms).replace(".000", &format!(".{:03}", since_1970(unix_ms).subsec_millis()))
+}
+
+/// Parses a time of RFC 3339 with any offset, to the millisecond.
+pub fn parse_zoned(text: &str) -> Option<i64> {
+    let (local, offset_minutes) = match text.strip_suffix('Z') {
+        Some(local) => (local, 0),
+        None => {
+            let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
+            let (hours, minutes) = offset.get(1..)?.split_once(':')?;
+            let sign = [("+", 1), ("-", -1)].iter().find(|it| offset.starts_with(it.0))?.1;
+            let minutes =
+                60 * i64::from(hours.parse::<u8>().ok()?) + i64::from(minutes.parse::<u8>().ok()?);
+            (local, sign * minutes)
+        }
+    };
+    let (seconds, fraction) = local.split_once('.').unwrap_or((local, "0"));
+    let is_fraction = fraction.bytes().all(|byte| byte.is_ascii_digit());
+    let fraction_ms: i64 = is_fraction.then(|| format!("{fraction:0<3.3}"))?.parse().ok()?;
+    Some(parse_iso(&format!("{seconds}Z"))? + fraction_ms - offset_minutes * 60_000)
+}
+
 /// Formats a time like `20260131T120000Z`.
 pub(crate) fn compact(unix_ms: i64) -> String {
     iso(unix_ms).replace(".000", "").replace(['-', ':'], "")

@@ -26,17 +26,18 @@ macro_rules! codes {
 codes! {
     400 => AuthorizationHeaderMalformed | AuthorizationQueryParametersError | BadDigest | BadRequest
         | EntityTooLarge | EntityTooSmall | IncompleteBody | InvalidArgument | InvalidBucketName | InvalidDigest
-        | InvalidPart | InvalidPartOrder | InvalidPolicyDocument | InvalidRequest | InvalidTag | InvalidURI
-        | KeyTooLongError | MalformedPOSTRequest | MalformedXML | MaxMessageLengthExceeded | MetadataTooLarge
+        | InvalidPart | InvalidPartOrder | InvalidPolicyDocument | InvalidRequest | InvalidRetentionPeriod | InvalidTag | InvalidURI
+        | KeyTooLongError | MalformedPolicy | MalformedPOSTRequest | MalformedXML | MaxMessageLengthExceeded | MetadataTooLarge
         | RequestTimeout | XAmzContentSHA256Mismatch,
     403 => AccessDenied | AccessForbidden | InvalidAccessKeyId | QuotaExceeded | RequestTimeTooSkewed
         | SignatureDoesNotMatch,
     404 => NoSuchBucket | NoSuchBucketPolicy | NoSuchCORSConfiguration | NoSuchKey | NoSuchLifecycleConfiguration
-        | NoSuchTagSet | NoSuchUpload | ObjectLockConfigurationNotFoundError
+        | NoSuchObjectLockConfiguration | NoSuchPublicAccessBlockConfiguration
+        | NoSuchTagSet | NoSuchUpload | NoSuchVersion | ObjectLockConfigurationNotFoundError
         | ServerSideEncryptionConfigurationNotFoundError,
     405 => MethodNotAllowed,
     409 => BucketAlreadyExists | BucketAlreadyOwnedByYou | BucketNotEmpty | ConditionalRequestConflict
-        | InvalidBucketState,
+        | InvalidBucketState | OperationAborted,
     411 => MissingContentLength,
     412 => PreconditionFailed,
     416 => InvalidRange,
@@ -79,7 +80,11 @@ impl From<quorate_namespace::Error> for Error {
             ErrorKind::InvalidPath => Code::InvalidBucketName,
             ErrorKind::NameTooLong => Code::KeyTooLongError,
             ErrorKind::InvalidArgument | ErrorKind::Acl => Code::InvalidArgument,
-            ErrorKind::Denied | ErrorKind::ReadOnly => Code::AccessDenied,
+            ErrorKind::Denied | ErrorKind::ReadOnly | ErrorKind::Locked => Code::AccessDenied,
+            ErrorKind::NoVersion => Code::NoSuchVersion,
+            ErrorKind::DeleteMarker => Code::MethodNotAllowed,
+            ErrorKind::NoLocks => Code::InvalidRequest,
+            ErrorKind::OtherPolicy => Code::OperationAborted,
             ErrorKind::NameQuota | ErrorKind::SpaceQuota => Code::QuotaExceeded,
             ErrorKind::MemoryFull => Code::InsufficientStorage,
             ErrorKind::Fenced | ErrorKind::Unfinished => Code::ServiceUnavailable,

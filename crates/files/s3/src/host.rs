@@ -1,12 +1,14 @@
 //! What the protocol needs from the node that runs it.
 #![expect(async_fn_in_trait, reason = "a request stays on one thread")]
 
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_namespace::objects::{ObjectAnswer, ObjectAsk, ObjectChange};
+use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectAsk, ObjectChange, Terms};
 use quorate_namespace::{Answer, Ask, Caller, Change, Done, Edit, Query};
 
+use crate::access::{KeyGrant, PolicyCache, Verbs};
 use crate::checksums::Digests;
 use crate::error::{Result, error};
 use crate::response::Download;
@@ -27,6 +29,10 @@ pub struct Settings {
     /// Whether all members have cluster level 5. A node that has just started may not know yet, so
     /// ask only after the namespace has answered a query.
     pub has_safeguards: Rc<dyn Fn() -> bool>,
+    /// The same for level 12, which brings versions, locks and policies.
+    pub has_versions: Rc<dyn Fn() -> bool>,
+    /// The policies that the node has read.
+    pub policies: PolicyCache,
 }
 
 /// What an access key's id stands for.
@@ -36,20 +42,43 @@ pub struct AccessKey {
     pub secret: String,
     /// The user who owns what the key writes.
     pub user: String,
-    /// The only buckets that the key may use, if it is limited.
-    pub buckets: Option<Vec<String>>,
+    /// What the key may do.
+    pub grants: Vec<KeyGrant>,
 }
 
 impl AccessKey {
-    pub(crate) fn allows(&self, bucket: &str) -> bool {
-        self.buckets.as_ref().is_none_or(|buckets| buckets.iter().any(|it| it == bucket))
+    /// Whether the key has any grant in a bucket.
+    pub(crate) fn reaches(&self, bucket: &str) -> bool {
+        self.grants.iter().any(|grant| grant.reaches(bucket))
     }
+
+    /// Whether the key may do everything in all buckets.
+    pub(crate) fn is_administrator(&self) -> bool {
+        self.grants.iter().any(|grant| grant.verbs == Verbs::All && grant.bucket.is_none())
+    }
+}
+
+/// A request that a key may not make.
+#[derive(Clone, Copy, Debug)]
+pub struct Refusal<'a> {
+    /// S3's name for the operation.
+    pub operation: &'a str,
+    /// The bucket.
+    pub bucket: &'a str,
+    /// The object's key or the listing's prefix, if the key has a grant for a part of the bucket.
+    pub key: &'a str,
+    /// The rule of the bucket that has refused it, if one has.
+    pub cause: Option<&'a str>,
+    /// Whether no grant would allow it.
+    pub is_final: bool,
 }
 
 /// The namespace and the clock.
 pub trait ObjectStore {
     /// The wall-clock time.
     fn unix_ms(&self) -> i64;
+    /// Whether a majority has agreed on that time, and it has not jumped.
+    fn is_time_agreed(&self) -> bool;
     /// Reads the namespace linearizably.
     async fn query(&self, query: Query) -> Result<Answer>;
     /// Applies an edit once.
@@ -62,8 +91,12 @@ pub trait Exchange: ObjectStore {
     fn settings(&self) -> &Settings;
     /// Looks up an access key by its id.
     fn access_key(&self, id: &str) -> Option<AccessKey>;
-    /// Hears that the request's key, whose signature is right, may not use a bucket.
-    fn note_refusal(&self, _operation: &str, _bucket: &str) {}
+    /// The address that the connection comes from.
+    fn client_address(&self) -> IpAddr;
+    /// Whether the connection is encrypted.
+    fn has_tls(&self) -> bool;
+    /// Hears that the request's key, whose signature is right, has been refused.
+    fn note_refusal(&self, refusal: Refusal<'_>);
     /// A random number.
     fn random(&self) -> u64;
     /// The next bytes of the request's body, or `None` at its end.
@@ -76,7 +109,8 @@ pub trait Exchange: ObjectStore {
     async fn store(&mut self, bytes: Bytes) -> Result<()>;
     /// Returns the digests of all stored bytes.
     async fn finish(&mut self) -> Result<Digests>;
-    /// Applies an edit with the stored bytes, once they are durable.
+    /// Applies an edit with the stored bytes, once they are durable. If the namespace refuses it,
+    /// another edit can follow, which may fail as unavailable.
     async fn commit(&mut self, edit: Edit) -> Result<Done>;
     /// Reads a range of an object into digests.
     async fn digest(&self, download: Download, digests: Digests) -> Result<Digests>;
@@ -91,11 +125,20 @@ pub(crate) async fn ask(
     bucket: &str,
     ask: ObjectAsk,
 ) -> Result<ObjectAnswer> {
-    let query = Query {
-        caller: Caller::default(),
-        path: bucket_path(bucket),
-        ask: Ask::Object(ask.into()),
-    };
+    query(store, bucket, Ask::Object(ask.into())).await
+}
+
+pub(crate) async fn bucket(store: &impl ObjectStore, name: &str) -> Result<Bucket> {
+    answer!(ObjectAnswer::Bucket(bucket) = ask(store, name, ObjectAsk::Bucket).await?);
+    Ok(bucket)
+}
+
+pub(crate) async fn query(
+    store: &impl ObjectStore,
+    bucket: &str,
+    ask: Ask,
+) -> Result<ObjectAnswer> {
+    let query = Query { caller: Caller::default(), path: bucket_path(bucket), ask };
     match store.query(query).await? {
         Answer::Object(answer) => Ok(answer),
         _ => Err(error!(InternalError, "The master gave an answer of the wrong kind")),
@@ -107,9 +150,16 @@ pub(crate) fn edit(
     user: &str,
     bucket: &str,
     change: ObjectChange,
+    terms: Terms,
 ) -> Edit {
     let (caller, path) = (Caller::superuser(user), bucket_path(bucket));
-    Edit { id: None, unix_ms: store.unix_ms(), caller, path, change: Change::Object(change.into()) }
+    Edit {
+        id: None,
+        unix_ms: store.unix_ms(),
+        caller,
+        path,
+        change: Change::of_object(change, terms),
+    }
 }
 
 /// Binds the fields of an answer, which must have this variant.

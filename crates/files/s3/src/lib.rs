@@ -11,7 +11,9 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `host` | what the crate needs from the node |
-//! | `request`, `routes`, `call` | parse a request, choose its operation, and authorize it |
+//! | `request`, `routes`, `call` | parse a request, choose its operation, and run it |
+//! | `authorizing`, `access/` | who may do what: grants, policies and ACLs |
+//! | `lookup`, `locks` | versions, and the formats of object lock |
 //! | `auth/` | signatures, and the policies of forms |
 //! | `payload`, `chunks`, `checksums` | decode and verify bodies |
 //! | `attributes`, `conditions` | the headers of objects |
@@ -22,9 +24,11 @@
 //! | `health` | MinIO's health checks |
 //! | `response`, `error`, `xml`, `dates` | formats |
 
+mod access;
 mod acl;
 mod attributes;
 mod auth;
+mod authorizing;
 mod call;
 mod checksums;
 mod chunks;
@@ -35,6 +39,8 @@ mod error;
 mod health;
 mod host;
 mod lifecycle;
+mod locks;
+mod lookup;
 mod operations;
 mod pausing;
 mod payload;
@@ -44,11 +50,13 @@ mod routes;
 mod rules;
 mod xml;
 
+pub use access::{KeyGrant, PolicyCache, Verbs};
 pub use auth::sign;
 pub use call::{Served, serve};
 pub use checksums::Digests;
+pub use dates::parse_zoned;
 pub use error::{Code, Error, Result};
-pub use host::{AccessKey, Exchange, ObjectStore, Settings};
+pub use host::{AccessKey, Exchange, ObjectStore, Refusal, Settings};
 pub use lifecycle::expire;
 pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};
 pub use response::{Body, Download, Response};

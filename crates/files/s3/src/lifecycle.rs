@@ -1,13 +1,15 @@
-//! Deletes the objects and abandoned uploads that a bucket's lifecycle rules select.
+//! Deletes the objects, old versions and abandoned uploads that a bucket's lifecycle rules select. The
+//! same search advances the steady clocks of the buckets with object lock.
 
 use futures_util::future::join_all;
 use quorate_namespace::objects::{
-    Condition, Object, ObjectAnswer, ObjectAsk, ObjectChange, Selection, Settings, Span,
+    Condition, ListedVersion, LockSettings, Object, ObjectAnswer, ObjectAsk, ObjectChange,
+    Selection, Settings, Span, Terms, VersionId, Versioning,
 };
 
 use crate::dates;
 use crate::error::{Code, Error, Result, ensure};
-use crate::host::{ObjectStore, answer, ask, edit};
+use crate::host::{ObjectStore, answer, ask, bucket, edit};
 use crate::request::encode;
 use crate::rules::{self, Rule, SETTING, after_days};
 
@@ -40,7 +42,10 @@ pub async fn expire(store: &impl ObjectStore) -> Result<()> {
             ObjectAnswer::Buckets { buckets, next } =
                 ask(store, "", ObjectAsk::Buckets { after }).await?
         );
-        for bucket in buckets.iter().filter(|bucket| bucket.settings.contains_key(SETTING)) {
+        let has_work = |settings: &Settings| {
+            settings.contains_key(SETTING) || settings.contains_key(LockSettings::SETTING)
+        };
+        for bucket in buckets.iter().filter(|bucket| has_work(&bucket.settings)) {
             let swept = Sweep { store, bucket: &bucket.name }.run().await;
             failures.extend(swept.err().map(|Error { code, message }| Error {
                 code,
@@ -65,19 +70,30 @@ struct Sweep<'a, S> {
 
 impl<S: ObjectStore> Sweep<'_, S> {
     async fn rules(&self) -> Result<Option<bytes::Bytes>> {
-        answer!(ObjectAnswer::Bucket(mut bucket) = ask(self.store, self.bucket, ObjectAsk::Bucket).await?);
-        Ok(bucket.settings.remove(SETTING))
+        Ok(bucket(self.store, self.bucket).await?.settings.remove(SETTING))
     }
 
     /// Stops as soon as the rules are changed.
     async fn run(&self) -> Result<()> {
-        let stored = self.rules().await?;
+        let mut settings = bucket(self.store, self.bucket).await?.settings;
+        if LockSettings::of(&settings).is_some_and(|it| it.needs_tick(self.store.unix_ms())) {
+            self.change(ObjectChange::Tick).await?;
+        }
+        let stored = settings.remove(SETTING);
         let rules = rules::enabled(stored.as_deref().unwrap_or_default());
         for rule in rules.iter().flatten() {
             let mut page = rule.expires_objects().then(|| rule.first_page());
             while let Some(selection) = page.take() {
                 if self.rules().await? == stored {
                     page = self.expire_page(rule, selection).await?;
+                }
+            }
+            let has_versions =
+                rule.expires_versions() && settings.contains_key(Versioning::SETTING);
+            let mut walk = has_versions.then(VersionWalk::default);
+            while let Some(position) = walk.take() {
+                if self.rules().await? == stored {
+                    walk = self.expire_versions(rule, position).await?;
                 }
             }
             if let Some(days) = rule.abort_days
@@ -122,6 +138,54 @@ impl<S: ObjectStore> Sweep<'_, S> {
         self.change(ObjectChange::Delete { key: key.into(), conditions }).await
     }
 
+    async fn expire_versions(
+        &self,
+        rule: &Rule,
+        mut walk: VersionWalk,
+    ) -> Result<Option<VersionWalk>> {
+        let last = walk.last.as_ref();
+        let query = ObjectAsk::Versions {
+            selection: Selection {
+                after: last.map(|it| it.0.clone()).unwrap_or_default(),
+                ..rule.first_page()
+            },
+            after_version: last.map(|(_, version)| VersionId::Numbered(version.stamp.sequence)),
+        };
+        answer!(
+            ObjectAnswer::Versions { entries, has_more } =
+                ask(self.store, self.bucket, query).await?
+        );
+        let unix_ms = self.store.unix_ms();
+        let versions = entries.into_iter().filter_map(|(key, version)| Some((key, version?)));
+        let mut due = Vec::new();
+        for next in versions.map(Some).chain((!has_more).then_some(None)) {
+            due.extend(walk.advance(rule, next, unix_ms));
+        }
+        let results =
+            join_all(due.iter().map(|(key, version)| self.delete_version(rule, key, version)))
+                .await;
+        results.into_iter().try_for_each(unless_overtaken)?;
+        Ok(has_more.then_some(walk))
+    }
+
+    /// The terms protect a version that has become current since it was listed.
+    async fn delete_version(&self, rule: &Rule, key: &str, listed: &ListedVersion) -> Result<()> {
+        let version = Some(listed.stamp.id());
+        if !rule.tags.is_empty() {
+            let open = ObjectAsk::OpenVersion { key: key.into(), version, span: Span::NOTHING };
+            let found = ask(self.store, self.bucket, open).await?;
+            let has_tags = matches!(found, ObjectAnswer::Version { opened, .. } if rule.has_tags(&opened.object));
+            ensure!(has_tags, PreconditionFailed, "The version has other tags");
+        }
+        let change = ObjectChange::Delete {
+            key: key.into(),
+            conditions: vec![Condition::Id(listed.object.id)],
+        };
+        let is_time_agreed = self.store.is_time_agreed();
+        let terms = Terms { version, is_time_agreed, spares_current: true, ..Terms::default() };
+        self.change_with(change, terms).await
+    }
+
     async fn abort_uploads(&self, rule: &Rule, days: u32) -> Result<()> {
         let (mut selection, mut after_upload) = (rule.first_page(), None);
         loop {
@@ -150,12 +214,56 @@ impl<S: ObjectStore> Sweep<'_, S> {
     }
 
     async fn change(&self, change: ObjectChange) -> Result<()> {
-        self.store.edit(edit(self.store, "quorate", self.bucket, change)).await.map(drop)
+        self.change_with(change, Terms::default()).await
+    }
+
+    async fn change_with(&self, change: ObjectChange, terms: Terms) -> Result<()> {
+        self.store.edit(edit(self.store, "quorate", self.bucket, change, terms)).await.map(drop)
     }
 }
 
+/// A pass over the versions of a bucket, in the order of their listing.
+#[derive(Default)]
+struct VersionWalk {
+    /// The previous version, with its key.
+    last: Option<(String, ListedVersion)>,
+    /// How many old versions of that key have been seen.
+    newer: u32,
+}
+
+impl VersionWalk {
+    /// Moves to the next version, or to the end. Returns a version that is thereby known to be due.
+    fn advance(
+        &mut self,
+        rule: &Rule,
+        next: Option<(String, ListedVersion)>,
+        unix_ms: i64,
+    ) -> Option<(String, ListedVersion)> {
+        let (last_key, last) = std::mem::replace(&mut self.last, next.clone())?;
+        let Some((key, version)) = next.filter(|(key, _)| *key == last_key) else {
+            self.newer = 0;
+            let hides_nothing = last.is_latest && last.stamp.is_marker;
+            let is_due = hides_nothing && rule.marker_due_ms(&last_key, &last.object)? <= unix_ms;
+            return is_due.then_some((last_key, last));
+        };
+        let due_ms =
+            rule.noncurrent_due_ms(&key, &version.object, last.object.modified_ms, self.newer);
+        self.newer = self.newer.saturating_add(u32::from(!version.stamp.is_marker));
+        let lock = version.stamp.lock;
+        let is_locked =
+            lock.legal_hold == Some(true) || lock.retention.is_some_and(|it| it.until_ms > unix_ms);
+        // It is the latest if its successor has been deleted since the previous page.
+        (due_ms? <= unix_ms && !is_locked && !version.is_latest).then_some((key, version))
+    }
+}
+
+/// Ignores that a client has changed or locked what was listed.
 fn unless_overtaken(result: Result<()>) -> Result<()> {
-    let is_overtaken =
-        |code| matches!(code, Code::PreconditionFailed | Code::NoSuchKey | Code::NoSuchUpload);
+    let is_overtaken = |code| {
+        matches!(
+            code,
+            Code::PreconditionFailed | Code::NoSuchKey | Code::NoSuchUpload | Code::AccessDenied
+        )
+    };
     result.or_else(|error| if is_overtaken(error.code) { Ok(()) } else { Err(error) })
 }

@@ -1,6 +1,8 @@
 //! Chooses a request's operation, and refuses what that operation would otherwise ignore.
 
+use crate::access::Action;
 use crate::error::{Result, ensure, error};
+use crate::locks;
 use crate::request::Request;
 
 macro_rules! operations {
@@ -35,6 +37,8 @@ operations! {
     Bucket "GET" "location" => GetBucketLocation,
     Bucket "GET" "object-lock" => GetObjectLockConfiguration,
     Bucket "GET" "policy" => GetBucketPolicy,
+    Bucket "GET" "policyStatus" => GetBucketPolicyStatus,
+    Bucket "GET" "publicAccessBlock" => GetPublicAccessBlock,
     Bucket "GET" "tagging" => GetBucketTagging,
     Bucket "GET" "uploads" => ListMultipartUploads,
     Bucket "GET" "versioning" => GetBucketVersioning,
@@ -45,21 +49,31 @@ operations! {
     Bucket "PUT" "acl" => PutBucketAcl,
     Bucket "PUT" "cors" => PutBucketCors,
     Bucket "PUT" "lifecycle" => PutBucketLifecycle,
+    Bucket "PUT" "object-lock" => PutObjectLockConfiguration,
+    Bucket "PUT" "policy" => PutBucketPolicy,
+    Bucket "PUT" "publicAccessBlock" => PutPublicAccessBlock,
     Bucket "PUT" "tagging" => PutBucketTagging,
+    Bucket "PUT" "versioning" => PutBucketVersioning,
     Bucket "PUT" "" => CreateBucket,
     Bucket "POST" "delete" => DeleteObjects,
     Bucket "POST" "" => PostObject,
     Bucket "DELETE" "cors" => DeleteBucketCors,
     Bucket "DELETE" "lifecycle" => DeleteBucketLifecycle,
+    Bucket "DELETE" "policy" => DeleteBucketPolicy,
+    Bucket "DELETE" "publicAccessBlock" => DeletePublicAccessBlock,
     Bucket "DELETE" "tagging" => DeleteBucketTagging,
     Bucket "DELETE" "" => DeleteBucket,
     Object "GET" "acl" => GetObjectAcl,
     Object "GET" "attributes" => GetObjectAttributes,
+    Object "GET" "legal-hold" => GetObjectLegalHold,
+    Object "GET" "retention" => GetObjectRetention,
     Object "GET" "tagging" => GetObjectTagging,
     Object "GET" "uploadId" => ListParts,
     Object "GET" "" => GetObject,
     Object "HEAD" "" => HeadObject,
     Object "PUT" "acl" => PutObjectAcl,
+    Object "PUT" "legal-hold" => PutObjectLegalHold,
+    Object "PUT" "retention" => PutObjectRetention,
     Object "PUT" "tagging" => PutObjectTagging,
     Object "PUT" "uploadId x-amz-copy-source" => UploadPartCopy,
     Object "PUT" "uploadId" => UploadPart,
@@ -89,13 +103,12 @@ const UNSUPPORTED_HEADERS: [&str; 11] = [
 
 /// Headers and parameters that are supported with some values only. Both storage classes get the
 /// usual number of replicas.
-const LIMITED: [(&str, &[&str]); 6] = [
+const LIMITED: [(&str, &[&str]); 5] = [
     ("x-amz-storage-class", &["STANDARD", "REDUCED_REDUNDANCY"]),
-    ("x-amz-bucket-object-lock-enabled", &["false"]),
+    ("x-amz-confirm-remove-self-bucket-access", &["false"]),
     ("x-amz-bucket-namespace", &["global"]),
     ("x-amz-object-ownership", &["ObjectWriter", "BucketOwnerPreferred"]),
     ("x-minio-extract", &["false"]),
-    ("versionId", &["null"]),
 ];
 
 /// The parameters that name something else than an object's content.
@@ -129,18 +142,8 @@ const MAY_BE_EMPTY: [&str; 10] = [
 ];
 
 /// Parameters that any request may have.
-const COMMON: [&str; 7] =
-    ["x-id", "AWSAccessKeyId", "Signature", "Expires", "content-type", "content-md5", "versionId"];
-
-/// What a client may do in a bucket. Without a grant, the bucket's access control list decides.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Access {
-    Private,
-    Read,
-    Write,
-    /// Everything. Only a key's grant allows this.
-    Owner,
-}
+const COMMON: [&str; 6] =
+    ["x-id", "AWSAccessKeyId", "Signature", "Expires", "content-type", "content-md5"];
 
 impl Operation {
     pub(crate) fn of(request: &Request) -> Result<Self> {
@@ -176,6 +179,7 @@ impl Operation {
             let lowercase = name.to_ascii_lowercase();
             let is_known = selector.split(' ').chain(COMMON).any(|it| it == name)
                 || (lowercase.starts_with("x-amz-") && request.header(&lowercase).is_some())
+                || (name == "versionId" && (value == "null" || self.takes_version()))
                 || (name == "partNumber"
                     && matches!(self, Self::UploadPart | Self::UploadPartCopy));
             let may_be_empty = MAY_BE_EMPTY.contains(&name.as_str())
@@ -215,6 +219,15 @@ impl Operation {
         match name {
             // A fragment would replace the whole object (RFC 9110, 14.5).
             "content-range" => self != Self::PutObject,
+            locks::MODE | locks::UNTIL | locks::LEGAL_HOLD => {
+                matches!(
+                    self,
+                    Self::PutObject
+                        | Self::PostObject
+                        | Self::CopyObject
+                        | Self::CreateMultipartUpload
+                )
+            }
             "x-amz-copy-source-range" => self == Self::UploadPartCopy,
             // This asks MinIO to unpack an archive.
             "x-amz-meta-snowball-auto-extract" => self != Self::PutObject,
@@ -244,22 +257,78 @@ impl Operation {
         }
     }
 
-    pub(crate) fn needs(self) -> Access {
-        match self {
-            // The object may have a list of its own, and a form has its signature in the body.
-            Self::GetObject | Self::HeadObject | Self::PostObject => Access::Private,
-            Self::HeadBucket
-            | Self::ListObjects
-            | Self::ListObjectsV2
-            | Self::ListObjectVersions => Access::Read,
+    /// Whether the operation can name a version of its object.
+    pub(crate) fn takes_version(self) -> bool {
+        self.action()
+            .is_some_and(|action| action.on_version() != action && self != Self::DeleteObjects)
+            || matches!(
+                self,
+                Self::GetObjectRetention
+                    | Self::PutObjectRetention
+                    | Self::GetObjectLegalHold
+                    | Self::PutObjectLegalHold
+            )
+    }
+
+    /// Whether the operation writes an object or a part of one.
+    pub(crate) fn writes_object(self) -> bool {
+        matches!(self.action(), Some(Action::PutObject | Action::CopyObject))
+    }
+
+    /// The action that the client needs, unless any key suffices.
+    pub(crate) fn action(self) -> Option<Action> {
+        Some(match self {
+            Self::ListBuckets => return None,
+            Self::GetObject | Self::HeadObject => Action::GetObject,
             Self::PutObject
-            | Self::DeleteObject
-            | Self::DeleteObjects
+            | Self::PostObject
             | Self::CreateMultipartUpload
             | Self::UploadPart
-            | Self::CompleteMultipartUpload
-            | Self::AbortMultipartUpload => Access::Write,
-            _ => Access::Owner,
-        }
+            | Self::CompleteMultipartUpload => Action::PutObject,
+            Self::CopyObject | Self::UploadPartCopy => Action::CopyObject,
+            Self::DeleteObject | Self::DeleteObjects => Action::DeleteObject,
+            Self::ListObjects | Self::ListObjectsV2 => Action::ListBucket,
+            Self::ListObjectVersions => Action::ListBucketVersions,
+            Self::ListMultipartUploads => Action::ListBucketMultipartUploads,
+            Self::ListParts => Action::ListMultipartUploadParts,
+            Self::GetBucketCors => Action::GetBucketCORS,
+            Self::PutBucketCors | Self::DeleteBucketCors => Action::PutBucketCORS,
+            Self::GetBucketEncryption => Action::GetEncryptionConfiguration,
+            Self::GetBucketLifecycle => Action::GetLifecycleConfiguration,
+            Self::PutBucketLifecycle | Self::DeleteBucketLifecycle => {
+                Action::PutLifecycleConfiguration
+            }
+            Self::GetObjectLockConfiguration => Action::GetBucketObjectLockConfiguration,
+            Self::PutObjectLockConfiguration => Action::PutBucketObjectLockConfiguration,
+            Self::GetPublicAccessBlock => Action::GetBucketPublicAccessBlock,
+            Self::PutPublicAccessBlock | Self::DeletePublicAccessBlock => {
+                Action::PutBucketPublicAccessBlock
+            }
+            Self::PutBucketTagging | Self::DeleteBucketTagging => Action::PutBucketTagging,
+            Self::AbortMultipartUpload => Action::AbortMultipartUpload,
+            Self::CreateBucket => Action::CreateBucket,
+            Self::DeleteBucket => Action::DeleteBucket,
+            Self::HeadBucket => Action::HeadBucket,
+            Self::GetBucketAcl => Action::GetBucketAcl,
+            Self::PutBucketAcl => Action::PutBucketAcl,
+            Self::GetBucketLocation => Action::GetBucketLocation,
+            Self::GetBucketPolicy => Action::GetBucketPolicy,
+            Self::PutBucketPolicy => Action::PutBucketPolicy,
+            Self::DeleteBucketPolicy => Action::DeleteBucketPolicy,
+            Self::GetBucketPolicyStatus => Action::GetBucketPolicyStatus,
+            Self::GetBucketTagging => Action::GetBucketTagging,
+            Self::GetBucketVersioning => Action::GetBucketVersioning,
+            Self::PutBucketVersioning => Action::PutBucketVersioning,
+            Self::GetObjectAcl => Action::GetObjectAcl,
+            Self::PutObjectAcl => Action::PutObjectAcl,
+            Self::GetObjectAttributes => Action::GetObjectAttributes,
+            Self::GetObjectLegalHold => Action::GetObjectLegalHold,
+            Self::PutObjectLegalHold => Action::PutObjectLegalHold,
+            Self::GetObjectRetention => Action::GetObjectRetention,
+            Self::PutObjectRetention => Action::PutObjectRetention,
+            Self::GetObjectTagging => Action::GetObjectTagging,
+            Self::PutObjectTagging => Action::PutObjectTagging,
+            Self::DeleteObjectTagging => Action::DeleteObjectTagging,
+        })
     }
 }

@@ -17,6 +17,9 @@ pub(crate) const ROOT: &str = "LifecycleConfiguration";
 pub(crate) const MINIMUM_SIZE: &str = "all_storage_classes_128K";
 /// The stored element that holds any other value. Clients never see it.
 const OTHER_MINIMUM_SIZE: &str = "TransitionDefaultMinimumObjectSize";
+/// The stored element that says that the rules were stored when buckets could have versions. Before
+/// that, actions on old versions were accepted and had no effect, so nobody may have checked them.
+const KNOWS_VERSIONS: &str = "KnowsVersions";
 const RULES_MAX: usize = 1_000;
 
 const ABORT: &str = "AbortIncompleteMultipartUpload";
@@ -35,6 +38,10 @@ pub(crate) struct Rule {
     days: Option<u32>,
     date_ms: Option<i64>,
     pub(crate) abort_days: Option<u32>,
+    noncurrent_days: Option<u32>,
+    /// How many of a key's newest old versions are kept, whatever their age is.
+    noncurrent_kept: u32,
+    removes_markers: bool,
 }
 
 fn positive(element: &Element, name: &str) -> Result<Option<u32>> {
@@ -54,7 +61,6 @@ pub(crate) fn after_days(unix_ms: i64, days: u32) -> i64 {
 }
 
 impl Rule {
-    /// Rules for old versions and delete markers are accepted, and hold because there are none.
     pub(crate) fn parse(element: &Element) -> Result<Self> {
         element.only(&[
             Text("ID"),
@@ -117,7 +123,8 @@ impl Rule {
         if let Some(noncurrent) = rule.child(NONCURRENT) {
             let names = ["NoncurrentDays", "NewerNoncurrentVersions"];
             noncurrent.only(&names.map(Text))?.required("NoncurrentDays")?;
-            names.iter().try_for_each(|name| positive(noncurrent, name).map(drop))?;
+            self.noncurrent_days = positive(noncurrent, names[0])?;
+            self.noncurrent_kept = positive(noncurrent, names[1])?.unwrap_or(0);
         }
         if let Some(abort) = rule.child(ABORT) {
             abort.only(&[Text("DaysAfterInitiation")])?.required("DaysAfterInitiation")?;
@@ -135,7 +142,10 @@ impl Rule {
             (Some(_), None, None | Some("false"))
             | (None, Some(_), None | Some("false"))
             | (None, None, Some("false")) => Ok(()),
-            (None, None, Some("true")) => self.check_only_prefix(MARKER),
+            (None, None, Some("true")) => {
+                self.removes_markers = true;
+                self.check_only_prefix(MARKER)
+            }
             _ => Err(malformed(format_args!("Expiration needs one of Days, Date and {MARKER}"))),
         }
     }
@@ -150,13 +160,41 @@ impl Rule {
         self.days.is_some() || self.date_ms.is_some()
     }
 
+    /// Whether the rule can delete old versions or delete markers.
+    pub(crate) fn expires_versions(&self) -> bool {
+        self.noncurrent_days.is_some() || self.removes_markers || self.days.is_some()
+    }
+
+    fn selects(&self, key: &str, object: &Object) -> bool {
+        let length = object.version.length;
+        self.longer_than.is_none_or(|it| length > it)
+            && self.shorter_than.is_none_or(|it| length < it)
+            && key.starts_with(&self.prefix)
+    }
+
     /// When an object expires, if it has the rule's tags.
     pub(crate) fn due_ms(&self, key: &str, object: &Object) -> Option<i64> {
-        let length = object.version.length;
-        let fits = self.longer_than.is_none_or(|it| length > it)
-            && self.shorter_than.is_none_or(|it| length < it);
         let due_ms = self.date_ms.or(self.days.map(|days| after_days(object.modified_ms, days)));
-        due_ms.filter(|_| fits && key.starts_with(&self.prefix))
+        due_ms.filter(|_| self.selects(key, object))
+    }
+
+    /// When an old version expires, if it has the rule's tags. Its age counts from its replacement.
+    pub(crate) fn noncurrent_due_ms(
+        &self,
+        key: &str,
+        object: &Object,
+        replaced_ms: i64,
+        newer: u32,
+    ) -> Option<i64> {
+        let due_ms = self.noncurrent_days.map(|days| after_days(replaced_ms, days));
+        due_ms.filter(|_| newer >= self.noncurrent_kept && self.selects(key, object))
+    }
+
+    /// When a delete marker expires that hides nothing.
+    pub(crate) fn marker_due_ms(&self, key: &str, marker: &Object) -> Option<i64> {
+        let by_age =
+            self.days.and_then(|_| self.due_ms(key, marker)).filter(|_| self.tags.is_empty());
+        self.removes_markers.then_some(i64::MIN).or(by_age)
     }
 
     pub(crate) fn has_tags(&self, object: &Object) -> bool {
@@ -165,7 +203,7 @@ impl Rule {
 }
 
 /// Checks a configuration, and returns it as it is stored. Rules without an ID get one.
-pub(crate) fn check(document: &[u8], minimum_size: &str) -> Result<Vec<u8>> {
+pub(crate) fn check(document: &[u8], minimum_size: &str, knows_versions: bool) -> Result<Vec<u8>> {
     let mut root = Element::parse(document, ROOT)?;
     let count = root.only(&[Groups("Rule")])?.children.len();
     ensure!((1..=RULES_MAX).contains(&count), MalformedXML, "There must be 1 to {RULES_MAX} rules");
@@ -182,7 +220,15 @@ pub(crate) fn check(document: &[u8], minimum_size: &str) -> Result<Vec<u8>> {
         }
         _ => return Err(error!(InvalidRequest, "{minimum_size} is not a minimum object size")),
     }
+    root.children.extend(knows_versions.then(|| Element::leaf(KNOWS_VERSIONS, String::new())));
     Ok(root.to_document())
+}
+
+/// The ID of an enabled rule that acts on old versions, but was stored when there were none.
+pub(crate) fn dormant(stored: &[u8]) -> Option<String> {
+    let root = Element::parse(stored, ROOT).ok().filter(|it| it.child(KNOWS_VERSIONS).is_none())?;
+    let mut rules = root.all("Rule").filter(|rule| is_enabled(rule)).flat_map(Rule::parse);
+    rules.find(|rule| rule.noncurrent_days.is_some() || rule.removes_markers).map(|rule| rule.id)
 }
 
 fn is_enabled(rule: &Element) -> bool {
@@ -198,7 +244,15 @@ pub(crate) fn enabled(stored: &[u8]) -> Vec<Result<Rule>> {
         })
     };
     let root = Element::parse(stored, ROOT).unwrap_or_default();
-    root.all("Rule").filter(|rule| is_enabled(rule)).map(parse).collect()
+    let knows_versions = root.child(KNOWS_VERSIONS).is_some();
+    let as_stored = |rule: Rule| match knows_versions {
+        true => rule,
+        false => Rule { noncurrent_days: None, removes_markers: false, ..rule },
+    };
+    root.all("Rule")
+        .filter(|rule| is_enabled(rule))
+        .map(|rule| parse(rule).map(as_stored))
+        .collect()
 }
 
 /// Disables the selected rules, and returns the IDs of those that were enabled.
@@ -216,6 +270,7 @@ pub(crate) fn disable(root: &mut Element, is_selected: impl Fn(&Element) -> bool
 /// it is shown as disabled.
 pub(crate) fn shown(stored: &[u8]) -> Result<(Vec<u8>, String)> {
     let mut root = Element::parse(stored, ROOT)?;
+    root.children.pop_if(|child| child.name == KNOWS_VERSIONS);
     let other = root.children.pop_if(|child| child.name == OTHER_MINIMUM_SIZE);
     disable(&mut root, |rule| Rule::parse(rule).is_err());
     Ok((root.to_document(), other.map_or(MINIMUM_SIZE.into(), |it| it.text)))

@@ -3,12 +3,16 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::users::{Credential, CredentialFile, Grant, User, listed_user};
 use serde::{Deserialize, Serialize};
 
+use crate::http::s3::{GRANT, READ_GRANT, WRITE_GRANT};
+
 const SECRET_BYTES_MIN: usize = 8;
+/// Valid names of buckets, with which people try to limit a key. Hyphens are left out here.
+const MISLEADING: [&str; 7] =
+    ["read", "readonly", "write", "writeonly", "readwrite", "getonly", "admin"];
 
 /// This node's S3 settings. The port uses the `tls` of `[files]`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -16,7 +20,7 @@ const SECRET_BYTES_MIN: usize = 8;
 pub struct S3Config {
     /// The address that S3 clients connect to.
     pub listen: Option<SocketAddr>,
-    /// A file with a line `ID SECRET [USER [BUCKET...]]` for each access key.
+    /// A file with a line `ID SECRET [USER [SCOPE...]]` for each access key.
     pub keys: Option<PathBuf>,
     /// The region that buckets report.
     pub region: String,
@@ -59,14 +63,38 @@ fn user_of_line(words: &[&str]) -> Result<User, String> {
         [id, secret, rest @ ..] if secret.len() >= SECRET_BYTES_MIN => (id, secret, rest),
         _ => return Err(format!("a key needs a secret of at least {SECRET_BYTES_MIN} characters")),
     };
-    let (name, buckets) = rest.split_first().unwrap_or((id, &[]));
-    if !buckets.iter().all(|bucket| is_bucket_name(bucket)) {
-        return Err("the name of a bucket is invalid".into());
+    let (name, scopes) = rest.split_first().unwrap_or((id, &[]));
+    let whole = scopes.is_empty().then(|| GRANT.name.into());
+    let grants = Vec::from_iter(scopes.iter().map(|word| grant_of_word(word)).chain(whole));
+    if grants.iter().any(|grant| grant.check(&[GRANT, READ_GRANT, WRITE_GRANT]).is_err()) {
+        return Err("a word is not BUCKET[/PREFIX], or a grant such as read:s3:BUCKET".into());
     }
-    let scopes = buckets.iter().copied().map(Some).chain(buckets.is_empty().then_some(None));
-    let grants = scopes.map(|bucket| Grant::narrowed("s3", bucket)).collect();
+    if let Some(word) = misleading_word(rest) {
+        tracing::warn!(
+            word,
+            "the file of S3 keys takes this word for the name of a user or a bucket, and it limits no \
+             action; write `read:s3:BUCKET` or `write:s3:BUCKET` after the user"
+        );
+    }
     let [access_key, secret_key] = [id, secret].map(|word| word.to_string());
     Ok(listed_user(name, grants, Credential { access_key, secret_key, ..Credential::default() }))
+}
+
+/// A word with a colon before any slash is a grant, and any other is the scope of a full one.
+fn grant_of_word(word: &str) -> Grant {
+    let is_grant = word.split('/').next().is_some_and(|start| start.contains(':'));
+    if is_grant { word.into() } else { Grant { name: GRANT.name.into(), scope: Some(word.into()) } }
+}
+
+/// A word after the secret that looks like a limit, and is none.
+fn misleading_word<'a>(words: &[&'a str]) -> Option<&'a str> {
+    let looks_like_limit =
+        |word: &str| MISLEADING.contains(&&*word.to_ascii_lowercase().replace(['-', '_'], ""));
+    let (user, scopes) = words.split_first()?;
+    let user = Some(*user).filter(|it| {
+        scopes.is_empty() && (it.contains(':') || (*it != "admin" && looks_like_limit(it)))
+    });
+    user.or_else(|| scopes.iter().copied().find(|word| looks_like_limit(word)))
 }
 
 #[cfg(test)]
@@ -74,6 +102,29 @@ mod tests {
     use quorate_runtime::users::{Scope, parse_credentials};
 
     use super::*;
+
+    #[test]
+    fn a_key_may_be_limited_and_a_word_that_only_seems_to_limit_it_is_noticed() {
+        let user =
+            user_of_line(&["id", "12345678", "ann", "read:s3:web", "write:s3", "logs/10:30"])
+                .unwrap();
+        let grants = Vec::from_iter(user.grants.iter().map(Grant::to_string));
+        assert_eq!(grants, ["read:s3:web", "s3:logs/10:30", "write:s3"]);
+        for word in ["read:etcd", "ro:s3:web", "web/*", "read:s3:A"] {
+            assert!(user_of_line(&["id", "12345678", "ann", word]).is_err(), "{word}");
+        }
+        for (words, expected) in [
+            ("ann web readonly", Some("readonly")),
+            ("ann read-only", Some("read-only")),
+            ("readonly", Some("readonly")),
+            ("read:s3:web", Some("read:s3:web")),
+            ("readonly read:s3", None),
+            ("admin", None),
+            ("ann readings", None),
+        ] {
+            assert_eq!(misleading_word(&Vec::from_iter(words.split(' '))), expected, "{words}");
+        }
+    }
 
     #[test]
     fn a_key_may_name_a_user_and_buckets() {

@@ -99,7 +99,13 @@ pub const WEB: Web = Web {
         Rule::any("/backup/files/mark/*", Need::Grant(BACKUP)),
         Rule::any("/backup/files/read", Need::Grant(BACKUP)),
     ],
-    grants: &[scope::GRANT, super::http::s3::GRANT],
+    grants: &[
+        scope::GRANT,
+        scope::READ_GRANT,
+        super::http::s3::GRANT,
+        super::http::s3::READ_GRANT,
+        super::http::s3::WRITE_GRANT,
+    ],
     ..Web::new(Page {
         name: "files",
         title: "Files",

@@ -69,6 +69,10 @@ pub enum Operation {
     Fsck(Query),
     /// Run the query, verify this node's replica of the slice's first chunk, and send the result.
     CheckReplica(Query, NodeId),
+    /// Run the query, which plans a page of a rewind, and send [`Response::rewound`].
+    PlanRewind(Query),
+    /// Like `PlanRewind`, but also apply the steps.
+    Rewind(Query),
     /// Start or stop draining a node. The caller is a superuser.
     Drain {
         /// The chunkserver.

@@ -1,5 +1,6 @@
 //! Formats answers and outcomes as JSON, with the same fields and field order as HDFS.
 
+use quorate_namespace::objects::{Position, RewindStep};
 use quorate_namespace::{
     Answer, Ask, Done, Error, ErrorKind, Inode, Outcome, Query, Slice, Trashed,
 };
@@ -192,6 +193,26 @@ impl Json for Trashed {
         json!(out => r#"{"id":"# (self.id) r#","path":"# (self.path)
             r#","type":"# (type_name(&self.inode)) r#","length":"# (self.inode.usage().length)
             r#","deletionTime":"# (self.deleted_ms) r#","expiryTime":"# (self.expires_ms) "}");
+    }
+}
+
+impl Response {
+    /// The reply with one page of a rewind.
+    pub fn rewound(steps: &[RewindStep], next: Option<&Position>) -> Self {
+        reply!(r#"{"Rewind":{"steps":["# (Each(steps.iter())) r#"],"next":"# (next) "}}")
+    }
+}
+
+impl Json for RewindStep {
+    fn write(&self, out: &mut Vec<u8>) {
+        json!(out => r#"{"key":"# (self.key) r#","version":"# (self.version.map(|id| id.to_string()))
+            r#","length":"# (self.length) "}");
+    }
+}
+
+impl Json for Position {
+    fn write(&self, out: &mut Vec<u8>) {
+        json!(out => r#"{"key":"# (self.key) r#","below":"# (self.below) "}");
     }
 }
 

@@ -95,10 +95,18 @@ impl Response {
 impl From<Error> for Response {
     fn from(Error { kind, message }: Error) -> Self {
         let (status, class) = match kind {
-            ErrorKind::NotFound | ErrorKind::NoBucket | ErrorKind::NoUpload => {
+            ErrorKind::NotFound
+            | ErrorKind::NoBucket
+            | ErrorKind::NoUpload
+            | ErrorKind::NoVersion
+            | ErrorKind::DeleteMarker => {
                 return Self::not_found(&message);
             }
-            ErrorKind::Other | ErrorKind::Precondition | ErrorKind::Stale => {
+            ErrorKind::Other
+            | ErrorKind::Precondition
+            | ErrorKind::Stale
+            | ErrorKind::NoLocks
+            | ErrorKind::OtherPolicy => {
                 return Self::refused(&message);
             }
             ErrorKind::Fenced | ErrorKind::Unfinished => return Self::unavailable(&message),
@@ -107,7 +115,7 @@ impl From<Error> for Response {
             ErrorKind::Exists => (403, "fs.FileAlreadyExists"),
             ErrorKind::NotDirectory => (403, "fs.ParentNotDirectory"),
             ErrorKind::NotEmpty => (403, "fs.PathIsNotEmptyDirectory"),
-            ErrorKind::Denied => (403, "security.AccessControl"),
+            ErrorKind::Denied | ErrorKind::Locked => (403, "security.AccessControl"),
             ErrorKind::NameTooLong => (403, "hdfs.protocol.FSLimitException$PathComponentTooLong"),
             ErrorKind::NameQuota | ErrorKind::MemoryFull => (403, "hdfs.protocol.NSQuotaExceeded"),
             ErrorKind::SpaceQuota => (403, "hdfs.protocol.DSQuotaExceeded"),

@@ -9,7 +9,7 @@ use crate::edits::check_replication;
 use crate::error::ensure;
 use crate::extent::{ChunkId, Extent};
 use crate::inode::{Directory, Inode, Kind};
-use crate::objects::keep_etag;
+use crate::objects::{is_hidden, keep_etag};
 use crate::resolve::ResolvedPath;
 use crate::schema;
 use crate::state::Namespace;
@@ -84,6 +84,10 @@ impl Namespace {
         if trail.target().is_some() {
             return DONE;
         }
+        trail.check_unversioned()?;
+        let is_misplaced = is_hidden(trail.last().name) && !saved.is_directory();
+        ensure!(!is_misplaced, InvalidArgument, "{} must be a directory", trail.path());
+        self.reserve_sequence(saved)?;
         let (mut inode, parent_modified_ms) = (saved.clone(), parent.modified_ms);
         keep_etag(&mut inode);
         inode.kind = match saved.kind {

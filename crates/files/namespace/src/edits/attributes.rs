@@ -86,6 +86,7 @@ impl Namespace {
         let path = trail.path();
         ensure!(trail.target().is_some(), NotFound, "File/Directory {path} does not exist.");
         trail.caller.check(trail.existing()?, WRITE, path)?;
+        trail.check_unversioned()?;
         self.update(trail, |inode| {
             inode.modified_ms = modified_ms.unwrap_or(inode.modified_ms);
             inode.accessed_ms = accessed_ms.unwrap_or(inode.accessed_ms);
@@ -104,7 +105,11 @@ impl Namespace {
         if trail.existing()?.is_directory() {
             return Ok(Done::Bool(false));
         }
-        let file = File { replication, ..trail.file(WRITE)? };
+        let old = trail.file(WRITE)?;
+        if replication < old.replication {
+            trail.check_unversioned()?;
+        }
+        let file = File { replication, ..old };
         trail.check_quota(Kind::File(file).usage(), &[])?;
         if self.needs_steps(&[file], is_step) {
             return self.replicate_in_steps(edit, trail, file);

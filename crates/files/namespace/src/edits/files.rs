@@ -26,6 +26,7 @@ impl ResolvedPath<'_> {
             Exists,
             "Cannot append to directory {path}; already exists as a directory."
         );
+        self.check_unversioned()?;
         self.file(WRITE)
     }
 
@@ -72,6 +73,7 @@ impl Namespace {
         is_step: bool,
     ) -> Outcome {
         let file = trail.file(WRITE)?;
+        trail.check_unversioned()?;
         ensure!(
             length <= file.length,
             InvalidArgument,
@@ -94,6 +96,7 @@ impl Namespace {
         is_step: bool,
     ) -> Outcome {
         let file = trail.file(WRITE)?;
+        trail.check_unversioned()?;
         let (sources, files) = self.concat_sources(&edit.caller, trail.path(), paths)?;
         if self.needs_steps(&files, is_step) {
             trail.check_growth(file, files.iter().map(|file| file.length).sum(), &sources)?;

@@ -11,6 +11,7 @@ mod trash;
 pub(crate) use attributes::check_replication;
 
 use crate::command::{Change, Edit, Outcome};
+use crate::objects::Terms;
 use crate::state::Namespace;
 
 impl Namespace {
@@ -52,9 +53,14 @@ impl Namespace {
             Change::RenameSnapshot { old, new } => self.rename_snapshot(&trail?, old, new),
             Change::DeleteSnapshot { name } => self.delete_snapshot(trail?, name),
             Change::Xattr { name, change } => self.change_xattr(trail?, name, change),
-            Change::Object(change) => self.change_object(edit, change, is_step),
+            Change::Object(change) => self.change_object(edit, change, &Terms::default(), is_step),
+            Change::ObjectWith { change, terms } => {
+                self.change_object(edit, change, terms, is_step)
+            }
             Change::Refill { ranges, extents } => self.refill(edit, ranges, extents),
-            Change::Import { inode, extents } => self.import(trail?, inode, extents),
+            Change::Import { inode, extents } => {
+                self.import(self.any_trail(caller, &edit.path)?, inode, extents)
+            }
         }
     }
 }

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 
-use super::keys::{UPLOADS, is_bucket_name};
+use super::keys::{POLICY, UPLOADS, is_bucket_name};
+use super::locks::LockSettings;
 use super::requests::{Bucket, ObjectAnswer, Settings};
+use super::versioning::Versioning;
 use crate::command::{Caller, DONE, Edit, Outcome};
 use crate::error::{Result, ensure, error};
 use crate::inode::{Inode, Kind};
@@ -12,7 +14,12 @@ use crate::state::Namespace;
 use crate::versions::CURRENT;
 use crate::xattrs::{self, Xattrs};
 
+/// The setting that holds the digest of a bucket's policy. The document lies apart from the bucket's
+/// inode, which every write rewrites.
+pub const POLICY_SETTING: &str = "policy";
+
 const SETTING: &str = "system.s3.setting.";
+const POLICY_DOCUMENT: &str = "system.s3.policy";
 /// Every write in a bucket rewrites the bucket's inode.
 const SETTINGS_BYTES_MAX: usize = 32 << 10;
 const PAGE_NAMES: usize = 1_000;
@@ -31,6 +38,10 @@ impl Inode {
             .collect()
     }
 
+    pub(super) fn setting(&self, name: &str) -> Option<&Bytes> {
+        self.xattrs.iter().find(|(own, _)| own.strip_prefix(SETTING) == Some(name)).map(|it| it.1)
+    }
+
     /// Replaces one setting, without checking its size.
     pub fn replace_setting(&mut self, name: &str, value: Bytes) {
         self.xattrs.insert(format!("{SETTING}{name}"), value);
@@ -41,6 +52,13 @@ pub(super) fn describe(name: &str, inode: &Inode) -> Bucket {
     let created_ms = if inode.accessed_ms == 0 { inode.modified_ms } else { inode.accessed_ms };
     let (name, owner) = (name.to_owned(), inode.owner.to_string());
     Bucket { name, owner, created_ms, settings: inode.settings() }
+}
+
+/// Refuses a direct change of a setting that has a change of its own.
+fn check_plain_setting(name: &str) -> Result<()> {
+    let is_kept = [Versioning::SETTING, LockSettings::SETTING, POLICY_SETTING].contains(&name);
+    ensure!(!is_kept, InvalidArgument, "The setting {name} cannot be changed directly");
+    Ok(())
 }
 
 fn with_settings(mut xattrs: Xattrs, settings: Settings) -> Result<Xattrs> {
@@ -85,6 +103,7 @@ impl Namespace {
         let trail = self.at(&edit.caller, &edit.path)?;
         if let Some(inode) = trail.target() {
             ensure!(inode.is_directory(), Exists, "{} is a file", edit.path);
+            settings.keys().try_for_each(|name| check_plain_setting(name))?;
             let xattrs = with_settings(inode.xattrs.clone(), settings.clone())?;
             self.update(trail, |inode| inode.xattrs = xattrs);
             return DONE;
@@ -119,11 +138,56 @@ impl Namespace {
 
     pub(super) fn configure(&mut self, edit: &Edit, name: &str, value: Option<Bytes>) -> Outcome {
         let mut xattrs = self.bucket(&edit.path)?.xattrs;
+        check_plain_setting(name)?;
         xattrs.remove(&format!("{SETTING}{name}"));
         let xattrs =
             with_settings(xattrs, value.map(|it| (name.into(), it)).into_iter().collect())?;
         self.update(self.at(&edit.caller, &edit.path)?, |inode| inode.xattrs = xattrs);
         DONE
+    }
+
+    pub(super) fn store_setting(&mut self, edit: &Edit, name: &str, value: Bytes) -> Result<()> {
+        self.update(self.at(&edit.caller, &edit.path)?, |inode| inode.replace_setting(name, value));
+        Ok(())
+    }
+
+    pub(super) fn set_policy(&mut self, edit: &Edit, digest: &Bytes, document: &Bytes) -> Outcome {
+        let bucket = self.bucket(&edit.path)?;
+        let fits = digest.len() <= 32 && document.len() <= SETTINGS_BYTES_MAX;
+        ensure!(fits, InvalidArgument, "A policy has at most {SETTINGS_BYTES_MAX} bytes");
+        let holder = (!document.is_empty()).then(|| {
+            let xattrs = Xattrs::from([(POLICY_DOCUMENT.into(), document.clone())]);
+            Inode { xattrs, ..self.new_inode(edit, &bucket, 0.into(), Kind::empty_directory()) }
+        });
+        let path = format!("{}/{POLICY}", edit.path);
+        self.overwrite(self.at(&edit.caller, &path)?, holder, edit.unix_ms);
+        self.update(self.at(&edit.caller, &edit.path)?, |inode| match document.is_empty() {
+            true => _ = inode.xattrs.remove(&format!("{SETTING}{POLICY_SETTING}")),
+            false => inode.replace_setting(POLICY_SETTING, digest.clone()),
+        });
+        DONE
+    }
+
+    pub(super) fn policy(&self, path: &str) -> Result<ObjectAnswer> {
+        let bucket = self.bucket(path)?;
+        let document =
+            self.entry(&bucket, POLICY).and_then(|mut it| it.xattrs.remove(POLICY_DOCUMENT));
+        let digest = bucket.setting(POLICY_SETTING).cloned();
+        Ok(ObjectAnswer::Policy {
+            digest: digest.unwrap_or_default(),
+            document: document.unwrap_or_default(),
+        })
+    }
+
+    /// Fails unless the bucket's policy is the one by which the gateway has allowed a request.
+    pub(crate) fn check_policy(&self, path: &str, assumed: &Bytes) -> Result<()> {
+        let digest = self.bucket(path).ok().and_then(|it| it.setting(POLICY_SETTING).cloned());
+        ensure!(
+            digest.unwrap_or_default() == assumed,
+            OtherPolicy,
+            "The bucket's policy has changed"
+        );
+        Ok(())
     }
 
     pub(super) fn buckets(&self, after: &str) -> ObjectAnswer {

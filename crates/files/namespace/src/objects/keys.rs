@@ -24,6 +24,10 @@ pub(super) const ESCAPED: &str = "~s3~";
 pub(super) const MARKER: &str = ".s3-directory";
 /// The directory of a bucket's multipart uploads.
 pub(super) const UPLOADS: &str = ".s3-uploads";
+/// The directory of a bucket's old versions and delete markers.
+pub(super) const HISTORY: &str = ".s3:versions";
+/// The empty directory whose attribute is a bucket's policy.
+pub(super) const POLICY: &str = ".s3:policy";
 
 /// Each replacement sorts where its character does. A dot is replaced only before `~` and greater
 /// characters, to leave room for the slash.
@@ -43,6 +47,12 @@ pub fn is_bucket_name(name: &str) -> bool {
 pub fn key_start(path: &str) -> &str {
     let is_literal = |segment: &&str| is_plain(segment.trim_end_matches('/'));
     &path[..path.split_inclusive('/').take_while(is_literal).map(str::len).sum()]
+}
+
+/// Whether an entry of a bucket belongs to S3 alone. No key and no other edit can create such a name,
+/// because it has a colon.
+pub(crate) fn is_hidden(name: &str) -> bool {
+    matches!(name, HISTORY | POLICY)
 }
 
 pub(super) fn check_key(key: &str) -> Result<()> {
@@ -79,13 +89,18 @@ pub(super) fn escape(rest: &str) -> String {
 
 /// The rest that an escaped name stands for, unless no key is stored under that name.
 pub(super) fn unescape(name: &str) -> Option<String> {
+    unescape_key(name).filter(|rest| split(rest).0.is_empty())
+}
+
+/// Undoes [`escape`].
+pub(super) fn unescape_key(name: &str) -> Option<String> {
     let (mut rest, mut unread) = (String::new(), name.strip_prefix(ESCAPED)?);
     while let Some(first) = unread.chars().next() {
         let escape = ESCAPES.iter().find(|(_, replacement)| unread.starts_with(replacement));
         rest.push(escape.map_or(first, |(character, _)| *character));
         unread = &unread[escape.map_or(first.len_utf8(), |(_, replacement)| replacement.len())..];
     }
-    (!rest.is_empty() && split(&rest).0.is_empty() && escape(&rest) == name).then_some(rest)
+    (!rest.is_empty() && escape(&rest) == name).then_some(rest)
 }
 
 /// The paths at which a key may be stored. If files exist at both, the plain one is the object.

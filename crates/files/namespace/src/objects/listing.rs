@@ -6,7 +6,9 @@
 use std::cell::Cell;
 
 use super::attributes::Object;
-use super::keys::{ESCAPED, KEY_BYTES_MAX, MARKER, escape, is_plain, past, unescape};
+use super::keys::{
+    ESCAPED, HISTORY, KEY_BYTES_MAX, MARKER, POLICY, escape, is_plain, past, unescape,
+};
 use super::requests::{ObjectAnswer, Selection};
 use crate::error::{Result, ensure};
 use crate::inode::Inode;
@@ -33,7 +35,7 @@ impl Selection {
     }
 
     /// The least key that can follow a key or its group.
-    fn bound_after(&self, key: &str) -> Option<String> {
+    pub(super) fn bound_after(&self, key: &str) -> Option<String> {
         self.group(key).map_or_else(|| Some(format!("{key}\0")), past)
     }
 }
@@ -50,9 +52,11 @@ struct Level {
     bound: String,
 }
 
-struct Search<'a> {
+pub(super) struct Search<'a> {
     names: &'a Namespace,
     rows: Cell<usize>,
+    /// The id of the bucket, if it has no subdirectories besides hidden ones.
+    flat_bucket: Option<u64>,
 }
 
 fn least(a: Found, b: Found) -> Found {
@@ -65,7 +69,31 @@ fn keyed(name: &str, inode: Inode) -> Found {
     (is_plain(name) && inode.usage().files > 0).then(key).zip(Some(inode))
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    pub(super) fn new(names: &'a Namespace, bucket: &Inode) -> Self {
+        let hidden = [HISTORY, POLICY].into_iter().filter_map(|name| names.entry(bucket, name));
+        let hidden: u64 = hidden.map(|it| it.usage().directories).sum();
+        let flat_bucket = (bucket.usage().directories == 1 + hidden).then_some(bucket.id);
+        Self { names, rows: Cell::new(0), flat_bucket }
+    }
+
+    /// The least key at or after `bound`, and its file.
+    pub(super) fn first(&self, bucket: &Inode, bound: &str) -> Result<Found> {
+        let found = self.seek(bucket, bound);
+        let is_sure = self.rows.get() < ROWS_MAX;
+        ensure!(
+            is_sure,
+            Other,
+            "The listing passes too many directories without files; delete them"
+        );
+        Ok(found)
+    }
+
+    /// Whether a page must end, because it has read many rows.
+    pub(super) fn is_tired(&self) -> bool {
+        self.rows.get() > PAGE_ROWS
+    }
+
     fn count_row(&self) -> bool {
         self.rows.update(|rows| rows + 1);
         self.rows.get() < ROWS_MAX
@@ -143,7 +171,7 @@ impl Search<'_> {
 
     /// The first directory whose name is less than `bound`, but whose key is not.
     fn shorter_directory(&self, directory: &Inode, bound: &str) -> Found {
-        if directory.usage().directories == 1 {
+        if directory.usage().directories == 1 || Some(directory.id) == self.flat_bucket {
             return None;
         }
         let first = bound.split('/').next().unwrap_or_default();
@@ -170,22 +198,17 @@ impl Namespace {
         bucket: &Inode,
         selection: &Selection,
     ) -> Result<ObjectAnswer> {
-        let (search, mut entries) = (Search { names: self, rows: Cell::new(0) }, Vec::new());
+        let search = Search::new(self, bucket);
+        let mut entries = Vec::new();
         let mut bound =
             selection.bound_after(&selection.after).map(|it| it.max(selection.prefix.clone()));
         let has_more = loop {
-            let found = bound.and_then(|bound| search.seek(bucket, &bound));
-            let is_sure = search.rows.get() < ROWS_MAX;
-            ensure!(
-                is_sure,
-                Other,
-                "The listing passes too many directories without files; delete them"
-            );
+            let found = bound.map(|bound| search.first(bucket, &bound)).transpose()?.flatten();
             let Some((key, inode)) = found.filter(|(key, _)| key.starts_with(&selection.prefix))
             else {
                 break false;
             };
-            let is_tired = search.rows.get() > PAGE_ROWS && !entries.is_empty();
+            let is_tired = search.is_tired() && !entries.is_empty();
             if entries.len() == selection.limit() || is_tired {
                 break true;
             }

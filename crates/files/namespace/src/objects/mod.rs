@@ -2,7 +2,8 @@
 //!
 //! The [`Edit`](crate::Edit) or [`Query`](crate::Query) names the bucket's path. The gateway decides
 //! who may use a bucket, so permission bits are not checked here. Conditions are checked when the
-//! edit is applied, so only one of several racing writers wins. All members must have cluster level 4.
+//! edit is applied, so only one of several racing writers wins. All members must have cluster level 4,
+//! and level 12 for versions, locks and policies.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -10,20 +11,35 @@
 //! | `keys` | the path of each key |
 //! | `buckets`, `writing`, `uploads` | the edits |
 //! | `reading`, `listing` | the queries |
+//! | `versioning`, `history`, `version_listing` | versions and delete markers |
+//! | `locks` | object lock |
+//! | `rewinding` | returns keys to the versions of an earlier time |
 
 mod attributes;
 mod buckets;
+mod history;
 mod keys;
 mod listing;
+mod locks;
+#[cfg(test)]
+mod model_tests;
 mod reading;
 mod requests;
+mod rewinding;
 mod uploads;
+mod version_listing;
+mod versioning;
 mod writing;
 
 pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
 pub(crate) use attributes::{forget_digest, keep_etag, privacy_of};
+pub use buckets::POLICY_SETTING;
+pub(crate) use keys::is_hidden;
 pub use keys::{KEY_BYTES_MAX, is_bucket_name, key_start};
+pub use locks::{DefaultRetention, Lock, LockSettings, Period, Retention, RetentionMode};
 pub use requests::{
-    Bucket, Condition, Content, Listing, ObjectAnswer, ObjectAsk, ObjectChange, Opened, Selection,
-    Settings, Span, Target, Upload, Version, Write,
+    Bucket, Condition, Content, ListedVersion, Listing, ObjectAnswer, ObjectAsk, ObjectChange,
+    Opened, Selection, Settings, Span, Target, Terms, Upload, Version, Write,
 };
+pub use rewinding::{Position, Rewind, RewindStep};
+pub use versioning::{Stamp, VersionId, Versioning};

@@ -2,9 +2,12 @@
 
 use super::attributes::Object;
 use super::buckets;
-use super::requests::{ObjectAnswer, ObjectAsk, Opened, Span};
+use super::requests::{ObjectAnswer, ObjectAsk, Opened, Settings, Span};
+use super::versioning::VersionId;
 use super::writing::new_file;
+use crate::command::Caller;
 use crate::error::{Result, error};
+use crate::inode::Inode;
 use crate::state::Namespace;
 use crate::xattrs;
 
@@ -36,16 +39,23 @@ impl ObjectAnswer {
             Self::Objects { entries, .. } => listed(entries),
             Self::Uploads { entries, .. } => listed(entries),
             Self::Parts { parts, .. } => 400 * parts.len(),
-            Self::Opened(opened) => {
+            Self::Versions { entries, .. } => 2 * listed(entries),
+            Self::Rewind { steps, .. } => steps.iter().map(|it| 100 + 3 * it.key.len()).sum(),
+            Self::Opened(opened) | Self::Version { opened, .. } => {
                 32 * opened.slice.extents.len() + xattrs::bytes(&opened.settings)
             }
-            Self::Bucket(_) | Self::Admitted => 0,
+            Self::Bucket(_) | Self::Admitted | Self::NoVersion { .. } | Self::Policy { .. } => 0,
         }
     }
 }
 
 impl Namespace {
-    pub(crate) fn ask_objects(&self, path: &str, ask: &ObjectAsk) -> Result<ObjectAnswer> {
+    pub(crate) fn ask_objects(
+        &self,
+        caller: &Caller,
+        path: &str,
+        ask: &ObjectAsk,
+    ) -> Result<ObjectAnswer> {
         match ask {
             ObjectAsk::Buckets { after } => Ok(self.buckets(after)),
             ObjectAsk::Bucket => {
@@ -61,18 +71,52 @@ impl Namespace {
             }
             ObjectAsk::Admit { key, target, length, replication } => {
                 let to = self.destination(path, key, target)?;
-                self.check_room(&to, new_file(*length, *replication), None)?;
+                self.check_room(path, key, &to, new_file(*length, *replication), None)?;
                 Ok(ObjectAnswer::Admitted)
             }
+            ObjectAsk::OpenVersion { key, version, span } => {
+                self.open_version(path, key, *version, *span)
+            }
+            ObjectAsk::Versions { selection, after_version } => {
+                self.list_versions(path, selection, *after_version)
+            }
+            ObjectAsk::Rewind(rewind) => self.plan_rewind(caller, path, rewind),
+            ObjectAsk::Policy => self.policy(path),
         }
+    }
+
+    fn open_version(
+        &self,
+        path: &str,
+        key: &str,
+        id: Option<VersionId>,
+        span: Span,
+    ) -> Result<ObjectAnswer> {
+        let bucket = self.bucket(path)?;
+        let settings = bucket.settings();
+        let Some(found) = self.locate(path, &bucket, key, id)? else {
+            return Ok(ObjectAnswer::NoVersion { settings });
+        };
+        let opened = self.opened(found.path, &found.inode, span, settings)?;
+        Ok(ObjectAnswer::Version { opened, stamp: found.stamp })
     }
 
     fn open_object(&self, bucket: &str, key: &str, span: Span) -> Result<ObjectAnswer> {
         let settings = self.bucket(bucket)?.settings();
         let (path, inode) = self.object(bucket, key)?;
-        let found = Object::of(&inode).zip(inode.file());
+        self.opened(path, &inode, span, settings).map(ObjectAnswer::Opened)
+    }
+
+    fn opened(
+        &self,
+        path: String,
+        inode: &Inode,
+        span: Span,
+        settings: Settings,
+    ) -> Result<Box<Opened>> {
+        let found = Object::of(inode).zip(inode.file());
         let (object, file) = found.ok_or_else(|| error!(NotFound, "The key does not exist"))?;
         let slice = self.slice(inode.id, file, span.within(&object));
-        Ok(ObjectAnswer::Opened(Box::new(Opened { object, path, slice, settings })))
+        Ok(Box::new(Opened { object, path, slice, settings }))
     }
 }

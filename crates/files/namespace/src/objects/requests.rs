@@ -6,12 +6,16 @@ use bytes::Bytes;
 use quorate_contracts::wire_format;
 
 use super::attributes::{Attributes, Checksum, Digest, Object, Tags};
+use super::locks::{DefaultRetention, Lock, Retention};
+use super::rewinding::{Position, Rewind, RewindStep};
+use super::versioning::{Stamp, VersionId};
 use crate::codec::Ordered;
 use crate::extent::Extent;
 use crate::inode::File;
 use crate::query::Slice;
 
-/// A bucket's settings by name, such as its CORS rules. Only the gateway understands the values.
+/// A bucket's settings by name, such as its CORS rules. The namespace understands only those of
+/// versioning and object lock.
 pub type Settings = BTreeMap<String, Bytes>;
 
 /// A change in the bucket at the edit's path.
@@ -26,7 +30,8 @@ pub enum ObjectChange {
     Configure { name: String, value: Option<Bytes> },
     /// Writes an object or a part.
     Write(Box<Write>),
-    /// Permanently deletes an object. Returns false if there is none, whatever the conditions are.
+    /// Permanently deletes an object or one of its versions. Returns false if there is none, whatever
+    /// the conditions are. With versioning, and without a version, it adds a delete marker instead.
     Delete { key: String, conditions: Vec<Condition> },
     /// Replaces an object's tags.
     SetTags { key: String, tags: Tags },
@@ -42,13 +47,48 @@ pub enum ObjectChange {
     /// Makes an upload's object private, unless the upload has an ACL. All members must have cluster
     /// level 5.
     KeepUploadPrivate { key: String, upload: String },
+    /// Enables or suspends versioning. This and the following changes need cluster level 12.
+    SetVersioning { is_enabled: bool },
+    /// Enables object lock, and replaces the default retention.
+    EnableLocks { default: Option<DefaultRetention> },
+    /// Advances the steady clock of a bucket with object lock.
+    Tick,
+    /// Replaces or removes the retention of a version.
+    SetRetention { key: String, retention: Option<Retention> },
+    /// Turns the legal hold of a version on or off.
+    SetLegalHold { key: String, is_on: bool },
+    /// Adds a version that equals an older one, or else a delete marker.
+    Reinstate { key: String, version: Option<VersionId> },
+    /// Replaces the bucket's policy, or removes it if the document is empty.
+    SetPolicy { digest: Bytes, document: Bytes },
 }
 wire_format!(Ordered: enum ObjectChange {
     1 => CreateBucket { settings }, 2 => DeleteBucket, 3 => Configure { name, value }, 4 => Write(write),
     5 => Delete { key, conditions }, 6 => SetTags { key, tags }, 7 => SetPublic { key, is_public },
     8 => BeginUpload { key, upload, attributes, checksum }, 9 => AbortUpload { key, upload },
     10 => CreateMissingBucket { settings }, 11 => KeepUploadPrivate { key, upload },
+    12 => SetVersioning { is_enabled }, 13 => EnableLocks { default }, 14 => Tick,
+    15 => SetRetention { key, retention }, 16 => SetLegalHold { key, is_on }, 17 => Reinstate { key, version },
+    18 => SetPolicy { digest, document },
 });
+
+/// Qualifies an [`ObjectChange`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Terms {
+    /// The digest that the bucket's policy must have. It is empty if there must be no policy.
+    pub policy: Option<Bytes>,
+    /// The version to delete, change or copy, if not the current one.
+    pub version: Option<VersionId>,
+    /// The lock of a new object.
+    pub lock: Lock,
+    /// Whether a retention in governance mode is ignored.
+    pub bypasses_governance: bool,
+    /// Whether the edit's time is good enough to end a retention.
+    pub is_time_agreed: bool,
+    /// Whether a deletion fails if the version has become the current object.
+    pub spares_current: bool,
+}
+wire_format!(Ordered: struct Terms { policy, version, lock, bypasses_governance, is_time_agreed, spares_current });
 
 /// Creates or replaces an object or a part.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -163,11 +203,22 @@ pub enum ObjectAsk {
     Parts { key: String, upload: String, after: u16, count: u16 },
     /// Returns [`ObjectAnswer::Admitted`] if a write of `length` bytes would be accepted.
     Admit { key: String, target: Target, length: u64, replication: u16 },
+    /// Returns [`ObjectAnswer::Version`] or [`ObjectAnswer::NoVersion`] for this version, or else for
+    /// the newest one. This and the following queries need cluster level 12.
+    OpenVersion { key: String, version: Option<VersionId>, span: Span },
+    /// Returns [`ObjectAnswer::Versions`]. Of the versions of the key `after`, those that are older
+    /// than `after_version` are included.
+    Versions { selection: Selection, after_version: Option<VersionId> },
+    /// Returns [`ObjectAnswer::Rewind`]. The caller must own the bucket.
+    Rewind(Rewind),
+    /// Returns [`ObjectAnswer::Policy`].
+    Policy,
 }
 wire_format!(Ordered: enum ObjectAsk {
     1 => Buckets { after }, 2 => Bucket, 3 => Open { key, span }, 4 => List(selection),
     5 => Uploads { selection, after_upload }, 6 => Parts { key, upload, after, count },
-    7 => Admit { key, target, length, replication },
+    7 => Admit { key, target, length, replication }, 8 => OpenVersion { key, version, span },
+    9 => Versions { selection, after_version }, 10 => Rewind(rewind), 11 => Policy,
 });
 
 /// Which bytes of an object to read. The range is cut at the object's end.
@@ -225,11 +276,35 @@ pub enum ObjectAnswer {
     Parts { upload: Box<Upload>, parts: Vec<(u16, Object)>, has_more: bool },
     /// The write can start.
     Admitted,
+    /// A version, which may be a delete marker, and some of its bytes.
+    Version { opened: Box<Opened>, stamp: Stamp },
+    /// The key has no such version. These are the bucket's settings.
+    NoVersion { settings: Settings },
+    /// A page of versions.
+    Versions { entries: Listing<ListedVersion>, has_more: bool },
+    /// A page of a rewind, and where the next one starts.
+    Rewind { steps: Vec<RewindStep>, next: Option<Position> },
+    /// The bucket's policy. Both fields are empty if there is none.
+    Policy { digest: Bytes, document: Bytes },
 }
 wire_format!(Ordered: enum ObjectAnswer {
     1 => Buckets { buckets, next }, 2 => Bucket(bucket), 3 => Opened(opened), 4 => Objects { entries, has_more },
     5 => Uploads { entries, has_more }, 6 => Parts { upload, parts, has_more }, 7 => Admitted,
+    8 => Version { opened, stamp }, 9 => NoVersion { settings }, 10 => Versions { entries, has_more },
+    11 => Rewind { steps, next }, 12 => Policy { digest, document },
 });
+
+/// A version or a delete marker in a listing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ListedVersion {
+    /// The object. That of a delete marker is empty.
+    pub object: Object,
+    /// The version's id, kind and lock.
+    pub stamp: Stamp,
+    /// Whether the key has no newer version.
+    pub is_latest: bool,
+}
+wire_format!(Ordered: struct ListedVersion { object, stamp, is_latest });
 
 /// A directory in the root whose name S3 allows.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,7 +4,9 @@
 use super::attributes::{Attributes, Checksum, Digest, Object, Stored};
 use super::keys::{UPLOADS, check_key, is_plain};
 use super::listing::PAGE_ENTRIES;
+use super::locks::{self, Lock};
 use super::requests::{ObjectAnswer, Selection, Upload, Version};
+use super::versioning::Stamp;
 use super::writing::check_version;
 use crate::command::{DONE, Edit, Outcome};
 use crate::error::{Result, ensure, error};
@@ -64,13 +66,20 @@ impl Namespace {
     pub(super) fn begin_upload(
         &mut self,
         edit: &Edit,
-        (key, id): (&str, &str),
+        key: &str,
+        id: &str,
         attributes: &Attributes,
         checksum: Option<Checksum>,
+        lock: Lock,
     ) -> Outcome {
         check_key(key)?;
-        self.check_new_upload(&self.bucket(&edit.path)?, id)?;
+        let bucket = self.bucket(&edit.path)?;
+        self.check_new_upload(&bucket, id)?;
         let mut xattrs = attributes.to_xattrs(Digest { checksum, ..Digest::default() })?;
+        if lock != Lock::default() {
+            locks::of_new_version(&bucket, edit, lock)?;
+            Stamp { lock, ..Stamp::default() }.store(&mut xattrs);
+        }
         xattrs.insert(KEY.into(), key.to_owned().into());
         let path = upload_path(&edit.path, id);
         self.add_directory(edit, self.at(&edit.caller, &path)?, 0o755, xattrs)

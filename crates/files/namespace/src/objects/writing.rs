@@ -5,10 +5,12 @@ use bytes::Bytes;
 
 use super::attributes::{Attributes, Object, Stored};
 use super::keys::{Paths, escape, is_plain};
-use super::requests::{Condition, Content, ObjectChange, Target, Version, Write};
+use super::locks;
+use super::requests::{Condition, Content, ObjectChange, Target, Terms, Version, Write};
 use super::uploads::upload_path;
+use super::versioning::Stamp;
 use crate::budget::QUICK_EXTENTS;
-use crate::command::{Caller, CreateOptions, DONE, Done, Edit, Outcome};
+use crate::command::{Caller, Change, CreateOptions, DONE, Done, Edit, Outcome};
 use crate::contents::COPIED_EXTENTS_MAX;
 use crate::edits::check_replication;
 use crate::error::{Result, ensure, error};
@@ -26,9 +28,13 @@ pub(super) struct Destination {
     path: String,
     /// Another file of the same key, which the write deletes.
     twin: Option<String>,
+    /// The bucket, unless the file is a part of an upload.
+    bucket: Option<Inode>,
+    /// The key's current file.
+    pub(super) replaced: Option<Inode>,
 }
 
-fn check_conditions(conditions: &[Condition], object: Option<&Object>) -> Result<()> {
+pub(super) fn check_conditions(conditions: &[Condition], object: Option<&Object>) -> Result<()> {
     let Some(object) = object else {
         let needs_none = conditions.iter().all(|it| matches!(it, Condition::MatchesNone(_)));
         ensure!(needs_none, NotFound, "The key does not exist");
@@ -69,13 +75,20 @@ impl ObjectChange {
             Self::CreateBucket { .. }
             | Self::CreateMissingBucket { .. }
             | Self::DeleteBucket
-            | Self::Configure { .. } => "",
+            | Self::Configure { .. }
+            | Self::SetVersioning { .. }
+            | Self::EnableLocks { .. }
+            | Self::Tick
+            | Self::SetPolicy { .. } => "",
             Self::Write(write) => &write.key,
             Self::Delete { key, .. }
             | Self::SetTags { key, .. }
             | Self::SetPublic { key, .. }
             | Self::BeginUpload { key, .. }
             | Self::KeepUploadPrivate { key, .. }
+            | Self::SetRetention { key, .. }
+            | Self::SetLegalHold { key, .. }
+            | Self::Reinstate { key, .. }
             | Self::AbortUpload { key, .. } => key,
         }
     }
@@ -115,22 +128,27 @@ impl Namespace {
         &mut self,
         edit: &Edit,
         change: &ObjectChange,
+        terms: &Terms,
         is_step: bool,
     ) -> Outcome {
+        terms.policy.iter().try_for_each(|assumed| self.check_policy(&edit.path, assumed))?;
         match change {
             ObjectChange::CreateBucket { settings } => self.create_bucket(edit, settings),
             ObjectChange::DeleteBucket => self.delete_bucket(edit),
             ObjectChange::Configure { name, value } => self.configure(edit, name, value.clone()),
-            ObjectChange::Write(write) => self.write_object(edit, write, is_step),
-            ObjectChange::Delete { key, conditions } => self.delete_object(edit, key, conditions),
+            ObjectChange::Write(write) => self.write_object(edit, write, terms, is_step),
+            ObjectChange::Delete { key, conditions } => match terms.version {
+                Some(id) => self.delete_version(edit, key, id, conditions, terms),
+                None => self.delete_object(edit, key, conditions),
+            },
             ObjectChange::SetTags { key, tags } => {
-                self.amend(edit, key, |it| it.tags = tags.clone())
+                self.amend(edit, key, terms, |it| it.tags = tags.clone())
             }
             ObjectChange::SetPublic { key, is_public } => {
-                self.amend(edit, key, |it| it.is_public = Some(*is_public))
+                self.amend(edit, key, terms, |it| it.is_public = Some(*is_public))
             }
             ObjectChange::BeginUpload { key, upload, attributes, checksum } => {
-                self.begin_upload(edit, (key, upload), attributes, checksum.clone())
+                self.begin_upload(edit, key, upload, attributes, checksum.clone(), terms.lock)
             }
             ObjectChange::AbortUpload { key, upload } => self.abort_upload(edit, key, upload),
             ObjectChange::CreateMissingBucket { settings } => match self.bucket(&edit.path) {
@@ -140,6 +158,17 @@ impl Namespace {
             ObjectChange::KeepUploadPrivate { key, upload } => {
                 self.keep_upload_private(edit, key, upload)
             }
+            ObjectChange::SetVersioning { is_enabled } => self.set_versioning(edit, *is_enabled),
+            ObjectChange::EnableLocks { default } => self.enable_locks(edit, *default),
+            ObjectChange::Tick => self.tick(edit),
+            ObjectChange::SetRetention { key, retention } => {
+                self.set_retention(edit, key, *retention, terms)
+            }
+            ObjectChange::SetLegalHold { key, is_on } => {
+                self.set_legal_hold(edit, key, *is_on, terms)
+            }
+            ObjectChange::Reinstate { key, version } => self.reinstate(edit, key, *version),
+            ObjectChange::SetPolicy { digest, document } => self.set_policy(edit, digest, document),
         }
     }
 
@@ -152,6 +181,15 @@ impl Namespace {
         let source = File { content: version.content, ..new_file(version.length, 1) };
         let offset = offset.min(u64::MAX - 1);
         self.extents(source, offset..offset.saturating_add(length)).nth(QUICK_EXTENTS).is_some()
+    }
+
+    /// Whether an edit is a deletion that only adds a delete marker.
+    pub(crate) fn adds_marker(&self, edit: &Edit) -> bool {
+        let names_version =
+            matches!(&edit.change, Change::ObjectWith { terms, .. } if terms.version.is_some());
+        matches!(edit.change.object(), Some(ObjectChange::Delete { .. }))
+            && !names_version
+            && self.bucket(&edit.path).is_ok_and(|bucket| bucket.versioning().is_some())
     }
 
     pub(super) fn inode_at(&self, path: &str) -> Option<Inode> {
@@ -181,48 +219,80 @@ impl Namespace {
         key: &str,
         target: &Target,
     ) -> Result<Destination> {
-        let conditions = match target {
-            Target::Object { conditions, .. } => conditions,
-            Target::Part { upload, number } => {
-                return Ok(Destination {
-                    path: self.part_path(bucket, key, upload, *number)?,
-                    twin: None,
-                });
+        match target {
+            Target::Object { conditions, .. } => {
+                self.destination_of_object(bucket, key, conditions)
             }
-        };
-        self.bucket(bucket)?;
+            Target::Part { upload, number } => {
+                let path = self.part_path(bucket, key, upload, *number)?;
+                Ok(Destination { path, twin: None, bucket: None, replaced: None })
+            }
+        }
+    }
+
+    pub(super) fn destination_of_object(
+        &self,
+        bucket: &str,
+        key: &str,
+        conditions: &[Condition],
+    ) -> Result<Destination> {
+        let directory = self.bucket(bucket)?;
         let paths = Paths::of(bucket, key)?;
         let files = Vec::from_iter(self.files_at(&paths));
         check_conditions(conditions, files.first().and_then(|(_, it)| Object::of(it)).as_ref())?;
         let is_free = |path: &&String| !self.inode_at(path).is_some_and(|it| it.is_directory());
         let path = paths.iter().find(is_free);
         let path = path.ok_or_else(|| error!(Other, "{} is a directory", paths.escaped))?.clone();
-        let twin = files.into_iter().map(|(path, _)| path.clone()).find(|other| *other != path);
-        Ok(Destination { path, twin })
+        let twin = files.iter().map(|(path, _)| *path).find(|other| **other != path).cloned();
+        let replaced = files.into_iter().next().map(|(_, inode)| inode);
+        Ok(Destination { path, twin, bucket: Some(directory), replaced })
     }
 
     /// Checks that there is room for a file, if the files at `leaving` are deleted.
     pub(super) fn check_room(
         &self,
+        bucket: &str,
+        key: &str,
         to: &Destination,
         file: File,
         leaving: Option<&str>,
     ) -> Result<()> {
         let caller = Caller::default();
         check_replication(file.replication, &to.path)?;
-        let mut trail = self.at(&caller, &to.path)?;
+        let trail = self.clear_trail(&caller, to)?;
+        let gone = to.twin.as_deref().into_iter().chain(leaving).map(|it| self.at(&caller, it));
+        trail.check_quota(Kind::File(file).usage(), &gone.collect::<Result<Vec<_>>>()?)?;
+        to.bucket
+            .iter()
+            .try_for_each(|it| self.check_room_for_version(bucket, it, key, file, leaving))
+    }
+
+    /// Checks that a file can be placed, whatever the quotas are.
+    pub(super) fn check_way(&self, to: &Destination) -> Result<()> {
+        self.clear_trail(&Caller::default(), to).map(drop)
+    }
+
+    /// The trail to a destination, as if a file that is in the way had been moved aside.
+    fn clear_trail<'a>(&self, caller: &'a Caller, to: &'a Destination) -> Result<ResolvedPath<'a>> {
+        let mut trail = self.at(caller, &to.path)?;
         if let Some(beside) = trail.skip_obstacle().map(aside) {
             let is_taken = self.inode_at(&beside).is_some_and(|it| it.is_directory());
             ensure!(!is_taken, Other, "{beside} is a directory");
         }
-        let leaving = to.twin.as_deref().into_iter().chain(leaving).map(|it| self.at(&caller, it));
-        trail.check_quota(Kind::File(file).usage(), &leaving.collect::<Result<Vec<_>>>()?)
+        Ok(trail)
     }
 
-    fn write_object(&mut self, edit: &Edit, write: &Write, is_step: bool) -> Outcome {
+    fn write_object(
+        &mut self,
+        edit: &Edit,
+        write: &Write,
+        terms: &Terms,
+        is_step: bool,
+    ) -> Outcome {
+        let mut lock = terms.lock;
         let completed = match (&write.content, &write.target) {
             (Content::Parts { upload, .. }, Target::Object { .. }) => {
-                self.upload(&edit.path, &write.key, upload)?;
+                lock = Stamp::of(&self.upload(&edit.path, &write.key, upload)?).lock;
                 Some(upload_path(&edit.path, upload))
             }
             (Content::Parts { .. }, _) => {
@@ -230,21 +300,41 @@ impl Namespace {
             }
             _ => None,
         };
-        let to = self.destination(&edit.path, &write.key, &write.target)?;
-        let xattrs = match &write.target {
+        let mut to = self.destination(&edit.path, &write.key, &write.target)?;
+        let mut xattrs = match &write.target {
             Target::Object { attributes, .. } => attributes.to_xattrs(write.digest.clone())?,
             Target::Part { .. } => Attributes::default().to_xattrs(write.digest.clone())?,
         };
         let like = new_file(write.content.length(), write.replication);
-        self.check_room(&to, like, completed.as_deref())?;
-        let file = self.gather(edit, write, like, is_step)?;
-        self.place(edit, &to.path, file, xattrs)?;
-        to.twin.iter().chain(&completed).try_for_each(|path| self.remove(edit, path))?;
-        DONE
+        self.check_room(&edit.path, &write.key, &to, like, completed.as_deref())?;
+        let lock =
+            to.bucket.as_ref().map(|it| locks::of_new_version(it, edit, lock)).transpose()?;
+        let file = self.gather(edit, write, terms, like, is_step)?;
+        let mut outcome = DONE;
+        if let Some((bucket, lock)) =
+            to.bucket.as_ref().filter(|it| it.versioning().is_some()).zip(lock)
+        {
+            let stamp = self.begin_version(edit, bucket, &write.key, to.replaced.take(), lock)?;
+            stamp.store(&mut xattrs);
+            outcome = Ok(Done::Version { id: stamp.id(), is_marker: false });
+        }
+        self.place(edit, &to, |names, parent| Inode {
+            xattrs,
+            ..names.new_inode(edit, parent, 0o644.into(), Kind::File(file))
+        })?;
+        completed.iter().try_for_each(|path| self.remove(edit, path))?;
+        outcome
     }
 
     /// Builds the extent list of a write.
-    fn gather(&mut self, edit: &Edit, write: &Write, like: File, is_step: bool) -> Result<File> {
+    fn gather(
+        &mut self,
+        edit: &Edit,
+        write: &Write,
+        terms: &Terms,
+        like: File,
+        is_step: bool,
+    ) -> Result<File> {
         let as_file = |Version { content, length }| File { content, length, ..like };
         match &write.content {
             Content::Uploaded(extents) => {
@@ -252,8 +342,8 @@ impl Namespace {
                 Ok(self.new_content(like, extents))
             }
             Content::Copied { path, key, version, offset, length } => {
-                let source = self.bucket(path).and_then(|_| self.object(path, key));
-                check_version(source.ok().map(|(_, inode)| inode), *version)?;
+                let source = self.locate_object(path, key, terms.version);
+                check_version(source.ok().map(|found| found.inode), *version)?;
                 self.copy_range(edit, as_file(*version), (*offset, *length), is_step)
             }
             Content::Parts { upload, parts } => {
@@ -285,14 +375,21 @@ impl Namespace {
         Ok(self.new_content(file, &extents))
     }
 
-    fn place(&mut self, edit: &Edit, path: &str, file: File, xattrs: Xattrs) -> Outcome {
-        let mut trail = self.at(&edit.caller, path)?;
+    /// Replaces the files of a key. `make` gets the deepest existing directory.
+    pub(super) fn place(
+        &mut self,
+        edit: &Edit,
+        to: &Destination,
+        make: impl FnOnce(&mut Self, &Inode) -> Inode,
+    ) -> Result<()> {
+        let mut trail = self.at(&edit.caller, &to.path)?;
         if let Some(obstacle) = trail.skip_obstacle() {
             self.move_file(edit, obstacle, &aside(obstacle))?;
-            trail = self.at(&edit.caller, path)?;
+            trail = self.at(&edit.caller, &to.path)?;
         }
-        let inode = self.new_inode(edit, trail.parent()?.0, 0o644.into(), Kind::File(file));
-        self.attach_implying(edit, trail, Inode { xattrs, ..inode })
+        let inode = make(self, trail.parent()?.0);
+        self.attach_implying(edit, trail, inode)?;
+        to.twin.iter().try_for_each(|path| self.remove(edit, path))
     }
 
     pub(super) fn attach_implying(
@@ -329,24 +426,42 @@ impl Namespace {
         }
     }
 
-    fn delete_object(&mut self, edit: &Edit, key: &str, conditions: &[Condition]) -> Outcome {
-        self.bucket(&edit.path)?;
+    pub(super) fn remove_files(&mut self, edit: &Edit, key: &str) -> Result<()> {
         let paths = Paths::of(&edit.path, key)?;
         let files = Vec::from_iter(self.files_at(&paths));
-        let Some((_, inode)) = files.first() else { return Ok(Done::Bool(false)) };
-        check_conditions(conditions, Object::of(inode).as_ref())?;
+        files.iter().try_for_each(|(path, _)| self.remove(edit, path))
+    }
+
+    fn delete_object(&mut self, edit: &Edit, key: &str, conditions: &[Condition]) -> Outcome {
+        let bucket = self.bucket(&edit.path)?;
+        let is_versioned = bucket.versioning().is_some();
+        let paths = Paths::of(&edit.path, key)?;
+        let files = Vec::from_iter(self.files_at(&paths));
+        match files.first() {
+            Some((_, inode)) => check_conditions(conditions, Object::of(inode).as_ref())?,
+            None if is_versioned && conditions.is_empty() => {}
+            None => return Ok(Done::Bool(false)),
+        }
+        if is_versioned {
+            self.check_room_for_version(&edit.path, &bucket, key, new_file(0, 1), None)?;
+            return self.add_marker(edit, &bucket, key);
+        }
         files.iter().try_for_each(|(path, _)| self.remove(edit, path))?;
         DONE
     }
 
-    fn amend(&mut self, edit: &Edit, key: &str, change: impl FnOnce(&mut Stored)) -> Outcome {
-        self.bucket(&edit.path)?;
-        let (path, Inode { mut xattrs, .. }) = self.object(&edit.path, key)?;
-        let mut stored = Stored::of(&xattrs);
-        change(&mut stored);
-        stored.store(&mut xattrs)?;
-        self.update(self.at(&edit.caller, &path)?, |inode| inode.xattrs = xattrs);
-        DONE
+    fn amend(
+        &mut self,
+        edit: &Edit,
+        key: &str,
+        terms: &Terms,
+        change: impl FnOnce(&mut Stored),
+    ) -> Outcome {
+        self.amend_version(edit, key, terms, |inode| {
+            let mut stored = Stored::of(&inode.xattrs);
+            change(&mut stored);
+            stored.store(&mut inode.xattrs)
+        })
     }
 }
 

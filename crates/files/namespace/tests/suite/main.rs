@@ -10,3 +10,4 @@ mod objects;
 mod paging;
 mod random;
 mod support;
+mod versions;

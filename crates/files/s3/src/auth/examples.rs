@@ -25,7 +25,7 @@ fn identify(line: &str, headers: &[(&str, &str)], unix_ms: i64) -> Result<Identi
         });
     let mut request =
         Request::parse(request.body(()).unwrap().into_parts().0, &["s3.amazonaws.com".into()])?;
-    let key = AccessKey { secret: SECRET.into(), user: "example".into(), buckets: None };
+    let key = AccessKey { secret: SECRET.into(), user: "example".into(), grants: Vec::new() };
     Verifier { keys: &|id| (id == ID).then(|| key.clone()), unix_ms }.identify(&mut request)
 }
 

@@ -2,16 +2,18 @@
 
 use bytes::Bytes;
 use quorate_namespace::Done;
-use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectAsk, ObjectChange};
+use quorate_namespace::objects::{
+    Bucket, LockSettings, ObjectAnswer, ObjectAsk, ObjectChange, Settings, Terms,
+};
 
-use crate::acl::{self, BucketAcl};
+use crate::acl::{self, Access, BucketAcl};
 use crate::attributes::{parse_tags, tags_document, tags_in};
 use crate::call::{Call, SMALL_BODY_BYTES};
 use crate::dates;
 use crate::error::{Code, Error, Result, ensure};
 use crate::host::{Exchange, answer};
+use crate::locks;
 use crate::response::{Response, WithHeaders, document, empty, xml_bytes};
-use crate::routes::Access;
 use crate::rules::{self, MINIMUM_SIZE};
 use crate::xml::Child::{Group, Groups, Text, Unsupported};
 use crate::xml::{Element, Xml};
@@ -68,7 +70,8 @@ impl<E: Exchange> Call<'_, E> {
         let (mut found, mut page) = (Vec::new(), Some(self.request.text("continuation-token")));
         let prefix = self.request.text("prefix");
         let is_visible = |it: &Bucket| {
-            it.name.starts_with(&prefix) && self.identity.key.iter().any(|key| key.allows(&it.name))
+            it.name.starts_with(&prefix)
+                && self.identity.key.iter().any(|key| key.reaches(&it.name))
         };
         while let Some(after) = page.filter(|_| found.len() < count) {
             answer!(
@@ -86,10 +89,16 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn create_bucket(&mut self) -> Result<Response> {
         let tags = tags_of_new_bucket(&self.body(SMALL_BODY_BYTES).await?)?;
         let access = acl::of_header(&self.request)?;
+        let has_locks = locks::flag(&self.request, "x-amz-bucket-object-lock-enabled")?;
+        if has_locks {
+            self.require_versions("Object lock")?;
+        }
         let existing = match self.bucket().await {
             Err(error) if error.code == Code::NoSuchBucket => {
-                let creation = self.edit(self.creation(access, tags.clone()));
-                match self.exchange.edit(creation).await? {
+                match self
+                    .apply(self.creation(access, tags.clone(), has_locks), Terms::default())
+                    .await?
+                {
                     Done::Bool(false) => Some(self.bucket().await?),
                     _ => None,
                 }
@@ -99,16 +108,22 @@ impl<E: Exchange> Call<'_, E> {
         let agrees = |Bucket { settings, .. }: Bucket| {
             access.is_none_or(|it| it == BucketAcl::of(&settings).access)
                 && tags.is_none_or(|it| settings.get(TAGGING) == Some(&it))
+                && (!has_locks || settings.contains_key(LockSettings::SETTING))
         };
         ensure!(
             existing.is_none_or(agrees),
             BucketAlreadyOwnedByYou,
-            "The bucket exists with another ACL or other tags, and keeps them"
+            "The bucket exists with another ACL, with other tags or without object lock, and stays as it is"
         );
         Ok(empty(200).with("location", format_args!("/{}", self.request.bucket)))
     }
 
-    fn creation(&self, access: Option<Access>, tags: Option<Bytes>) -> ObjectChange {
+    fn creation(
+        &self,
+        access: Option<Access>,
+        tags: Option<Bytes>,
+        has_locks: bool,
+    ) -> ObjectChange {
         let has_safeguards = self.has_safeguards();
         let opens_objects = self.exchange.settings().bucket_acl_opens_objects || !has_safeguards;
         let all = [
@@ -116,7 +131,11 @@ impl<E: Exchange> Call<'_, E> {
             (acl::OPENS_OBJECTS, (opens_objects && has_safeguards).then(Bytes::new)),
             (TAGGING, tags),
         ];
-        let settings = all.into_iter().filter_map(|(name, it)| Some((name.into(), it?))).collect();
+        let mut settings: Settings =
+            all.into_iter().filter_map(|(name, it)| Some((name.into(), it?))).collect();
+        if has_locks {
+            settings.extend(LockSettings::for_new_bucket(self.exchange.unix_ms()));
+        }
         if has_safeguards {
             ObjectChange::CreateMissingBucket { settings }
         } else {
@@ -139,10 +158,6 @@ impl<E: Exchange> Call<'_, E> {
         Ok(document("LocationConstraint", |xml| xml.text(region.unwrap_or_default())))
     }
 
-    pub(super) async fn bucket_versioning(&self) -> Result<Response> {
-        self.bucket().await.map(|_| document("VersioningConfiguration", |_| {}))
-    }
-
     pub(super) async fn lifecycle(&self) -> Result<Response> {
         let stored = self.stored(rules::SETTING, Code::NoSuchLifecycleConfiguration).await?;
         let (document, minimum) = rules::shown(&stored)?;
@@ -152,7 +167,7 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn put_lifecycle(&mut self) -> Result<Response> {
         let body = self.body(SMALL_BODY_BYTES).await?;
         let minimum = self.request.header(MINIMUM_SIZE_HEADER).unwrap_or(MINIMUM_SIZE);
-        let value = Some(rules::check(&body, minimum)?.into());
+        let value = Some(rules::check(&body, minimum, self.has_versions())?.into());
         self.bucket().await?;
         ensure!(
             minimum == MINIMUM_SIZE || self.has_safeguards(),

@@ -14,8 +14,9 @@ use crate::checksums::{self, ALGORITHMS, Field};
 use crate::conditions;
 use crate::error::{Code, Result, ensure, error};
 use crate::host::Exchange;
+use crate::lookup::VERSION_ID;
 use crate::request::{Request, encode_path};
-use crate::response::{Response, document, quoted};
+use crate::response::{Response, WithHeaders, document, quoted};
 use crate::xml::Child::Groups;
 use crate::xml::{Element, malformed};
 
@@ -151,8 +152,13 @@ impl<E: Exchange> Call<'_, E> {
 
     /// Lets a client repeat a request whose answer it has lost.
     async fn earlier_completion(&self) -> Option<Response> {
-        let digest = self.open(Span::NOTHING).await.ok()?.object.digest;
-        (digest.parts.as_ref()?.upload == self.upload_id()).then(|| self.completed(&digest))
+        let found = self
+            .look_up(&self.request.bucket, &self.request.key, None, Span::NOTHING)
+            .await
+            .ok()?;
+        let digest = &found.object()?.digest;
+        let is_own = digest.parts.as_ref()?.upload == self.upload_id();
+        is_own.then(|| self.completed(digest).with_some(VERSION_ID, found.id()))
     }
 
     async fn all_parts(&self) -> Result<(Upload, BTreeMap<u16, Object>)> {

@@ -5,16 +5,18 @@
 //! open the copy of a private one.
 
 use quorate_namespace::objects::{
-    Algorithm, Attributes, Content, Digest, Etag, ObjectAnswer, ObjectAsk, ObjectChange, Opened,
-    Span, Target,
+    Algorithm, Attributes, Content, Digest, Etag, ObjectChange, Opened, Span, Target, Terms,
+    VersionId,
 };
 
+use crate::access::{Action, Question, Rules};
 use crate::acl::{self, BucketAcl};
 use crate::call::Call;
 use crate::checksums::{self, Digests};
 use crate::conditions::{self, is_modified, parse_range};
 use crate::error::{Code, Result, ensure, error};
-use crate::host::{self, Exchange, answer, bucket_path};
+use crate::host::{Exchange, bucket_path};
+use crate::lookup::parse_version;
 use crate::request::{Request, decode};
 use crate::response::{Download, Response, document, quoted};
 use crate::{attributes, dates};
@@ -36,7 +38,11 @@ pub(super) async fn until_fresh(attempt: impl AsyncFn() -> Result<Response>) -> 
 struct Source {
     bucket: String,
     key: String,
+    /// The version, if the request names one.
+    version: Option<VersionId>,
     opened: Opened,
+    /// Whether the client may read the source's tags.
+    shows_tags: bool,
 }
 
 impl Source {
@@ -54,9 +60,14 @@ impl Source {
 
     /// Whether a copy in this bucket must be private, unless its request has an ACL.
     fn is_private_in(&self, bucket: &str) -> bool {
-        let shares_fate =
-            self.bucket == bucket && self.opened.object.attributes.is_public.is_none();
-        !shares_fate && !acl::is_public(&self.opened)
+        let shares_fate = self.bucket == bucket
+            && self.version.is_none()
+            && self.opened.object.attributes.is_public.is_none();
+        let is_public = match self.version {
+            Some(_) => self.opened.object.attributes.is_public == Some(true),
+            None => acl::is_public(&self.opened.object, &self.opened.settings),
+        };
+        !shares_fate && !is_public
     }
 
     fn is_whole(&self) -> bool {
@@ -78,15 +89,15 @@ impl Source {
     }
 }
 
-fn source_of(request: &Request) -> Result<(String, String)> {
+fn source_of(request: &Request) -> Result<(String, String, Option<VersionId>)> {
     let text = request.header("x-amz-copy-source").unwrap_or_default();
-    let (path, version) = text.split_once("?versionId=").unwrap_or((text, "null"));
-    ensure!(version == "null", NotImplemented, "versionId can only be null");
-    let path = decode(path)?;
+    let (path, version) = text.split_once("?versionId=").unzip();
+    let version = version.map(parse_version).transpose()?;
+    let path = decode(path.unwrap_or(text))?;
     let names =
         path.strip_prefix('/').unwrap_or(&path).split_once('/').filter(|(_, key)| !key.is_empty());
     names
-        .map(|(bucket, key)| (bucket.into(), key.into()))
+        .map(|(bucket, key)| (bucket.into(), key.into(), version))
         .ok_or_else(|| error!(InvalidArgument, "The source must be BUCKET/KEY"))
 }
 
@@ -112,17 +123,13 @@ fn range_of(request: &Request) -> Result<Option<(u64, u64)>> {
 }
 
 impl<E: Exchange> Call<'_, E> {
-    fn has_grant(&self, bucket: &str) -> bool {
-        self.identity.key.as_ref().is_some_and(|key| key.allows(bucket))
-    }
-
     fn attributes_of_copy(&self, source: &Source) -> Result<Attributes> {
         let request = &self.request;
         let old = &source.opened.object.attributes;
         let new = attributes::of_request(request)?;
         let has_new_tags = replaces(request, "x-amz-tagging-directive")?;
         ensure!(
-            has_new_tags || old.tags.is_empty() || self.has_grant(&source.bucket),
+            has_new_tags || old.tags.is_empty() || source.shows_tags,
             AccessDenied,
             "The source's tags are not public; set x-amz-tagging-directive to REPLACE"
         );
@@ -147,20 +154,22 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     async fn open_source(&self, span: Span) -> Result<Source> {
-        let (bucket, key) = source_of(&self.request)?;
-        let is_granted = self.has_grant(&bucket);
-        let open = ObjectAsk::Open { key: key.clone(), span };
-        let found = host::ask(&*self.exchange, &bucket, open).await.map_err(|error| {
-            let is_missing = matches!(error.code, Code::NoSuchBucket | Code::NoSuchKey);
-            if is_missing && !is_granted { self.refuse(&bucket) } else { error }
-        });
-        answer!(ObjectAnswer::Opened(opened) = found?);
-        (is_granted || acl::is_public(&opened))
-            .then_some(())
-            .ok_or_else(|| self.refuse(&bucket))?;
+        let (bucket, key, version) = source_of(&self.request)?;
+        let (found, policy) = self.look_up_readable(&bucket, &key, version, span).await?;
+        found.id().into_iter().for_each(|id| self.add_header("x-amz-copy-source-version-id", id));
+        let (opened, _) = found.into_object(version).map_err(|error| match error.code {
+            Code::MethodNotAllowed => error!(InvalidRequest, "The source is a delete marker"),
+            _ => error,
+        })?;
+        let rules = Rules { settings: &opened.settings, policy: policy.as_deref() };
+        let version = rules.version(version);
+        let question = self.question(Action::GetObjectTagging).on(&key, version);
+        let shows_tags = rules
+            .decide(&Question { bucket: &bucket, existing: Some(&opened.object), ..question })
+            .is_ok();
         let holds = is_modified(&self.request, "x-amz-copy-source-", &opened.object)?;
         ensure!(holds, PreconditionFailed, "At least one of the preconditions did not hold");
-        Ok(Source { bucket, key, opened: *opened })
+        Ok(Source { bucket, key, version, opened, shows_tags })
     }
 
     /// Reads the source if the copy needs a checksum that `known` lacks.
@@ -184,20 +193,25 @@ impl<E: Exchange> Call<'_, E> {
         source: &Source,
         digest: Digest,
     ) -> Result<Response> {
-        let edit = self.edit(self.write(target, source.content(), digest.clone()));
+        let terms = Terms { version: source.version, ..self.terms_of_write(&self.request)? };
+        let edit = self.edit(self.write(target, source.content(), digest.clone()), terms)?;
         let response = document(root, |xml| {
             xml.leaf("LastModified", dates::iso(edit.unix_ms));
             xml.leaf("ETag", quoted(digest.etag));
             xml.checksum(&digest);
         });
-        self.exchange.edit(edit).await.map(|_| response)
+        self.announce_change(self.exchange.edit(edit).await?);
+        Ok(response)
     }
 
     pub(super) async fn copy_object(&self) -> Result<Response> {
         let request = &self.request;
         let wanted =
             request.header("x-amz-checksum-algorithm").map(checksums::parse).transpose()?;
-        let is_same = source_of(request)? == (request.bucket.clone(), self.key());
+        let (bucket, key, version) = source_of(request)?;
+        let is_same = bucket == request.bucket
+            && key == request.key
+            && self.rules.get().version(version).is_none();
         let changes = wanted.is_some() || replaces(request, "x-amz-metadata-directive")?;
         ensure!(
             !is_same || changes,

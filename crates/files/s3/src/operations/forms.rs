@@ -6,9 +6,10 @@ use std::ops::RangeInclusive;
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use memchr::memmem::find;
-use quorate_namespace::objects::{Digest, Target};
+use quorate_namespace::objects::{Attributes, Digest, Tags, Target};
 
 use super::writing::{BYTES_MAX, written};
+use crate::access::Action;
 use crate::attributes::{self, OBJECT_TAGS_MAX, parse_tags};
 use crate::auth::Verifier;
 use crate::auth::policy::Fields;
@@ -18,7 +19,7 @@ use crate::host::Exchange;
 use crate::payload::Payload;
 use crate::request::{Request, encode, set_header};
 use crate::response::{Body, Response, WithHeaders, quoted};
-use crate::routes::{Access, Operation};
+use crate::routes::Operation;
 use crate::xml::Xml;
 
 /// The limit on everything before the file.
@@ -165,12 +166,11 @@ fn as_headers(fields: &Fields) -> Result<Request> {
     Operation::PostObject.check_headers(&request).map(|()| request)
 }
 
-fn target_of(fields: &Fields, request: &Request) -> Result<Target> {
-    let mut attributes = attributes::of_request(request)?;
-    if let Some(document) = fields.get("tagging") {
-        attributes.tags = parse_tags(document.as_bytes(), OBJECT_TAGS_MAX)?;
+fn tags_of(fields: &Fields, request: &Request) -> Result<Tags> {
+    match fields.get("tagging") {
+        Some(document) => parse_tags(document.as_bytes(), OBJECT_TAGS_MAX),
+        None => attributes::tags_of_request(request),
     }
-    Ok(Target::Object { attributes, conditions: Vec::new() })
 }
 
 impl<E: Exchange> Call<'_, E> {
@@ -183,10 +183,15 @@ impl<E: Exchange> Call<'_, E> {
             .cloned()
             .ok_or_else(|| error!(InvalidArgument, "The form lacks the field key"))?;
         fields.insert("bucket".into(), self.request.bucket.clone());
-        let lengths = self.authorize_form(&fields).await?;
+        let lengths = self.authenticate_form(&fields)?;
         let headers = as_headers(&fields)?;
-        let (target, payload) =
-            (target_of(&fields, &headers)?, Payload::new(&headers, None)?.with_checksum(&headers)?);
+        let rules = self.read_rules(Action::PutObject).await?;
+        let tags = tags_of(&fields, &headers)?;
+        self.permit_write(&rules, Action::PutObject, &headers, &tags).await?;
+        let attributes = Attributes { tags, ..attributes::of_request(&headers)? };
+        let target = Target::Object { attributes, conditions: Vec::new() };
+        let terms = self.terms_of_write(&headers)?;
+        let payload = Payload::new(&headers, None)?.with_checksum(&headers)?;
         self.admit(&target, 0).await?;
         self.exchange.begin(
             self.request.header_number("content-length")?.unwrap_or(BYTES_MAX),
@@ -194,10 +199,10 @@ impl<E: Exchange> Call<'_, E> {
         );
         form.store(self.exchange, lengths).await?;
         let digest = payload.verify(self.exchange.finish().await?)?;
-        self.commit(target, &digest).await.map(|()| self.posted(&fields, &digest))
+        self.commit(target, &digest, terms).await.map(|()| self.posted(&fields, &digest))
     }
 
-    async fn authorize_form(&mut self, fields: &Fields) -> Result<RangeInclusive<u64>> {
+    fn authenticate_form(&mut self, fields: &Fields) -> Result<RangeInclusive<u64>> {
         let verifier =
             Verifier { keys: &|id| self.exchange.access_key(id), unix_ms: self.exchange.unix_ms() };
         let is_signed = ["policy", "awsaccesskeyid", "x-amz-credential"]
@@ -205,7 +210,7 @@ impl<E: Exchange> Call<'_, E> {
             .any(|it| fields.contains_key(*it));
         let (key, lengths) = is_signed.then(|| verifier.check_form(fields)).transpose()?.unzip();
         self.identity.key = key;
-        self.authorize(Access::Write).await.map(|()| lengths.unwrap_or(0..=BYTES_MAX))
+        Ok(lengths.unwrap_or(0..=BYTES_MAX))
     }
 
     fn posted(&self, fields: &Fields, digest: &Digest) -> Response {

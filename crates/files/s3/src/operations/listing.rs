@@ -1,17 +1,21 @@
-//! Listings of objects and of uploads.
+//! Listings of objects, of versions and of uploads.
 
-use quorate_namespace::objects::{Listing, Object, ObjectAnswer, ObjectAsk, Selection, Upload};
+use quorate_namespace::objects::{
+    ListedVersion, Listing, Object, ObjectAnswer, ObjectAsk, Selection, Stamp, Upload, VersionId,
+    Versioning,
+};
 
 use crate::call::Call;
 use crate::checksums::{base64, from_base64};
 use crate::dates;
 use crate::error::{Result, ensure, error};
 use crate::host::{Exchange, answer};
+use crate::lookup::parse_version;
 use crate::request::{Request, encode_path};
 use crate::response::{Response, document, quoted};
 use crate::xml::Xml;
 
-/// The operations that list objects. Each object has the one version `null`.
+/// The operations that list objects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
     First,
@@ -70,12 +74,12 @@ impl<'a> Page<'a> {
     fn write_entries<T>(
         &self,
         xml: &mut Xml,
-        name: &str,
+        name: impl Fn(&T) -> &'static str,
         entries: &Listing<T>,
         write: impl Fn(&mut Xml, &T),
     ) {
         for (key, value) in entries.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))) {
-            xml.element(name, |xml| {
+            xml.element(name(value), |xml| {
                 xml.leaf("Key", self.key(key));
                 write(xml, value);
             });
@@ -107,15 +111,11 @@ impl<'a> Page<'a> {
                 xml.leaf("KeyMarker", self.key(after));
                 xml.leaf("VersionIdMarker", self.request.text("version-id-marker"));
                 xml.optional("NextKeyMarker", next.map(|it| self.key(it)));
-                xml.optional("NextVersionIdMarker", next.map(|_| "null"));
             }
         }
     }
 
     fn write_object(&self, xml: &mut Xml, style: Style, object: &Object) {
-        xml.optional("VersionId", (style == Style::Versions).then_some("null"));
-        xml.optional("IsLatest", (style == Style::Versions).then_some(true));
-        xml.leaf("LastModified", dates::iso(object.modified_ms));
         xml.leaf("ETag", quoted(object.digest.etag));
         xml.checksum_kind(object.digest.checksum.as_ref());
         xml.leaf("Size", object.version.length);
@@ -123,6 +123,19 @@ impl<'a> Page<'a> {
         if style != Style::Second || self.request.parameter("fetch-owner") == Some("true") {
             xml.user("Owner", &object.owner);
         }
+    }
+}
+
+fn write_version(xml: &mut Xml, page: &Page<'_>, version: &ListedVersion, is_versioned: bool) {
+    let ListedVersion { object, stamp, is_latest } = version;
+    xml.leaf("VersionId", stamp.id());
+    xml.leaf("IsLatest", is_latest);
+    // Clients order versions and delete markers by this time.
+    let format = if is_versioned { dates::iso_exact } else { dates::iso };
+    xml.leaf("LastModified", format(object.modified_ms));
+    match stamp.is_marker {
+        true => xml.user("Owner", &object.owner),
+        false => page.write_object(xml, Style::Versions, object),
     }
 }
 
@@ -155,21 +168,73 @@ impl<E: Exchange> Call<'_, E> {
                 self.ask(ObjectAsk::List(page.selection.clone())).await?
         );
         let next = page.last(&entries, has_more).map(|(key, _)| key.as_str());
-        let (root, name) = if style == Style::Versions {
-            ("ListVersionsResult", "Version")
-        } else {
-            ("ListBucketResult", "Contents")
-        };
-        Ok(document(root, |xml| {
+        Ok(document("ListBucketResult", |xml| {
             xml.leaf("Name", &self.request.bucket);
             page.write_position(xml, style, next);
             xml.optional("KeyCount", (style == Style::Second).then_some(entries.len()));
             xml.leaf("MaxKeys", page.selection.count);
             page.write_head(xml, next.is_some());
-            page.write_entries(xml, name, &entries, |xml, object| {
-                page.write_object(xml, style, object)
+            page.write_entries(
+                xml,
+                |_| "Contents",
+                &entries,
+                |xml, object| {
+                    xml.leaf("LastModified", dates::iso(object.modified_ms));
+                    page.write_object(xml, style, object)
+                },
+            );
+        }))
+    }
+
+    pub(super) async fn list_versions(&self) -> Result<Response> {
+        let page = Page::new(&self.request, Style::Versions.after(&self.request)?, "max-keys")?;
+        let is_versioned = self.rules.settings.contains_key(Versioning::SETTING);
+        let (entries, has_more) = self.versions(page.selection.clone(), is_versioned).await?;
+        let last = page.last(&entries, has_more);
+        // The number keeps its place in the listing, even if the null version is replaced or deleted.
+        let position = |version: &ListedVersion| match is_versioned {
+            true => VersionId::Numbered(version.stamp.sequence),
+            false => VersionId::Null,
+        };
+        let name = |version: &ListedVersion| {
+            if version.stamp.is_marker { "DeleteMarker" } else { "Version" }
+        };
+        Ok(document("ListVersionsResult", |xml| {
+            xml.leaf("Name", &self.request.bucket);
+            page.write_position(xml, Style::Versions, last.map(|(key, _)| key.as_str()));
+            xml.optional(
+                "NextVersionIdMarker",
+                last.map(|(_, it)| it.as_ref().map_or(VersionId::Null, position)),
+            );
+            xml.leaf("MaxKeys", page.selection.count);
+            page.write_head(xml, last.is_some());
+            page.write_entries(xml, name, &entries, |xml, it| {
+                write_version(xml, &page, it, is_versioned)
             });
         }))
+    }
+
+    /// Without versioning, each object has the one version `null`.
+    async fn versions(
+        &self,
+        selection: Selection,
+        is_versioned: bool,
+    ) -> Result<(Listing<ListedVersion>, bool)> {
+        if is_versioned {
+            let marker = self.request.parameter("version-id-marker").filter(|it| !it.is_empty());
+            let ask = ObjectAsk::Versions {
+                selection,
+                after_version: marker.map(parse_version).transpose()?,
+            };
+            answer!(ObjectAnswer::Versions { entries, has_more } = self.ask(ask).await?);
+            return Ok((entries, has_more));
+        }
+        answer!(
+            ObjectAnswer::Objects { entries, has_more } =
+                self.ask(ObjectAsk::List(selection)).await?
+        );
+        let only = |object| ListedVersion { object, stamp: Stamp::default(), is_latest: true };
+        Ok((entries.into_iter().map(|(key, object)| (key, object.map(only))).collect(), has_more))
     }
 
     pub(super) async fn list_uploads(&self) -> Result<Response> {
@@ -190,7 +255,7 @@ impl<E: Exchange> Call<'_, E> {
             );
             xml.leaf("MaxUploads", page.selection.count);
             page.write_head(xml, last.is_some());
-            page.write_entries(xml, "Upload", &entries, write_upload);
+            page.write_entries(xml, |_| "Upload", &entries, write_upload);
         }))
     }
 }

@@ -7,13 +7,16 @@ mod copying;
 mod deleting;
 mod forms;
 mod listing;
+mod policies;
 mod reading;
 mod uploads;
+mod versioning;
 mod writing;
 
 use buckets::TAGGING;
 use listing::Style;
 
+use crate::access::Block;
 use crate::call::Call;
 use crate::error::{Code, Result};
 use crate::host::Exchange;
@@ -39,20 +42,30 @@ impl<E: Exchange> Call<'_, E> {
             HeadBucket => self.head_bucket().await,
             DeleteBucket => self.delete_bucket().await,
             GetBucketLocation => self.bucket_location().await,
-            GetBucketVersioning => self.bucket_versioning().await,
+            GetBucketVersioning => self.versioning().await,
+            PutBucketVersioning => self.put_versioning().await,
             GetBucketAcl => self.bucket_acl().await,
             PutBucketAcl => self.put_bucket_acl().await,
             GetBucketCors => self.setting(cors::SETTING, Code::NoSuchCORSConfiguration).await,
             GetBucketLifecycle => self.lifecycle().await,
             GetBucketTagging => self.setting(TAGGING, Code::NoSuchTagSet).await,
-            GetBucketPolicy => self.setting("policy", Code::NoSuchBucketPolicy).await,
+            GetBucketPolicy => self.policy().await,
+            PutBucketPolicy => self.put_policy().await,
+            DeleteBucketPolicy => self.delete_policy().await,
+            GetBucketPolicyStatus => self.policy_status().await,
+            GetPublicAccessBlock => self.block().await,
+            PutPublicAccessBlock => self.put_block().await,
+            DeletePublicAccessBlock => self.delete_setting(Block::SETTING).await,
             GetBucketEncryption => {
                 self.setting("encryption", Code::ServerSideEncryptionConfigurationNotFoundError)
                     .await
             }
-            GetObjectLockConfiguration => {
-                self.setting("lock", Code::ObjectLockConfigurationNotFoundError).await
-            }
+            GetObjectLockConfiguration => self.lock_configuration().await,
+            PutObjectLockConfiguration => self.put_lock_configuration().await,
+            GetObjectRetention => self.retention().await,
+            PutObjectRetention => self.put_retention().await,
+            GetObjectLegalHold => self.legal_hold().await,
+            PutObjectLegalHold => self.put_legal_hold().await,
             PutBucketCors => self.put_setting(cors::SETTING, cors::check).await,
             PutBucketLifecycle => self.put_lifecycle().await,
             PutBucketTagging => self.put_setting(TAGGING, buckets::check_tags).await,
@@ -61,7 +74,7 @@ impl<E: Exchange> Call<'_, E> {
             DeleteBucketTagging => self.delete_setting(TAGGING).await,
             ListObjects => self.list_objects(Style::First).await,
             ListObjectsV2 => self.list_objects(Style::Second).await,
-            ListObjectVersions => self.list_objects(Style::Versions).await,
+            ListObjectVersions => self.list_versions().await,
             GetObjectAcl => self.object_acl().await,
             GetObjectAttributes => self.object_attributes().await,
             GetObjectTagging => self.object_tags().await,

@@ -2,19 +2,19 @@
 //! to the same version.
 
 use http::Method;
-use quorate_namespace::objects::{Digest, Opened, Parts, Span};
+use quorate_namespace::objects::{Digest, Lock, Opened, Parts, Span, Versioning};
 
 use super::uploads::part_number;
-use crate::acl::is_public;
+use crate::access::{Action, Question, Rules};
 use crate::attributes::{METADATA, STORED, tags_document};
-use crate::call::{Call, denied};
+use crate::call::Call;
 use crate::conditions::{allows_range, is_modified, parse_range};
-use crate::error::{Code, Result, ensure};
+use crate::error::{Result, ensure};
 use crate::host::Exchange;
+use crate::request::Request;
 use crate::response::{Body, Download, Response, WithHeaders, document, empty, quoted, xml_bytes};
-use crate::routes::Access;
 use crate::xml::Xml;
-use crate::{checksums, dates, lifecycle};
+use crate::{checksums, dates, lifecycle, locks};
 
 /// The headers that status 304 repeats (RFC 9110, 15.4.5).
 const CACHING: [&str; 5] = ["cache-control", "etag", "expires", "last-modified", "vary"];
@@ -68,14 +68,16 @@ fn write_parts(xml: &mut Xml, digest: &Digest, parts: &Parts, (after, most): (us
 impl<E: Exchange> Call<'_, E> {
     pub(super) async fn get_object(&self) -> Result<Response> {
         let mut span = self.span()?;
-        let mut opened = self.open_for_client(span).await?;
+        let (mut opened, mut lock) = self.open_for_client(span).await?;
         if span.is_some() && !allows_range(&self.request, &opened.object) {
-            (span, opened) = (None, Box::pin(self.open_for_client(None)).await?);
+            span = None;
+            (opened, lock) = Box::pin(self.open_for_client(None)).await?;
         }
         if !is_modified(&self.request, "", &opened.object)? {
             return Ok(not_modified(&self.with_attributes(empty(200), &opened)?));
         }
         let response = self.with_attributes(self.with_range(&opened, span)?, &opened)?;
+        let response = locks::add_headers(response, lock);
         let has_body = self.request.method == Method::GET && opened.slice.length > 0;
         Ok(if has_body {
             response.map(|_| Body::Object(Download::new(opened.path, opened.slice).into()))
@@ -95,17 +97,24 @@ impl<E: Exchange> Call<'_, E> {
         Ok(range.or(part.map(Span::Part)))
     }
 
-    /// A client without a grant learns that a key is missing only if it may list the bucket.
-    async fn open_for_client(&self, span: Option<Span>) -> Result<Opened> {
+    /// The object, and as much of its lock as the client may see.
+    async fn open_for_client(&self, span: Option<Span>) -> Result<(Opened, Lock)> {
         let whole = if self.request.method == Method::HEAD { Span::NOTHING } else { Span::ALL };
-        match self.open(span.unwrap_or(whole)).await {
-            result if self.access == Access::Owner => result,
-            Ok(opened) if !is_public(&opened) => Err(denied()),
-            Err(error) if error.code == Code::NoSuchKey && self.access < Access::Read => {
-                Err(denied())
-            }
-            result => result,
-        }
+        let Request { bucket, key, .. } = &self.request;
+        let (found, policy) =
+            self.look_up_readable(bucket, key, self.version, span.unwrap_or(whole)).await?;
+        let (opened, stamp) = self.announce(found)?;
+        let rules = Rules { settings: &opened.settings, policy: policy.as_deref() };
+        let may = |action| {
+            rules
+                .decide(&Question { existing: Some(&opened.object), ..self.question(action) })
+                .is_ok()
+        };
+        let lock = Lock {
+            retention: stamp.lock.retention.filter(|_| may(Action::GetObjectRetention)),
+            legal_hold: stamp.lock.legal_hold.filter(|_| may(Action::GetObjectLegalHold)),
+        };
+        Ok((opened, lock))
     }
 
     fn with_range(
@@ -179,7 +188,9 @@ impl<E: Exchange> Call<'_, E> {
             )
             .with_some(
                 "x-amz-expiration",
-                lifecycle::expiration(settings, &self.request.key, object),
+                lifecycle::expiration(settings, &self.request.key, object).filter(|_| {
+                    self.version.is_none() || !settings.contains_key(Versioning::SETTING)
+                }),
             );
         response = attributes
             .headers
@@ -208,7 +219,7 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn object_attributes(&self) -> Result<Response> {
-        let object = self.open(Span::NOTHING).await?.object;
+        let object = self.open(Span::NOTHING).await?.0.object;
         let lists = self.request.headers.get_all("x-amz-object-attributes");
         let wants = |name| {
             lists
@@ -240,6 +251,6 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn object_tags(&self) -> Result<Response> {
-        Ok(xml_bytes(200, tags_document(&self.open(Span::NOTHING).await?.object.attributes.tags)))
+        Ok(xml_bytes(200, tags_document(&self.open(Span::NOTHING).await?.0.object.attributes.tags)))
     }
 }

@@ -73,9 +73,8 @@ impl<E: Exchange> Call<'_, E> {
             checksum.as_ref().map(|it| checksums::name(it.algorithm)),
         )
         .with_some("x-amz-checksum-type", checksum.as_ref().map(checksums::kind));
-        self.change(ObjectChange::BeginUpload { key: self.key(), upload, attributes, checksum })
-            .await
-            .map(|()| response)
+        let change = ObjectChange::BeginUpload { key: self.key(), upload, attributes, checksum };
+        self.change_with(change, self.terms_of_write(&self.request)?).await.map(|()| response)
     }
 
     /// The upload, a page of its parts, and whether more follow.

@@ -1,14 +1,18 @@
 //! Writes objects and their tags.
 
-use quorate_namespace::objects::{Content, Digest, ObjectAsk, ObjectChange, Tags, Target, Write};
+use quorate_namespace::objects::{
+    Content, Digest, ObjectAsk, ObjectChange, Tags, Target, Terms, Write,
+};
 
+use crate::access::{Action, Question};
 use crate::attributes::{self, OBJECT_TAGS_MAX, parse_tags};
 use crate::call::{Call, SMALL_BODY_BYTES};
 use crate::error::{Result, ensure};
 use crate::host::Exchange;
 use crate::payload::Payload;
+use crate::request::Request;
 use crate::response::{Response, WithHeaders, empty, quoted};
-use crate::{checksums, conditions};
+use crate::{checksums, conditions, locks};
 
 /// The most bytes of one request, as in S3.
 pub(super) const BYTES_MAX: u64 = 5 << 30;
@@ -38,6 +42,10 @@ impl<E: Exchange> Call<'_, E> {
             digest,
             replication,
         }))
+    }
+
+    pub(super) fn terms_of_write(&self, headers: &Request) -> Result<Terms> {
+        Ok(Terms { lock: locks::of_request(headers, self.exchange.unix_ms())?, ..Terms::default() })
     }
 
     pub(super) async fn put_object(&mut self) -> Result<Response> {
@@ -71,6 +79,7 @@ impl<E: Exchange> Call<'_, E> {
             .iter()
             .any(|it| self.request.header(it).is_some());
         ensure!(is_framed, MissingContentLength, "The header Content-Length is missing");
+        let terms = self.terms_of_write(&self.request)?;
         self.exchange.begin(payload.length.unwrap_or(BYTES_MAX), payload.digests());
         let mut length = 0;
         while let Some(bytes) = payload.next(self.exchange).await? {
@@ -79,22 +88,38 @@ impl<E: Exchange> Call<'_, E> {
             self.exchange.store(bytes).await?;
         }
         let digest = payload.verify(self.exchange.finish().await?)?;
-        self.commit(target, &digest).await.map(|()| written(200, &digest))
+        self.commit(target, &digest, terms).await.map(|()| written(200, &digest))
     }
 
-    pub(super) async fn commit(&mut self, target: Target, digest: &Digest) -> Result<()> {
-        let edit = self.edit(self.write(target, Content::Uploaded(Vec::new()), digest.clone()));
-        self.exchange.commit(edit).await.map(drop)
+    pub(super) async fn commit(
+        &mut self,
+        target: Target,
+        digest: &Digest,
+        terms: Terms,
+    ) -> Result<()> {
+        let write = self.write(target, Content::Uploaded(Vec::new()), digest.clone());
+        loop {
+            let edit = self.edit(write.clone(), terms.clone())?;
+            let result = self.exchange.commit(edit).await;
+            if !self.must_repeat(&result).await? {
+                return result.map(|done| self.announce_change(done));
+            }
+        }
     }
 
     pub(super) async fn put_object_tags(&mut self) -> Result<Response> {
         let tags = parse_tags(&self.body(SMALL_BODY_BYTES).await?, OBJECT_TAGS_MAX)?;
-        self.change(ObjectChange::SetTags { key: self.key(), tags }).await.map(|()| empty(200))
+        let question = self.question(Action::PutObjectTagging).on(&self.request.key, self.version);
+        self.permit(&self.rules, Question { new_tags: Some(&tags), ..question }).await?;
+        self.set_tags(tags).await.map(|()| empty(200))
     }
 
     pub(super) async fn delete_object_tags(&self) -> Result<Response> {
-        self.change(ObjectChange::SetTags { key: self.key(), tags: Tags::new() })
-            .await
-            .map(|()| empty(204))
+        self.set_tags(Tags::new()).await.map(|()| empty(204))
+    }
+
+    async fn set_tags(&self, tags: Tags) -> Result<()> {
+        let terms = Terms { version: self.version, ..Terms::default() };
+        self.change_with(ObjectChange::SetTags { key: self.key(), tags }, terms).await
     }
 }

@@ -1,7 +1,9 @@
 //! Tests of the protocol on a namespace in memory. `interop/s3/` runs real clients.
 
 mod lifecycle;
+mod policies;
 mod privacy;
 mod requests;
 mod script;
 mod server;
+mod versions;

@@ -79,22 +79,26 @@ const CONDITIONS: Script<'_> = &[
 
 const UNSUPPORTED: Script<'_> = &[
     ("all PUT /one/k|x-amz-server-side-encryption: AES256||x", 501, ""),
-    ("all PUT /one/k|x-amz-object-lock-mode: COMPLIANCE||x", 501, ""),
+    ("all PUT /one/k|x-amz-object-lock-anything: 1||x", 501, ""),
     ("all PUT /one/k|x-amz-storage-class: GLACIER||x", 501, ""),
     ("all PUT /one/k|if-unmodified-since: Fri, 24 May 2013 00:00:00 GMT||x", 501, ""),
     ("all PUT /one/k|x-amz-if-anything: 1||x", 501, ""),
-    ("all PUT /one/k?retention||x", 501, ""),
+    ("all PUT /one/k?annotation||x", 501, ""),
     ("all PUT /one/k?partNumber=1||x", 501, ""),
-    ("all DELETE /one/k?versionId=1", 501, ""),
-    ("all DELETE /one?policy", 501, ""),
-    ("all PUT /one?versioning||<VersioningConfiguration/>", 501, ""),
+    ("all DELETE /one?encryption", 501, ""),
+    ("all PUT /one?notification||<NotificationConfiguration/>", 501, ""),
+    (
+        "all PUT /one?versioning||<VersioningConfiguration><MfaDelete>Enabled</MfaDelete></VersioningConfiguration>",
+        501,
+        "",
+    ),
     (
         "all PUT /one?lifecycle||<LifecycleConfiguration><Rule><Transition/></Rule></LifecycleConfiguration>",
         501,
         "",
     ),
     ("all GET /one?website", 501, ""),
-    ("all GET /one/k?retention", 501, ""),
+    ("all GET /one/k?torrent", 501, ""),
     ("all PUT /one/k|x-amz-meta-snowball-auto-extract: true||x", 501, ""),
     ("all PUT /one/k|content-range: bytes 5-5/6||x", 501, ""),
     ("all PUT /one/k?x-amz-server-side-encryption=AES256||x", 501, ""),
@@ -313,7 +317,9 @@ fn mutated_requests_get_an_answer() {
         "\"",
     ];
     let mut random = Random::new(1);
-    for script in [BAD_BODIES, CONDITIONS, ACCESS, EXPIRING, HABITS].repeat(60) {
+    for script in
+        [BAD_BODIES, CONDITIONS, ACCESS, EXPIRING, HABITS, crate::versions::VERSIONS].repeat(60)
+    {
         let mutate = |mut request: String| {
             let at = random.below(2 * request.len() as u64) as usize;
             let end = (at + random.below(4) as usize).min(request.len());

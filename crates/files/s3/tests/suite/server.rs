@@ -1,18 +1,26 @@
 //! A server without I/O, which keeps all data in one chunk.
 
 use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_namespace::{Answer, ChunkId, Command, Done, Edit, Extent, Namespace, Query};
-use quorate_s3::{AccessKey, Body, Digests, Download, Exchange, ObjectStore, Result, Settings};
+use quorate_s3::{
+    AccessKey, Body, Digests, Download, Exchange, KeyGrant, ObjectStore, PolicyCache, Refusal,
+    Result, Settings, Verbs,
+};
 
 const SECRET: &str = "secret";
 
 pub(crate) struct Server {
     pub(crate) settings: Settings,
     pub(crate) unix_ms: i64,
+    pub(crate) is_time_agreed: bool,
+    pub(crate) refusals: RefCell<Vec<String>>,
+    /// The ids of versions, in the order in which responses have named them.
+    versions: Vec<String>,
     pub(crate) names: RefCell<Namespace>,
     chunk: Vec<u8>,
     /// Where the current upload starts in the chunk.
@@ -23,7 +31,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Has the bucket `one`. The key `all` may use any bucket, and `few` only that one.
+    /// Has the bucket `one`. The key `all` may use any bucket, and `few` only that one. A key such
+    /// as `read:one/a` or `full:two` has that grant.
     pub(crate) fn new() -> Self {
         let settings = Settings {
             region: "us-east-1".into(),
@@ -32,11 +41,16 @@ impl Server {
             replication: 1.into(),
             bucket_acl_opens_objects: false,
             has_safeguards: Rc::new(|| true),
+            has_versions: Rc::new(|| true),
+            policies: PolicyCache::default(),
         };
         let (names, chunk, start, digests, unread, last_random) = Default::default();
         let mut server = Self {
             settings,
             unix_ms: 1_800_000_000_000,
+            is_time_agreed: true,
+            refusals: RefCell::default(),
+            versions: Vec::new(),
             names,
             chunk,
             start,
@@ -51,11 +65,33 @@ impl Server {
 
     pub(crate) fn set_level(&mut self, level: u32) {
         self.settings.has_safeguards = Rc::new(move || level >= 5);
+        self.settings.has_versions = Rc::new(move || level >= 12);
     }
 
     /// Sends `KEY METHOD TARGET|HEADER: VALUE|...||BODY`. The key `-` signs nothing. Returns the
     /// status, the headers and the body, or `None` if HTTP cannot carry the request.
+    /// In both, `V1` stands for the id of the first version that a response has named.
     pub(crate) fn send(&mut self, text: &str) -> Option<String> {
+        let mut request = text.to_owned();
+        for (at, id) in self.versions.iter().enumerate().rev() {
+            request = request.replace(&format!("V{}", at + 1), id);
+        }
+        let mut response = self.exchange(&request)?;
+        for rest in
+            ["-version-id: ", "<VersionId>"].iter().flat_map(|start| response.split(start).skip(1))
+        {
+            let id = rest
+                .get(..16)
+                .filter(|id| id.starts_with('0') && !self.versions.iter().any(|it| it == id));
+            self.versions.extend(id.map(str::to_owned));
+        }
+        for (number, id) in (1..).zip(&self.versions) {
+            response = response.replace(id, &format!("V{number}"));
+        }
+        Some(response)
+    }
+
+    fn exchange(&mut self, text: &str) -> Option<String> {
         let (head, body) = text.split_once("||").unwrap_or((text, ""));
         let mut lines = head.split('|');
         let [key, method, target] = Vec::from_iter(lines.next()?.split(' ')).try_into().ok()?;
@@ -69,7 +105,13 @@ impl Server {
         let (mut head, ()) = request.body(()).ok()?.into_parts();
         head.headers.entry("host").or_insert("localhost".try_into().unwrap());
         if key != "-" {
-            quorate_s3::sign(&mut head, (key, SECRET), "us-east-1", self.unix_ms).ok()?;
+            quorate_s3::sign(
+                &mut head,
+                (&key.replace('/', "+").replace(':', "_"), SECRET),
+                "us-east-1",
+                self.unix_ms,
+            )
+            .ok()?;
         }
         self.unread = Bytes::copy_from_slice(body.as_bytes());
         let (head, body) = quorate_s3::serve(self, head).now_or_never().unwrap().0.into_parts();
@@ -104,6 +146,10 @@ impl ObjectStore for Server {
         self.unix_ms
     }
 
+    fn is_time_agreed(&self) -> bool {
+        self.is_time_agreed
+    }
+
     async fn query(&self, query: Query) -> Result<Answer> {
         Ok(self.names.borrow().query(&query)?)
     }
@@ -119,12 +165,30 @@ impl Exchange for Server {
     }
 
     fn access_key(&self, id: &str) -> Option<AccessKey> {
-        let buckets = (id == "few").then(|| vec!["one".into()]);
-        ["all", "few"].contains(&id).then(|| AccessKey {
-            secret: SECRET.into(),
-            user: id.into(),
-            buckets,
-        })
+        let grant = id.replace('+', "/");
+        let (verbs, scope) = match (id, grant.split_once('_')) {
+            ("all", _) => (Verbs::All, ""),
+            ("few", _) => (Verbs::All, "one"),
+            (_, Some(("full", scope))) => (Verbs::All, scope),
+            (_, Some(("read", scope))) => (Verbs::Read, scope),
+            (_, Some(("write", scope))) => (Verbs::Write, scope),
+            _ => return None,
+        };
+        let grants = vec![KeyGrant::new(verbs, Some(scope).filter(|it| !it.is_empty()))];
+        Some(AccessKey { secret: SECRET.into(), user: id.into(), grants })
+    }
+
+    fn client_address(&self) -> IpAddr {
+        [192, 0, 2, 7].into()
+    }
+
+    fn has_tls(&self) -> bool {
+        false
+    }
+
+    fn note_refusal(&self, Refusal { operation, bucket, key, cause, .. }: Refusal<'_>) {
+        let cause = cause.unwrap_or("no grant");
+        self.refusals.borrow_mut().push(format!("{operation} {bucket}/{key}: {cause}"));
     }
 
     fn random(&self) -> u64 {

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::Method;
@@ -11,7 +12,7 @@ use quorate_namespace::Caller;
 use quorate_runtime::config::{ConfigError, Role, Tokens};
 use quorate_runtime::net::http::{cross_origin_error, cross_site_error, token_of};
 use quorate_runtime::tls::ClientCertificate;
-use quorate_runtime::users::{Login, Scope, User, UserWatch, Users};
+use quorate_runtime::users::{Login, Mode, Scope, User, UserWatch, Users};
 use quorate_webhdfs::{ANONYMOUS, Request};
 
 use super::scope::{GRANT, SERVICE};
@@ -38,7 +39,9 @@ pub(crate) struct Access {
 /// Information about the client at the other end of a connection.
 #[derive(Default)]
 pub(super) struct Peer {
+    pub(super) address: Option<IpAddr>,
     pub(super) is_loopback: bool,
+    pub(super) has_tls: bool,
     pub(super) needs_grant: bool,
     /// The common name in the client's certificate.
     pub(super) certificate_name: Option<String>,
@@ -53,11 +56,15 @@ fn has_lost(users: &Users, login: &Login, grant: &str) -> bool {
     let Some(now) = users.by_credential(&login.user.name, &login.credential().id) else {
         return true;
     };
-    match (login.user.scope(grant), now.user.scope(grant)) {
-        (None, _) | (_, Some(Scope::All)) => false,
-        (Some(Scope::Only(old)), Some(Scope::Only(new))) => old.iter().any(|it| !new.contains(it)),
-        _ => true,
-    }
+    Mode::ALL.into_iter().any(|mode| {
+        match (login.user.reach(grant, mode), now.user.reach(grant, mode)) {
+            (None, _) | (_, Some(Scope::All)) => false,
+            (Some(Scope::Only(old)), Some(Scope::Only(new))) => {
+                old.iter().any(|it| !new.contains(it))
+            }
+            _ => true,
+        }
+    })
 }
 
 impl Access {
@@ -108,7 +115,7 @@ impl Access {
             login.map(|login| login.user)
         };
         let user = user.ok_or("the token or the certificate of a current user is required")?;
-        if user.scope(GRANT.name).is_none() {
+        if !user.may_enter(GRANT.name) {
             refusals.record(&user.name, SERVICE, "log in", GRANT.name.into());
             return Err("the user does not have the grant `files`");
         }

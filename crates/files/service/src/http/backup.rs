@@ -8,8 +8,9 @@ use bytes::{Buf, Bytes};
 use quorate_admin::{BodyReader, error_response};
 use quorate_contracts::WireReader;
 use quorate_files::{Error, PIECE_BYTES_MAX};
-use quorate_namespace::{Edit, Extent};
-use quorate_runtime::level::USERS_AND_OBJECTS;
+use quorate_namespace::objects::ObjectChange;
+use quorate_namespace::{Change, Edit, Extent};
+use quorate_runtime::level::{USERS_AND_OBJECTS, VERSIONS};
 
 use super::api::Api;
 use crate::file_system::BackupCall;
@@ -86,6 +87,7 @@ async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
     let (size, replication, mut left) = (head.get_u32(), head.get_u16(), head.get_u64());
     let edit = body.take(size.min(PIECE_BYTES_MAX).into()).await?;
     let edit = Edit::read_versioned(&mut WireReader::new(&edit)).map_err(|_| malformed())?;
+    check_restores(api, &edit.change).await?;
     let mut upload = api.data_path.upload(replication);
     while left > PIECE_BYTES_MAX.into() {
         left -= u64::from(PIECE_BYTES_MAX);
@@ -97,6 +99,26 @@ async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
     }
     upload.commit(body.take(left).await?, edit.into()).await??;
     Ok(())
+}
+
+/// Refuses what no restore does. The client chooses an edit's time, which could otherwise end a lock.
+async fn check_restores(api: &Api, change: &Change) -> Result<(), Refusal> {
+    match change {
+        Change::Import { inode, .. }
+            if inode.has_versions_or_policy() && !api.reaches(VERSIONS).await =>
+        {
+            let cause =
+                "versions and policies need all members to run this release; finish the upgrade";
+            Err(Refusal(StatusCode::CONFLICT, cause.into()))
+        }
+        Change::Refill { .. }
+        | Change::Import { .. }
+        | Change::MakeDirectory { .. }
+        | Change::Rename { .. }
+        | Change::Delete { .. } => Ok(()),
+        Change::Object(change) if matches!(**change, ObjectChange::Configure { .. }) => Ok(()),
+        _ => Err(Refusal(StatusCode::FORBIDDEN, "a restore does not make such a change".into())),
+    }
 }
 
 struct Input {

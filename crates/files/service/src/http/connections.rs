@@ -64,7 +64,6 @@ pub(crate) async fn accept(api: Rc<Api>, mut port: Port, protocol: Protocol) {
 struct Connection {
     api: Rc<Api>,
     protocol: Protocol,
-    has_tls: bool,
     peer: Peer,
     /// The server address that the client connected to.
     address: String,
@@ -78,7 +77,6 @@ impl Connection {
         Self {
             api: api.clone(),
             protocol: protocol.clone(),
-            has_tls: false,
             peer,
             address: String::new(),
             eviction: Eviction::default(),
@@ -86,10 +84,11 @@ impl Connection {
     }
 
     async fn serve(mut self, accepted: Accepted) {
+        self.peer.address = Some(accepted.peer.ip());
         self.peer.is_loopback = accepted.peer.ip().to_canonical().is_loopback();
         let Some((stream, _slot)) = accepted.into_stream().await else { return };
         let Ok(address) = stream.socket().local_addr() else { return };
-        (self.address, self.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
+        (self.address, self.peer.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
         self.peer.certificate_name = stream.peer_certificate().and_then(common_name);
         if self.api.access.users.is_some() {
             self.peer.certificate = stream.peer_certificate().map(|der| der.to_vec());
@@ -181,7 +180,8 @@ impl Connection {
             .is_redirected()
             .then_some(())?;
         let other_hosts = self.api.access.accepts_other_hosts();
-        let reach = Reach { has_tls: self.has_tls, loopback: self.peer.is_loopback, other_hosts };
+        let reach =
+            Reach { has_tls: self.peer.has_tls, loopback: self.peer.is_loopback, other_hosts };
         let holders =
             redirects::holders(&self.api, &self.parse(head, None)).await.unwrap_or_default();
         let mut redirects = self.api.data_path.shared.redirects();
@@ -196,7 +196,7 @@ impl Connection {
             request.operation(Context {
                 caller,
                 unix_ms: unix_ms().cast_signed(),
-                tls: self.has_tls,
+                tls: self.peer.has_tls,
                 host: worker.or(host).unwrap_or(&self.address),
                 settings: &self.api.settings(),
             })

@@ -14,6 +14,7 @@
 //! | `download`, `content` | the bytes of downloads |
 //! | `pace` | the size of a transfer's pieces |
 //! | `reports` | health, `fsck` and the locations of chunks |
+//! | `rewind` | returns a bucket to an earlier time |
 //! | `backup` | the reads and writes of backups |
 //! | `s3/` | the S3 port, which shares the connections, the calls and the streams |
 
@@ -30,6 +31,7 @@ mod pieces;
 pub(crate) mod redirects;
 mod reports;
 mod request_body;
+mod rewind;
 mod routing;
 pub(crate) mod s3;
 pub(crate) mod scope;

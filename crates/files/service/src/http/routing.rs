@@ -7,7 +7,7 @@ use quorate_webhdfs::Operation;
 use super::api::{Api, HandlerResult};
 use super::content::{Reply, buffered, buffered_until_read};
 use super::request_body::RequestBody;
-use super::{download, reports, upload};
+use super::{download, reports, rewind, upload};
 
 /// Executes a WebHDFS operation. Rare and long-running operations are boxed, so that the future for
 /// a metadata request stays small.
@@ -46,6 +46,8 @@ pub(super) async fn execute(
         Operation::CheckReplica(query, node) => {
             Box::pin(reports::check_replica(api, query, node)).await?
         }
+        Operation::PlanRewind(query) => Box::pin(rewind::rewind(api, query, true)).await?,
+        Operation::Rewind(query) => Box::pin(rewind::rewind(api, query, false)).await?,
         Operation::Drain { node, cancel } => reports::drain(api, node, cancel).await?,
     };
     Ok(buffered(response, user_agent))

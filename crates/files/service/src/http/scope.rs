@@ -8,6 +8,7 @@ use quorate_webhdfs::{Operation, QueryReply, Response};
 /// The grant that admits a user. Its scopes are directories.
 pub(crate) const GRANT: GrantKind =
     GrantKind { name: "files", check_scope: Some(Scope::check_path) };
+pub(crate) const READ_GRANT: GrantKind = GrantKind { name: "read:files", ..GRANT };
 
 /// The service's name in a user's refusals.
 pub(super) const SERVICE: &str = "webhdfs";
@@ -24,8 +25,11 @@ pub(super) fn confine(operation: Operation, user: &User, refusals: &Refusals) ->
     if user.has(GRANT.name) {
         return operation;
     }
-    let tops = directories(user);
-    let Some(outside) = outside(&operation, &tops) else { return operation };
+    let writable = directories(user);
+    let only_read =
+        user.scope(READ_GRANT.name).map(|it| it.into_parts().unwrap_or(vec!["/".into()]));
+    let tops = [writable.clone(), only_read.unwrap_or_default()].concat();
+    let Some(outside) = outside(&operation, &tops, &writable) else { return operation };
     let verb =
         if matches!(outside, Outside::Read(_) | Outside::List(_)) { "read" } else { "change" };
     let (path, directory) = match outside {
@@ -38,8 +42,9 @@ pub(super) fn confine(operation: Operation, user: &User, refusals: &Refusals) ->
     let scope = Some(directory).filter(|it| Scope::check_path(it).is_ok());
     let grant = Grant::narrowed(GRANT.name, scope);
     refusals.record(&user.name, SERVICE, &format!("{verb} {path}"), grant);
-    let text =
-        format!("Permission denied: the grants of {} cover only {}", user.name, tops.join(", "));
+    let only_read = tops[writable.len()..].iter().map(|top| format!("reading {top}"));
+    let covered = Vec::from_iter(writable.iter().cloned().chain(only_read)).join(", ");
+    let text = format!("Permission denied: the grants of {} cover only {covered}", user.name);
     Operation::Respond(Response::denied(&text))
 }
 
@@ -53,8 +58,16 @@ enum Outside<'a> {
     Anywhere,
 }
 
-fn outside<'a>(operation: &'a Operation, tops: &[String]) -> Option<Outside<'a>> {
-    let foreign = |path: &'a String| tops.iter().all(|top| !is_below(path, top)).then_some(&**path);
+fn outside<'a>(
+    operation: &'a Operation,
+    tops: &[String],
+    writable: &[String],
+) -> Option<Outside<'a>> {
+    let beyond = |tops: &[String], path: &'a String| {
+        tops.iter().all(|top| !is_below(path, top)).then_some(&**path)
+    };
+    let foreign = |path| beyond(tops, path);
+    let unwritable = |path| beyond(writable, path);
     match operation {
         // Clients check that the ancestors of a path exist before they create it.
         Operation::Query(query, QueryReply::Status)
@@ -68,11 +81,15 @@ fn outside<'a>(operation: &'a Operation, tops: &[String]) -> Option<Outside<'a>>
         | Operation::Checksum(query)
         | Operation::Locations(query, _)
         | Operation::Fsck(query)
+        | Operation::PlanRewind(query)
         | Operation::CheckReplica(query, _) => foreign(&query.path).map(Outside::Read),
+        Operation::Rewind(query) => unwritable(&query.path).map(Outside::Make),
         Operation::Edit(edit, _) | Operation::Upload(edit, _) | Operation::Record(edit, _) => {
             let Some(others) = other_paths(edit) else { return Some(Outside::Anywhere) };
             let makes = matches!(edit.change, Change::MakeDirectory { .. });
-            let path = foreign(&edit.path).or_else(|| others.iter().find_map(foreign));
+            let copies = matches!(edit.change, Change::Clone { .. } | Change::Copy { .. });
+            let own = if copies { foreign(&edit.path) } else { unwritable(&edit.path) };
+            let path = own.or_else(|| others.iter().find_map(unwritable));
             path.map(if makes { Outside::Make } else { Outside::Change })
         }
         Operation::Respond(_) | Operation::Health | Operation::Capacity => None,
@@ -87,7 +104,9 @@ fn other_paths(edit: &Edit) -> Option<&[String]> {
         | Change::Clone { destination }
         | Change::Copy { destination } => Some(std::slice::from_ref(destination)),
         Change::Concat { sources } => Some(sources),
-        Change::Undelete { id: Some(_), .. } | Change::Object(_) => None,
+        Change::Undelete { id: Some(_), .. } | Change::Object(_) | Change::ObjectWith { .. } => {
+            None
+        }
         Change::Undelete { id: None, destination } => Some(destination.as_slice()),
         Change::Create { .. }
         | Change::Append { .. }
@@ -130,6 +149,15 @@ mod tests {
             ("PUT", "/d/app/a?op=RENAME&destination=/d/b", false),
             ("PUT", "/d/app/a?op=CLONE&destination=/d/b", false),
             ("POST", "/d/app/a?op=CONCAT&sources=/d/app/b,/d/b", false),
+            ("GET", "/seen/a?op=OPEN", true),
+            ("GET", "/seen?op=LISTSTATUS", true),
+            ("PUT", "/seen/a?op=CLONE&destination=/d/app/b", true),
+            ("PUT", "/d/app/a?op=CLONE&destination=/seen/b", false),
+            ("PUT", "/seen/a?op=RENAME&destination=/d/app/b", false),
+            ("POST", "/d/app/a?op=CONCAT&sources=/seen/a", false),
+            ("DELETE", "/seen/a?op=DELETE", false),
+            ("GET", "/seen?op=PLANREWIND&time=1", true),
+            ("PUT", "/seen?op=REWIND&time=1", false),
             ("PUT", "/d/app/a?op=UNDELETE", true),
             ("PUT", "/d/app/a?op=UNDELETE&destination=/d/b", false),
         ] {
@@ -137,7 +165,8 @@ mod tests {
             let context = Context { caller, unix_ms: 0, tls: true, host: "h", settings };
             let operation =
                 Request::parse(method, &format!("/webhdfs/v1{target}")).operation(context);
-            assert_eq!(outside(&operation, &["/d/app".into()]).is_none(), expected, "{target}");
+            let tops = ["/d/app".into(), "/seen".into()];
+            assert_eq!(outside(&operation, &tops, &tops[..1]).is_none(), expected, "{target}");
         }
     }
 }

@@ -77,6 +77,8 @@ const ROUTES: &[(&str, &str, Handler)] = &[
     ("GET", "FSCK", |call| Ok(Operation::Fsck(call.query(Ask::Walk { after: String::new() })))),
     ("GET", "CHECKREPLICA", queries::check_replica),
     ("PUT", "DRAIN", edits::drain),
+    ("GET", "PLANREWIND", |call| queries::plan_rewind(call).map(Operation::PlanRewind)),
+    ("PUT", "REWIND", |call| queries::plan_rewind(call).map(Operation::Rewind)),
 ];
 
 impl Request<'_> {

@@ -1,7 +1,8 @@
 //! Parses the parameters of operations that read metadata.
 
 use quorate_contracts::NodeId;
-use quorate_namespace::{Ask, CreateOptions, parse_rwx};
+use quorate_namespace::objects::{ObjectAsk, Position, Rewind};
+use quorate_namespace::{Ask, CreateOptions, Query, parse_rwx};
 
 use super::Call;
 use crate::json::{json, reply};
@@ -44,6 +45,18 @@ pub(super) fn check_replica(call: Call<'_>) -> Result<Operation> {
     let (offset, file_id) =
         (call.request.size("offset", 0)?.unwrap_or(0), call.request.id("fileid")?);
     Ok(Operation::CheckReplica(call.query(Ask::Read { offset, length: 1, file_id }), node))
+}
+
+/// Keys are sent after a slash, because an empty value or `null` would count as no value.
+pub(super) fn plan_rewind(call: Call<'_>) -> Result<Query> {
+    let key = |name| {
+        let key = call.request.text(name).unwrap_or("/").strip_prefix('/').map(str::to_owned);
+        key.ok_or_else(|| invalid(name, "Expected a slash, followed by a key."))
+    };
+    let to_ms = call.request.signed("time")?.ok_or_else(|| call.request.missing("time"))?;
+    let from = Position { key: key("from")?, below: call.request.id("below")? };
+    let rewind = Rewind { prefix: key("prefix")?, to_ms, from };
+    Ok(call.query(Ask::Object(ObjectAsk::Rewind(rewind).into())))
 }
 
 pub(super) fn check_access(call: Call<'_>) -> Result<Operation> {

@@ -62,7 +62,7 @@ impl Generator for Commands {
             }
             "object" => {
                 let (path, change) = objects::edit(c, names);
-                self.edit(c, path, Change::Object(Box::new(change)))
+                self.edit(c, path, change)
             }
             "seal" => Command::Seal { chunks: c.list(2, |c| chunk(c, names)) },
             "relocate" => {

@@ -1,15 +1,16 @@
 //! The changes and queries of S3.
 
 use quorate_namespace::objects::{
-    Attributes, Condition, Content, Digest, ObjectAnswer, ObjectAsk, ObjectChange, Parts,
-    Selection, Settings, Span, Target, Version, Write,
+    Attributes, Condition, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectAsk,
+    ObjectChange, Parts, Period, Position, Retention, RetentionMode, Rewind, Selection, Settings,
+    Span, Target, Terms, Version, VersionId, Write,
 };
-use quorate_namespace::{Answer, Ask, Namespace};
+use quorate_namespace::{Answer, Ask, Change, Namespace};
 
 use super::{extents, paths};
 use crate::choices::Choices;
 
-const KINDS: [(&str, usize); 14] = [
+const KINDS: [(&str, usize); 21] = [
     ("create bucket", 3),
     ("create missing bucket", 1),
     ("delete bucket", 1),
@@ -24,6 +25,13 @@ const KINDS: [(&str, usize); 14] = [
     ("complete upload", 3),
     ("abort upload", 1),
     ("keep upload private", 1),
+    ("set versioning", 2),
+    ("enable locks", 2),
+    ("tick", 1),
+    ("set retention", 2),
+    ("set legal hold", 1),
+    ("reinstate", 2),
+    ("set policy", 1),
 ];
 
 /// Keys that are their own paths, keys that need escapes, and keys that collide with directories.
@@ -55,9 +63,10 @@ fn upload(c: &mut Choices<'_>) -> String {
     c.name(&["u", "u", "u", "v"])
 }
 
-pub(super) fn edit(c: &mut Choices<'_>, names: &Namespace) -> (String, ObjectChange) {
+pub(super) fn edit(c: &mut Choices<'_>, names: &Namespace) -> (String, Change) {
     let bucket = bucket(c);
     let key = key(c);
+    let version = version(c, names, &bucket, &key);
     let change = match c.kind(&KINDS) {
         "create bucket" => ObjectChange::CreateBucket { settings: settings(c) },
         "create missing bucket" => ObjectChange::CreateMissingBucket { settings: settings(c) },
@@ -80,13 +89,78 @@ pub(super) fn edit(c: &mut Choices<'_>, names: &Namespace) -> (String, ObjectCha
             write(key, object(c), parts, c)
         }
         "abort upload" => ObjectChange::AbortUpload { key, upload: upload(c) },
+        "set versioning" => ObjectChange::SetVersioning { is_enabled: !c.one_in(4) },
+        "enable locks" => {
+            let default = |c: &mut Choices<'_>| DefaultRetention {
+                mode: mode(c),
+                period: Period::Years(c.number() as u32),
+            };
+            ObjectChange::EnableLocks { default: c.rarely(default) }
+        }
+        "tick" => ObjectChange::Tick,
+        "set retention" => ObjectChange::SetRetention { key, retention: c.option(retention) },
+        "set legal hold" => ObjectChange::SetLegalHold { key, is_on: c.flag() },
+        "reinstate" => ObjectChange::Reinstate { key, version },
+        "set policy" => ObjectChange::SetPolicy { digest: c.data(), document: c.data() },
         _ => ObjectChange::KeepUploadPrivate { key, upload: upload(c) },
     };
-    (bucket, change)
+    let odd = c.rarely(|c| Terms {
+        policy: c.rarely(Choices::data),
+        version: None,
+        lock: Lock { retention: c.rarely(retention), legal_hold: c.rarely(Choices::flag) },
+        bypasses_governance: c.flag(),
+        is_time_agreed: c.flag(),
+        spares_current: c.flag(),
+    });
+    (bucket, Change::of_object(change, Terms { version, ..odd.unwrap_or_default() }))
+}
+
+fn mode(c: &mut Choices<'_>) -> RetentionMode {
+    c.pick(&[RetentionMode::Governance, RetentionMode::Compliance])
+}
+
+fn retention(c: &mut Choices<'_>) -> Retention {
+    Retention::new(mode(c), c.number() as i64)
+}
+
+/// Often none, and otherwise mostly a version that the key has.
+fn version(c: &mut Choices<'_>, names: &Namespace, bucket: &str, key: &str) -> Option<VersionId> {
+    c.flag().then_some(())?;
+    let selection = Selection { prefix: key.into(), count: 4, ..Selection::default() };
+    let ObjectAnswer::Versions { entries, .. } =
+        answer(names, bucket, ObjectAsk::Versions { selection, after_version: None })?
+    else {
+        return None;
+    };
+    let ids = Vec::from_iter(
+        entries.iter().filter_map(|(_, version)| Some(version.as_ref()?.stamp.id())),
+    );
+    let odd = c.rarely(|c| VersionId::Numbered(c.number()));
+    odd.or_else(|| (!ids.is_empty()).then(|| c.pick(&ids)))
 }
 
 pub(super) fn ask(c: &mut Choices<'_>) -> ObjectAsk {
-    match c.below(8) {
+    match c.below(11) {
+        8 => ObjectAsk::OpenVersion {
+            key: key(c),
+            version: c.option(|_| VersionId::Null),
+            span: Span::ALL,
+        },
+        9 => {
+            let after_version = c.option(|c| VersionId::Numbered(c.number()));
+            ObjectAsk::Versions { selection: selection(c), after_version }
+        }
+        10 => {
+            let from = Position {
+                key: c.option(key).unwrap_or_default(),
+                below: c.option(Choices::number),
+            };
+            ObjectAsk::Rewind(Rewind {
+                prefix: c.option(key).unwrap_or_default(),
+                to_ms: c.number() as i64,
+                from,
+            })
+        }
         0 => ObjectAsk::Buckets { after: c.text() },
         1 => ObjectAsk::Uploads { selection: selection(c), after_upload: c.option(upload) },
         2 => ObjectAsk::Admit { key: key(c), target: part(c), length: c.number(), replication: 3 },

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, Ipv4Addr};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -10,10 +11,10 @@ use quorate_files::PIECE_BYTES_MAX;
 use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
 use quorate_runtime::level::USERS_AND_OBJECTS;
 use quorate_runtime::net::Reserved;
-use quorate_runtime::os::unix_ms;
+use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_runtime::tasks::spawn_blocking;
 use quorate_s3::{
-    AccessKey, Code, Digests, Download, Error, Exchange, ObjectStore, Result, Settings,
+    AccessKey, Code, Digests, Download, Error, Exchange, ObjectStore, Refusal, Result, Settings,
 };
 use quorate_webhdfs::Response;
 
@@ -78,6 +79,10 @@ impl ObjectStore for Names<'_> {
         unix_ms().cast_signed()
     }
 
+    fn is_time_agreed(&self) -> bool {
+        file_expiry_ms().is_some()
+    }
+
     async fn query(&self, query: Query) -> Result<Answer> {
         self.check_available().await?;
         self.answer.take();
@@ -110,7 +115,8 @@ pub(super) struct Connected<'a> {
     document: Document,
     upload: Option<Upload>,
     pieces: Pieces,
-    last: Piece,
+    /// The bytes that the commit adds. If they are all bytes, the commit can be repeated.
+    last: Option<Piece>,
     digests: Option<Box<Digests>>,
 }
 
@@ -140,7 +146,7 @@ impl<'a> Connected<'a> {
             document: Document::default(),
             upload: None,
             pieces: Pieces::new(0, PIECE_BYTES_MAX),
-            last: Piece::default(),
+            last: None,
             digests: None,
         }
     }
@@ -205,6 +211,10 @@ impl ObjectStore for Connected<'_> {
         self.names.unix_ms()
     }
 
+    fn is_time_agreed(&self) -> bool {
+        self.names.is_time_agreed()
+    }
+
     fn query(&self, query: Query) -> impl Future<Output = Result<Answer>> {
         self.names.query(query)
     }
@@ -224,9 +234,17 @@ impl Exchange for Connected<'_> {
         self.gateway.keys.get(id)
     }
 
-    fn note_refusal(&self, operation: &str, bucket: &str) {
+    fn client_address(&self) -> IpAddr {
+        self.peer.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+    }
+
+    fn has_tls(&self) -> bool {
+        self.peer.has_tls
+    }
+
+    fn note_refusal(&self, refusal: Refusal<'_>) {
         if let Some(login) = &*self.peer.login.borrow() {
-            self.gateway.keys.note_refusal(login, &format!("{operation} {bucket}"), Some(bucket));
+            self.gateway.keys.note_refusal(login, refusal);
         }
     }
 
@@ -264,17 +282,24 @@ impl Exchange for Connected<'_> {
     }
 
     async fn finish(&mut self) -> Result<Digests> {
-        self.last = self.pieces.finish();
-        Ok(*hash(self.digests.take().unwrap_or_default(), self.last.bytes.clone()).await)
+        let last = self.last.insert(self.pieces.finish());
+        Ok(*hash(self.digests.take().unwrap_or_default(), last.bytes.clone()).await)
     }
 
     async fn commit(&mut self, edit: Edit) -> Result<Done> {
-        if self.last.bytes.is_empty() && self.upload.is_none() {
-            return Box::pin(self.edit(edit)).await;
-        }
-        self.names.check_available().await?;
-        let last = std::mem::take(&mut self.last);
-        settled(self.take_upload().commit(last.bytes.clone(), edit.into()).await)
+        let Some(last) = self.last.take() else {
+            let message = "The bucket's policy has changed during the upload; try again".into();
+            return Err(Error { code: Code::ServiceUnavailable, message });
+        };
+        let is_whole = self.upload.is_none();
+        let result = if is_whole && last.bytes.is_empty() {
+            Box::pin(self.edit(edit)).await
+        } else {
+            self.names.check_available().await?;
+            settled(self.take_upload().commit(last.bytes.clone(), edit.into()).await)
+        };
+        self.last = (is_whole && result.is_err()).then_some(last);
+        result
     }
 
     async fn digest(&self, download: Download, digests: Digests) -> Result<Digests> {

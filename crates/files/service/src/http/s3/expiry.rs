@@ -1,4 +1,4 @@
-//! Deletes expired objects and abandoned uploads. Only the masters' leader does, although it would
+//! Deletes expired objects, old versions and abandoned uploads. Only the masters' leader does, although it would
 //! be harmless if several nodes did.
 
 use std::rc::Rc;
@@ -41,6 +41,10 @@ struct Expiring<'a>(Names<'a>);
 impl ObjectStore for Expiring<'_> {
     fn unix_ms(&self) -> i64 {
         file_expiry_ms().unwrap_or(0)
+    }
+
+    fn is_time_agreed(&self) -> bool {
+        self.0.is_time_agreed()
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {

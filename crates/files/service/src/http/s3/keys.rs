@@ -5,16 +5,41 @@ use std::sync::Arc;
 
 use quorate_namespace::objects::is_bucket_name;
 use quorate_runtime::config::ConfigError;
-use quorate_runtime::users::{CredentialFile, Grant, GrantKind, Login, UserWatch};
-use quorate_s3::AccessKey;
+use quorate_runtime::users::{
+    CredentialFile, Grant, GrantKind, Login, Mode, NO_GRANT, User, UserWatch,
+};
+use quorate_s3::{AccessKey, KeyGrant, Refusal, Verbs};
 
 use crate::s3_config::read_keys;
 
-/// The grant that admits a user. Its scopes are buckets.
-pub(crate) const GRANT: GrantKind = GrantKind { name: "s3", check_scope: Some(check_bucket) };
+/// The grant that admits a user. Its scopes are `BUCKET` and `BUCKET/PREFIX`.
+pub(crate) const GRANT: GrantKind = GrantKind { name: "s3", check_scope: Some(check_scope) };
+pub(crate) const READ_GRANT: GrantKind = GrantKind { name: "read:s3", ..GRANT };
+pub(crate) const WRITE_GRANT: GrantKind = GrantKind { name: "write:s3", ..GRANT };
 
-fn check_bucket(name: &str) -> Result<(), String> {
-    if is_bucket_name(name) { Ok(()) } else { Err("the scope must be a bucket's name".into()) }
+/// A refusal's text is cut, and must keep room for the cause.
+const KEY_BYTES_SHOWN: usize = 100;
+
+fn check_scope(scope: &str) -> Result<(), String> {
+    if !is_bucket_name(scope.split('/').next().unwrap_or_default()) {
+        return Err("the scope must be a bucket's name, or BUCKET/PREFIX".into());
+    }
+    if scope.ends_with('*') {
+        Err("a prefix is no pattern; leave out the `*`".into())
+    } else {
+        Ok(())
+    }
+}
+
+fn grants_of(user: &User) -> Vec<KeyGrant> {
+    let verbs = |grant: &Grant| match grant.mode() {
+        Mode::Full => Verbs::All,
+        Mode::Read => Verbs::Read,
+        Mode::Write => Verbs::Write,
+    };
+    let own = user.grants.iter().filter(|grant| grant.service() == GRANT.name);
+    let own = own.map(|grant| KeyGrant::new(verbs(grant), grant.scope.as_deref()));
+    own.chain(user.is_admin().then(|| KeyGrant::new(Verbs::All, None))).collect()
 }
 
 #[derive(Clone)]
@@ -30,12 +55,13 @@ impl Keyring {
 
     pub(super) fn get(&self, id: &str) -> Option<AccessKey> {
         let login = self.login(id).or_else(|| self.file.as_ref()?.current().by_access_key(id))?;
-        let Some(scope) = login.user.scope(GRANT.name) else {
-            self.note_refusal(&login, "log in", None);
+        let grants = grants_of(&login.user);
+        if grants.is_empty() {
+            self.users.refusals().record(&login.user.name, GRANT.name, "log in", GRANT.name.into());
             return None;
-        };
+        }
         let secret = login.credential().secret_key.clone();
-        Some(AccessKey { secret, user: login.user.name.clone(), buckets: scope.into_parts() })
+        Some(AccessKey { secret, user: login.user.name.clone(), grants })
     }
 
     /// The user of the cluster who has this key.
@@ -43,8 +69,16 @@ impl Keyring {
         self.users.current().by_access_key(id)
     }
 
-    pub(super) fn note_refusal(&self, login: &Login, action: &str, bucket: Option<&str>) {
-        let grant = Grant::narrowed(GRANT.name, bucket.filter(|name| is_bucket_name(name)));
-        self.users.refusals().record(&login.user.name, GRANT.name, action, grant);
+    pub(super) fn note_refusal(&self, login: &Login, refusal: Refusal<'_>) {
+        let Refusal { operation, bucket, key, cause, is_final } = refusal;
+        let slash = if key.is_empty() { "" } else { "/" };
+        let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        let key = &key[..key.floor_char_boundary(KEY_BYTES_SHOWN)];
+        let grant = match is_final {
+            true => Grant::from(NO_GRANT),
+            false => Grant::narrowed(GRANT.name, Some(bucket).filter(|name| is_bucket_name(name))),
+        };
+        let action = format!("{operation} {bucket}{slash}{key}{cause}");
+        self.users.refusals().record(&login.user.name, GRANT.name, &action, grant);
     }
 }

@@ -19,9 +19,9 @@ use exchange::{Connected, unavailable};
 pub(crate) use expiry::expire_regularly;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
-pub(crate) use keys::{GRANT, Keyring};
-use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
-use quorate_s3::{Body, Settings};
+pub(crate) use keys::{GRANT, Keyring, READ_GRANT, WRITE_GRANT};
+use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, VERSIONS};
+use quorate_s3::{Body, PolicyCache, Settings};
 
 use super::access::Peer;
 use super::api::Api;
@@ -41,6 +41,10 @@ impl Gateway {
         let region = config.s3.region.clone();
         let domains = [&config.s3.domains[..], &["localhost".into()]].concat();
         let scheme = if config.tls.is_some() { "https" } else { "http" };
+        let has_level = |wanted| {
+            let level = level.clone();
+            Rc::new(move || level.get() >= wanted)
+        };
         Rc::new(Self {
             settings: Settings {
                 region,
@@ -48,7 +52,9 @@ impl Gateway {
                 scheme,
                 replication: u16::from(config.replication).into(),
                 bucket_acl_opens_objects: config.s3.bucket_acl_opens_objects,
-                has_safeguards: Rc::new(move || level.get() >= SAFEGUARDS),
+                has_safeguards: has_level(SAFEGUARDS),
+                has_versions: has_level(VERSIONS),
+                policies: PolicyCache::default(),
             },
             keys,
         })

@@ -10,9 +10,9 @@ use std::io::{IsTerminal, Write};
 
 pub use escape::{harmless, printable};
 pub use live::{Pace, View, watch};
-pub use progress::Progress;
+pub use progress::{Progress, bar};
 pub use table::{Cell, Table, left, right};
-pub use text::{counted, minute, parse_noon, parse_size, second};
+pub use text::{counted, minute, parse_noon, parse_past, parse_size, second};
 
 /// A semantic text style, which determines the colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

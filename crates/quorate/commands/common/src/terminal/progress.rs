@@ -10,6 +10,12 @@ use super::{bytes, duration, redraw};
 const REDRAW: Duration = Duration::from_millis(100);
 const BAR_WIDTH: usize = 16;
 
+/// Draws how much of a total is done.
+pub fn bar(done: u64, total: u64) -> String {
+    let filled = "#".repeat((done.min(total) * BAR_WIDTH as u64 / total.max(1)) as usize);
+    format!("[{filled:BAR_WIDTH$}]")
+}
+
 /// How much of the work is done.
 #[derive(Default)]
 pub struct Progress {
@@ -77,13 +83,11 @@ impl Progress {
         let moved = self.moved.load(Relaxed);
         let done = (moved + self.skipped.load(Relaxed)).min(total);
         let rate = (moved as f64 / elapsed.as_secs_f64()) as u64;
-        let bar = "#".repeat((done * BAR_WIDTH as u64 / total.max(1)) as usize);
+        let bar = bar(done, total);
         let left = (total - done).checked_div(rate).map_or("?".to_owned(), |s| duration(s * 1_000));
         let [done, total, rate] = [done, total, rate].map(bytes);
         let finished = self.files.load(Relaxed);
-        format!(
-            "[{bar:BAR_WIDTH$}] {done} of {total}, {finished}/{files} {noun}, {rate}/s, {left} left"
-        )
+        format!("{bar} {done} of {total}, {finished}/{files} {noun}, {rate}/s, {left} left")
     }
 }
 

@@ -1,5 +1,7 @@
 //! Parsing and formatting of sizes and timestamps.
 
+use quorate_runtime::os::unix_ms;
+use quorate_s3::parse_zoned;
 use time::{Date, Month, OffsetDateTime};
 
 /// Parses a positive number with an optional binary unit.
@@ -25,6 +27,32 @@ pub fn parse_noon(text: &str) -> Result<i64, &'static str> {
     parse().ok_or("expected a date such as 2026-01-13")
 }
 
+/// Parses a time of RFC 3339, one in UTC as [`minute`] and [`second`] write it, or an age such as
+/// `90m`. Returns Unix milliseconds.
+pub fn parse_past(text: &str) -> Result<i64, &'static str> {
+    let now_ms = unix_ms().cast_signed();
+    let past_ms = parse_time(text, now_ms).filter(|it| *it >= 0);
+    let past_ms = past_ms.ok_or(
+        "expected a time such as 2026-01-13T14:00:00Z, or an age in s, m, h or d such as 90m",
+    )?;
+    if past_ms > now_ms {
+        Err("the time is in the future; without an offset, it is in UTC")
+    } else {
+        Ok(past_ms)
+    }
+}
+
+fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
+    let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
+    if let Some((count, unit_ms)) =
+        units.iter().find_map(|it| Some((text.strip_suffix(it.0)?, it.1)))
+    {
+        return Some(now_ms - i64::from(count.parse::<u32>().ok()?) * unit_ms);
+    }
+    let text = text.replacen(' ', "T", 1);
+    ["", "Z", ":00Z"].iter().find_map(|rest| parse_zoned(&format!("{text}{rest}")))
+}
+
 /// Formats a time in UTC as `2026-01-13 14:00`.
 pub fn minute(unix_ms: u64) -> String {
     let time = OffsetDateTime::from_unix_timestamp((unix_ms / 1_000) as i64);
@@ -45,6 +73,25 @@ pub fn counted(count: u64, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_has_an_offset_or_is_in_utc_or_is_an_age() {
+        const NOON_MS: i64 = 1_768_305_600_000;
+        for (text, expected) in [
+            ("2026-01-13T12:00:00Z", Some(NOON_MS)),
+            ("2026-01-13T13:30:00.25+01:30", Some(NOON_MS + 250)),
+            ("2026-01-13T07:00:00.123456-05:00", Some(NOON_MS + 123)),
+            ("2026-01-13 12:00:01", Some(NOON_MS + 1_000)),
+            ("2026-01-13 12:00", Some(NOON_MS)),
+            ("90m", Some(NOON_MS - 5_400_000)),
+            ("2026-01-13", None),
+            ("2026-01-13T25:00:00Z", None),
+            ("-5m", None),
+            ("90", None),
+        ] {
+            assert_eq!(parse_time(text, NOON_MS), expected, "{text}");
+        }
+    }
 
     #[test]
     fn sizes_have_binary_units() {

@@ -12,6 +12,7 @@ use quorate_cli::failure::{Failure, Kind, say};
 use quorate_cli::terminal::Progress;
 use quorate_files_service::{LoadError, load_snapshot};
 use quorate_http1::{Connection, Head};
+use quorate_namespace::objects::is_bucket_name;
 use quorate_namespace::{
     CallId, Caller, Change, ChunkId, Edit, Extent, Inode, Namespace, RenameMode,
 };
@@ -335,7 +336,13 @@ fn stream(
 fn check_destination(live: &Namespace, to: &str) -> Result<(), Failure> {
     let find = |path: &str| live.subtree(&format!("{path}/")).ok()?.next();
     let parent = to.rsplit_once('/').unwrap_or_default().0;
+    let bucket = to.split('/').nth(1).filter(|name| is_bucket_name(name));
+    let is_versioned = bucket.and_then(|name| find(&format!("/{name}"))?.1.versioning()).is_some();
     let (cause, help) = match (find(to), find(parent)) {
+        _ if is_versioned => (
+            "only S3 can change a bucket with versioning",
+            "restore to a new bucket with --as, and copy from there; or use `quorate fs rewind`",
+        ),
         (None, Some((_, inode))) if inode.is_directory() && !to.contains("/.snapshot/") => {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand, value_parser};
-use quorate_cli::terminal::parse_size;
+use quorate_cli::terminal::{parse_past, parse_size};
 
 use super::mode::Mode;
 use super::transfer::{THREADS, Upload};
@@ -153,6 +153,19 @@ pub(super) enum Verb {
         /// Restore to another path
         #[arg(long, value_name = "PATH")]
         to: Option<String>,
+    },
+    /// Make the versions of an earlier time current again, in a bucket with versioning. No data is
+    /// copied, and no version is lost
+    Rewind {
+        /// The bucket, and how the keys start
+        #[arg(value_name = "/BUCKET[/PREFIX]")]
+        path: String,
+        /// A time such as 2026-01-13T14:00:00+01:00, '2026-01-13 13:00' in UTC, or 90m for that long ago
+        #[arg(long, value_name = "TIME", value_parser = parse_past)]
+        to: i64,
+        /// Only list what would change
+        #[arg(short = 'n', long)]
+        dry_run: bool,
     },
     /// Show the size of each entry in a directory
     Du {
@@ -337,6 +350,7 @@ impl Verb {
             Self::Rm { .. } => "remove",
             Self::Trash { .. } => "access the trash",
             Self::Undelete { .. } => "restore from the trash",
+            Self::Rewind { .. } => "rewind",
             Self::Chmod { .. } => "change permissions",
             Self::Chown { .. } => "change the owner",
             Self::Snapshot(_) => "manage snapshots",

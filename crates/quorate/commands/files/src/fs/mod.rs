@@ -10,6 +10,7 @@ mod health;
 mod listing;
 pub(crate) mod mode;
 mod problems;
+mod rewind;
 pub(crate) mod session;
 pub(crate) mod streams;
 pub(crate) mod transfer;

@@ -9,7 +9,7 @@ use super::arguments::Limit;
 use super::arguments::{Route, Snapshot, Verb};
 use super::session::{Session, invalid};
 use super::transfer::Upload;
-use super::{copying, fsck, health, listing, streams};
+use super::{copying, fsck, health, listing, rewind, streams};
 
 pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
     match verb {
@@ -32,6 +32,7 @@ pub(super) fn run(session: &Session, verb: Verb) -> Result<Done> {
         }
         Verb::Trash { path, empty } => trash(session, &path, empty),
         Verb::Undelete { path, id, to } => undelete(session, &path, id, to),
+        Verb::Rewind { path, to, dry_run } => rewind::rewind(session, &path, to, dry_run),
         Verb::Du { paths, summarize } => listing::du(session, &paths, summarize),
         Verb::Stat(paths) => listing::stat(session, &paths.list),
         Verb::Chmod { mode, paths, recursive } => {

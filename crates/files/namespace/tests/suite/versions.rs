@@ -1,0 +1,272 @@
+//! Versions under quotas, snapshots and restores, and their format. The unit tests of `objects`
+//! compare them with a model. The files in `tests/formats/versions/` must never change.
+
+use quorate_contracts::{StateMachine, WireReader};
+use quorate_namespace::objects::{
+    Attributes, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectAsk, ObjectChange,
+    Period, Position, Retention, RetentionMode, Rewind, Selection, Span, Target, Terms, VersionId,
+    Write,
+};
+use quorate_namespace::{
+    Answer, Ask, Caller, Change, Command, Done, Edit, ErrorKind, Namespace, Outcome, Query,
+    RenameMode,
+};
+
+use crate::support::{Files, edit};
+
+const BUCKET: &str = "/bucket";
+
+fn deletion(key: &str) -> ObjectChange {
+    ObjectChange::Delete { key: key.into(), conditions: Vec::new() }
+}
+
+fn on(version: VersionId) -> Terms {
+    Terms { version: Some(version), is_time_agreed: true, ..Terms::default() }
+}
+
+impl Files {
+    fn with_versions() -> Self {
+        let mut files = Self::default();
+        files.apply(ObjectChange::CreateBucket { settings: Default::default() });
+        files.apply(ObjectChange::SetVersioning { is_enabled: true });
+        files
+    }
+
+    fn apply(&mut self, change: ObjectChange) {
+        self.apply_on(change, Terms::default()).unwrap();
+    }
+
+    fn apply_on(&mut self, change: ObjectChange, terms: Terms) -> Outcome {
+        self.change(BUCKET, Change::of_object(change, terms))
+    }
+
+    fn writing(&mut self, key: &str, text: &str) -> ObjectChange {
+        let target = Target::Object { attributes: Attributes::default(), conditions: Vec::new() };
+        let content = Content::Uploaded(vec![self.upload(text)]);
+        ObjectChange::Write(
+            Write { key: key.into(), target, content, digest: Digest::default(), replication: 1 }
+                .into(),
+        )
+    }
+
+    fn put_version(&mut self, key: &str, text: &str) -> Result<VersionId, ErrorKind> {
+        let write = self.writing(key, text);
+        match self.apply_on(write, Terms::default()).map_err(|error| error.kind)? {
+            Done::Version { id, .. } => Ok(id),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn answer(&self, bucket: &str, ask: ObjectAsk) -> ObjectAnswer {
+        let Some(Answer::Object(answer)) = self.pages(bucket, Ask::Object(ask.into())).next()
+        else {
+            panic!()
+        };
+        answer
+    }
+
+    /// The text of each version, as it is listed. That of a delete marker is empty.
+    fn history(&self, bucket: &str) -> Vec<String> {
+        let selection = Selection { count: 99, ..Selection::default() };
+        let listing = self.answer(bucket, ObjectAsk::Versions { selection, after_version: None });
+        let ObjectAnswer::Versions { entries, .. } = listing else { panic!() };
+        let read = |(key, listed): (String, Option<quorate_namespace::objects::ListedVersion>)| {
+            let open = ObjectAsk::OpenVersion {
+                key,
+                version: listed.map(|it| it.stamp.id()),
+                span: Span::ALL,
+            };
+            let ObjectAnswer::Version { opened, .. } = self.answer(bucket, open) else { panic!() };
+            self.read(&opened.path)
+        };
+        entries.into_iter().map(read).collect()
+    }
+
+    /// Copies a directory of another namespace, as a partial restore does.
+    fn restore(&mut self, saved: &Files, from: &str, to: &str) {
+        self.change("/.restoring", Change::MakeDirectory { mode: 0o700.into() }).unwrap();
+        for (rest, inode) in saved.namespace.subtree(from).unwrap() {
+            let extents = Vec::from_iter(
+                inode.file().map(|_| self.upload(&saved.read(&format!("{from}{rest}")))),
+            );
+            self.change(
+                &format!("/.restoring/top{rest}"),
+                Change::Import { inode: inode.into(), extents },
+            )
+            .unwrap();
+        }
+        self.change(
+            "/.restoring/top",
+            Change::Rename { destination: to.into(), mode: RenameMode::Exact },
+        )
+        .unwrap();
+    }
+}
+
+#[test]
+fn a_buckets_quota_counts_old_versions_and_markers() {
+    let mut files = Files::with_versions();
+    files.change(BUCKET, Change::SetQuota { names: None, space: Some(Some(10)) }).unwrap();
+    let first = files.put_version("k", "12345").unwrap();
+    files.put_version("k", "1234").unwrap();
+    assert_eq!(files.put_version("k", "12"), Err(ErrorKind::SpaceQuota));
+    files.apply(deletion("k"));
+    assert_eq!(files.put_version("k", "12"), Err(ErrorKind::SpaceQuota));
+    files.apply_on(deletion("k"), on(first)).unwrap();
+
+    files.apply(ObjectChange::SetVersioning { is_enabled: false });
+    assert_eq!(
+        [files.put_version("k", "123456"), files.put_version("k", "abcdef")],
+        [Ok(VersionId::Null); 2]
+    );
+    assert_eq!(files.history(BUCKET), ["abcdef", "", "1234"]);
+
+    files.change(BUCKET, Change::SetQuota { names: Some(Some(5)), space: None }).unwrap();
+    assert_eq!(
+        files.apply_on(deletion("other"), Terms::default()).unwrap_err().kind,
+        ErrorKind::NameQuota
+    );
+}
+
+#[test]
+fn a_full_namespace_refuses_markers_but_deletes_versions() {
+    let mut files = Files::with_versions();
+    let version = files.put_version("k", "x").unwrap();
+    let mut apply = |terms| {
+        let command = Command::from(edit(BUCKET, Change::of_object(deletion("k"), terms)));
+        files
+            .namespace
+            .apply_within(&command.to_versioned(), 0)
+            .map(drop)
+            .map_err(|error| error.kind)
+    };
+    assert_eq!([apply(Terms::default()), apply(on(version))], [Err(ErrorKind::MemoryFull), Ok(())]);
+}
+
+#[test]
+fn a_snapshot_keeps_the_versions_and_a_restored_bucket_continues_them() {
+    let mut old = Files::with_versions();
+    old.run(Command::SkipIds).unwrap();
+    let ids = ["one", "two"].map(|text| old.put_version("d/k", text).unwrap());
+    old.apply(deletion("d/k"));
+    old.snapshot(BUCKET, "s").unwrap();
+    ids.into_iter().for_each(|id| _ = old.apply_on(deletion("d/k"), on(id)).unwrap());
+    old.seal();
+    old.collect(i64::MAX);
+    assert_eq!(old.history(BUCKET), [""]);
+
+    let mut new = Files::default();
+    new.restore(&old, "/bucket/.snapshot/s", BUCKET);
+    new.put_version("d/k", "three").unwrap();
+    assert_eq!(new.history(BUCKET), ["three", "", "two", "one"]);
+
+    let inode = new.namespace.subtree("/bucket/d/k").unwrap().next().unwrap().1.into();
+    let extents = vec![new.upload("other")];
+    assert_eq!(
+        new.change("/bucket/x", Change::Import { inode, extents }).unwrap_err().kind,
+        ErrorKind::Denied
+    );
+}
+
+#[test]
+fn other_protocols_read_only_current_objects_and_may_still_manage_the_bucket() {
+    let mut files = Files::with_versions();
+    files.put_version("k", "old").unwrap();
+    files.put_version("k", "new").unwrap();
+    files.apply(ObjectChange::SetPolicy { digest: "1".into(), document: "{}".into() });
+    assert!(files.list(BUCKET).iter().map(|it| &it.0).eq(["k"]));
+    for (path, change) in [
+        (BUCKET, Change::SetPermission { permission: 0o755 }),
+        (BUCKET, Change::MakeDirectory { mode: 0o755.into() }),
+        ("/bucket/k", Change::SetReplication { replication: 2 }),
+        ("/bucket/k", Change::Copy { destination: "/copy".into() }),
+    ] {
+        files.change(path, change).unwrap();
+    }
+    let Some(Answer::Walked { files: walked, .. }) =
+        files.pages(BUCKET, Ask::Walk { after: String::new() }).next()
+    else {
+        panic!()
+    };
+    let read = |path: &str| {
+        let caller = Caller { user: "hdfs".into(), ..Caller::default() };
+        let ask = Ask::Read { offset: 0, length: 9, file_id: None };
+        files.namespace.query(&Query { caller, path: path.into(), ask }).is_ok()
+    };
+    assert_eq!(Vec::from_iter(walked.iter().map(|file| read(&file.path))), [false, true]);
+    let hidden = files.change("/bucket/.s3:policy", Change::AllowSnapshots { allowed: true });
+    assert_eq!(hidden.unwrap_err().kind, ErrorKind::Denied);
+}
+
+#[test]
+fn a_rewind_continues_within_a_key_of_very_many_versions() {
+    let mut files = Files::with_versions();
+    let wanted = files.put_version("k", "good").unwrap();
+    for _ in 0..6_000 {
+        files
+            .run(
+                Edit { unix_ms: 9_000, ..edit(BUCKET, Change::Object(deletion("k").into())) }
+                    .into(),
+            )
+            .unwrap();
+    }
+    let plan = |from| {
+        files
+            .answer(BUCKET, ObjectAsk::Rewind(Rewind { prefix: String::new(), to_ms: 8_000, from }))
+    };
+    let ObjectAnswer::Rewind { steps, next: Some(next) } = plan(Position::default()) else {
+        panic!()
+    };
+    assert_eq!(steps, []);
+    let ObjectAnswer::Rewind { steps, next: None } = plan(next) else { panic!() };
+    assert!(steps.iter().map(|step| step.version).eq([Some(wanted)]));
+}
+
+/// Runs every change of level 12.
+fn sample() -> Files {
+    let mut files = Files::with_versions();
+    let first = files.put_version("a/10:30", "first").unwrap();
+    files.apply(ObjectChange::SetVersioning { is_enabled: false });
+    files.put_version("a/10:30", "null").unwrap();
+    files.apply(ObjectChange::SetVersioning { is_enabled: true });
+    files.apply(deletion("a/10:30"));
+    let default =
+        Some(DefaultRetention { mode: RetentionMode::Governance, period: Period::Years(1) });
+    files.apply(ObjectChange::EnableLocks { default });
+    files.apply(ObjectChange::Reinstate { key: "a/10:30".into(), version: Some(first) });
+    let retention = Some(Retention::new(RetentionMode::Compliance, 9_000));
+    files
+        .apply_on(
+            ObjectChange::SetRetention { key: "a/10:30".into(), retention },
+            on(VersionId::Null),
+        )
+        .unwrap();
+    files
+        .apply_on(ObjectChange::SetLegalHold { key: "a/10:30".into(), is_on: true }, on(first))
+        .unwrap();
+    files.apply(ObjectChange::SetPolicy { digest: "digest".into(), document: "{}".into() });
+    let write = files.writing("b", "locked");
+    let lock = Lock { retention, legal_hold: Some(false) };
+    files
+        .apply_on(write, Terms { policy: Some("digest".into()), lock, ..Terms::default() })
+        .unwrap();
+    files.apply(ObjectChange::Tick);
+    files
+}
+
+#[test]
+fn the_log_and_the_snapshot_of_versions_keep_their_meaning() {
+    let mut files = sample();
+    let mut log = WireReader::from_slice(include_bytes!("../formats/versions/log"));
+    assert_eq!(
+        Vec::from_iter(std::iter::from_fn(|| Command::read_versioned(&mut log).ok())),
+        files.log
+    );
+    let restored =
+        Namespace::restore(&mut &include_bytes!("../formats/versions/snapshot")[..]).unwrap();
+    assert_eq!(restored.digest(), files.namespace.digest());
+    files.namespace = restored;
+    assert_eq!(files.history(BUCKET), ["first", "", "null", "first", "locked"]);
+    let refusal = files.apply_on(deletion("a/10:30"), on(VersionId::Null)).unwrap_err();
+    assert_eq!(refusal.kind, ErrorKind::Locked);
+}

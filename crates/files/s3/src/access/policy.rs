@@ -1,0 +1,257 @@
+//! A bucket's policy, in the language of Amazon's IAM. Whatever it could not enforce is refused when
+//! it is stored.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::conditions::{Condition, matches};
+use super::json::Json;
+use super::{Action, Question};
+use crate::error::{Result, ensure, error};
+
+/// As in Amazon S3.
+const DOCUMENT_BYTES_MAX: usize = 20 << 10;
+const STATEMENTS_MAX: usize = 100;
+const BUCKET_ARN: &str = "arn:aws:s3:::";
+const USER_ARN: &str = "arn:aws:iam::";
+const EVERYONE: &str = "*";
+
+pub(crate) struct Policy {
+    /// Identifies the document.
+    pub(crate) digest: Bytes,
+    /// The length of the document.
+    pub(super) bytes: usize,
+    statements: Vec<Statement>,
+}
+
+struct Statement {
+    /// The `Sid`, or else the statement's position.
+    name: String,
+    allows: bool,
+    /// Names of users, or [`EVERYONE`].
+    principals: Listed,
+    /// The bits of the actions.
+    actions: u64,
+    /// Patterns for `BUCKET` and `BUCKET/KEY`.
+    resources: Listed,
+    conditions: Vec<Condition>,
+}
+
+/// The values of a field such as `Resource`, or of its opposite `NotResource`.
+struct Listed {
+    values: Vec<String>,
+    is_negated: bool,
+}
+
+impl Listed {
+    fn has(&self, is_meant: impl Fn(&str) -> bool) -> bool {
+        self.values.iter().any(|value| is_meant(value)) != self.is_negated
+    }
+
+    /// Takes a field or its opposite out of a statement.
+    fn take(
+        fields: &mut BTreeMap<String, Json>,
+        name: &str,
+        parse: fn(Json) -> Result<Vec<String>>,
+    ) -> Result<Self> {
+        match (fields.remove(name), fields.remove(&format!("Not{name}"))) {
+            (Some(values), None) => Ok(Self { values: parse(values)?, is_negated: false }),
+            (None, Some(values)) => Ok(Self { values: parse(values)?, is_negated: true }),
+            _ => Err(error!(MalformedPolicy, "A statement needs either {name} or Not{name}")),
+        }
+    }
+}
+
+/// Each user is an account of its own, so the account in the ARN of a user does not matter.
+fn user_of(principal: &str) -> Option<&str> {
+    let name = match principal.strip_prefix(USER_ARN) {
+        Some(rest) => rest.strip_suffix(":root").or_else(|| Some(rest.split_once(":user/")?.1))?,
+        None => principal,
+    };
+    let is_account = name.bytes().all(|byte| byte.is_ascii_digit());
+    let is_name = !is_account && !name.contains(['*', '?', ':', '/']);
+    (is_name || principal == EVERYONE).then_some(name)
+}
+
+fn principals(json: Json) -> Result<Vec<String>> {
+    if matches!(&json, Json::Text(text) if text == EVERYONE) {
+        return Ok(vec![EVERYONE.into()]);
+    }
+    let mut kinds = json.into_fields("A principal other than \"*\"")?;
+    let users = kinds.remove("AWS").filter(|_| kinds.is_empty());
+    let users = users
+        .ok_or_else(|| error!(MalformedPolicy, "Only principals of the kind AWS are supported"))?;
+    let name = |text: String| {
+        let name = user_of(&text).map(str::to_owned);
+        name.ok_or_else(|| {
+            error!(MalformedPolicy, "The principal {text} is not * or {USER_ARN}:user/NAME")
+        })
+    };
+    users.into_texts("Principal")?.into_iter().map(name).collect()
+}
+
+fn resources(json: Json) -> Result<Vec<String>> {
+    let pattern = |text: String| {
+        let pattern =
+            text.strip_prefix(BUCKET_ARN).or((text == "*").then_some("*")).map(str::to_owned);
+        pattern.ok_or_else(|| {
+            error!(MalformedPolicy, "The resource {text} does not start with {BUCKET_ARN}")
+        })
+    };
+    json.into_texts("Resource")?.into_iter().map(pattern).collect()
+}
+
+fn actions(listed: &Listed) -> Result<u64> {
+    let names = Vec::from_iter(
+        Action::ALL.iter().map(|it| (it.bit(), format!("s3:{}", it.name()).to_ascii_lowercase())),
+    );
+    let mut all = 0;
+    for text in &listed.values {
+        let pattern = text.to_ascii_lowercase();
+        let bits: u64 =
+            names.iter().filter(|(_, name)| matches(&pattern, name)).map(|(bit, _)| bit).sum();
+        ensure!(bits != 0, MalformedPolicy, "The action {text} is unknown or not supported");
+        all |= bits;
+    }
+    Ok(if listed.is_negated { !all } else { all })
+}
+
+fn check_all_taken(fields: &BTreeMap<String, Json>, parent: &str) -> Result<()> {
+    fields
+        .keys()
+        .next()
+        .map_or(Ok(()), |name| Err(error!(MalformedPolicy, "{name} in {parent} is unknown")))
+}
+
+impl Statement {
+    fn parse(position: usize, json: Json) -> Result<Self> {
+        let mut fields = json.into_fields("A statement")?;
+        let id = fields.remove("Sid").map(|it| it.into_text("Sid")).transpose()?;
+        let allows = match fields.remove("Effect") {
+            Some(Json::Text(effect)) if effect == "Allow" || effect == "Deny" => effect == "Allow",
+            _ => return Err(error!(MalformedPolicy, "Effect must be Allow or Deny")),
+        };
+        let statement = Self {
+            name: id.filter(|it| !it.is_empty()).unwrap_or_else(|| position.to_string()),
+            allows,
+            principals: Listed::take(&mut fields, "Principal", principals)?,
+            actions: actions(&Listed::take(&mut fields, "Action", |it| it.into_texts("Action"))?)?,
+            resources: Listed::take(&mut fields, "Resource", resources)?,
+            conditions: fields
+                .remove("Condition")
+                .map(Condition::parse_all)
+                .transpose()?
+                .unwrap_or_default(),
+        };
+        ensure!(
+            !(allows && statement.principals.is_negated),
+            MalformedPolicy,
+            "NotPrincipal needs the effect Deny"
+        );
+        check_all_taken(&fields, "a statement").map(|()| statement)
+    }
+
+    fn is_public(&self) -> bool {
+        self.allows
+            && self.principals.has(|it| it == EVERYONE)
+            && !self.conditions.iter().any(Condition::names_clients)
+    }
+}
+
+impl Policy {
+    pub(crate) fn parse(document: &[u8]) -> Result<Self> {
+        let bytes = document.len();
+        ensure!(
+            bytes <= DOCUMENT_BYTES_MAX,
+            MalformedPolicy,
+            "A policy has at most {DOCUMENT_BYTES_MAX} bytes"
+        );
+        let mut fields = Json::parse(document)?.into_fields("A policy")?;
+        fields.remove("Id").map(|it| it.into_text("Id")).transpose()?;
+        let version = fields.remove("Version").map(|it| it.into_text("Version")).transpose()?;
+        let is_known = matches!(version.as_deref(), None | Some("2012-10-17" | "2008-10-17"));
+        ensure!(is_known, MalformedPolicy, "Version must be 2012-10-17");
+        let all = fields
+            .remove("Statement")
+            .ok_or_else(|| error!(MalformedPolicy, "The policy lacks Statement"))?;
+        check_all_taken(&fields, "the policy")?;
+        let all = all.into_list("Statement")?;
+        ensure!(
+            all.len() <= STATEMENTS_MAX,
+            MalformedPolicy,
+            "A policy has at most {STATEMENTS_MAX} statements"
+        );
+        let statements =
+            (1..).zip(all).map(|(at, it)| Statement::parse(at, it)).collect::<Result<_>>()?;
+        let digest = ring::digest::digest(&ring::digest::SHA256, document);
+        Ok(Self { digest: Bytes::copy_from_slice(&digest.as_ref()[..16]), bytes, statements })
+    }
+
+    /// Reads a stored document. One that cannot be read denies everything.
+    pub(crate) fn load(digest: Bytes, document: &[u8]) -> Self {
+        let anything = || Listed { values: Vec::new(), is_negated: true };
+        let unreadable = |_| {
+            let name = "(the policy cannot be read)".into();
+            let (principals, resources) = (anything(), anything());
+            vec![Statement {
+                name,
+                allows: false,
+                principals,
+                actions: u64::MAX,
+                resources,
+                conditions: Vec::new(),
+            }]
+        };
+        let statements = Self::parse(document).map_or_else(unreadable, |policy| policy.statements);
+        Self { digest, bytes: document.len(), statements }
+    }
+
+    /// Refuses a resource in another bucket, which is probably a mistake and would have no effect.
+    pub(crate) fn check_bucket(&self, bucket: &str) -> Result<()> {
+        for pattern in self.statements.iter().flat_map(|it| &it.resources.values) {
+            // A star can stand for the rest of the bucket's name and for the start of a key.
+            let head = pattern.split_inclusive('*').next().unwrap_or_default();
+            let head = head.split('/').next().unwrap_or_default();
+            ensure!(
+                matches(head, bucket),
+                MalformedPolicy,
+                "The resource {BUCKET_ARN}{pattern} is not in this bucket"
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether it allows something to clients that it names neither by user nor by network.
+    pub(crate) fn is_public(&self) -> bool {
+        self.statements.iter().any(Statement::is_public)
+    }
+
+    /// Whether an answer can depend on the tags of an existing object.
+    pub(crate) fn reads_tags(&self) -> bool {
+        self.statements.iter().flat_map(|it| &it.conditions).any(Condition::reads_tags)
+    }
+
+    /// The name of the first statement that denies a request.
+    pub(super) fn denial(&self, question: &Question<'_>) -> Option<&str> {
+        self.find(false, question).map(|statement| &*statement.name)
+    }
+
+    pub(super) fn allows(&self, question: &Question<'_>) -> bool {
+        self.find(true, question).is_some()
+    }
+
+    fn find(&self, allows: bool, question: &Question<'_>) -> Option<&Statement> {
+        let Question { action, bucket, key, client, .. } = question;
+        let user = client.key.map(|key| key.user.as_str());
+        let resource =
+            if action.is_on_object() { [bucket, "/", key].concat() } else { (*bucket).into() };
+        self.statements.iter().find(|statement| {
+            statement.allows == allows
+                && statement.actions & action.bit() != 0
+                && statement.principals.has(|name| name == EVERYONE || Some(name) == user)
+                && statement.resources.has(|pattern| matches(pattern, &resource))
+                && statement.conditions.iter().all(|condition| condition.holds(question))
+        })
+    }
+}
