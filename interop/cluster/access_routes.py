@@ -77,6 +77,8 @@ ROUTES = {
     "/users/{name}/keep": [("POST", "/users/none/keep", "admin")],
     "/users/{name}/renew": [("POST", "/users/none/renew", "admin")],
     "/users/{name}/renewed": [("POST", "/users/none/renewed", "admin")],
+    "/users/{name}/keys": [("POST", "/users/none/keys", "admin")],
+    "/users/{name}/keys/{id}": [("DELETE", "/users/none/keys/none", "admin")],
     "/users/{name}/refusals": [("GET", "/users/none/refusals", "admin")],
     "/jobs": [("GET", "/jobs", "jobs status"), ("POST", "/jobs", "jobs")],
     "/jobs/{id}": [("GET", "/jobs/99", "jobs status")],

@@ -3,6 +3,7 @@
     ceph_suite.py --quorate target/release/quorate --suite ../s3-tests [PYTEST ARGUMENT...]
     ceph_suite.py --rival bench/rivals/s3/minio.sh --suite ../s3-tests
 
+With --protection, it runs only the tests of versioning, object lock, policies and public access.
 `ceph_suite.txt` lists the features that are left out, and each test that is expected to fail.
 """
 
@@ -27,18 +28,19 @@ def listed(kind: str) -> list[str]:
     return [line.split()[1] for line in lines if line.startswith(f"{kind} ")]
 
 
-def selected(source: str) -> list[str]:
-    left_out = re.compile("|".join(listed("omit")))
-    return [test[1] for test in re.finditer(r"^(?:@.*\n)*def (test_\w+)", source, re.MULTILINE) if not left_out.search(test[0])]
+def selected(source: str, only_protection: bool) -> list[str]:
+    left_out, protection, acls = (re.compile("|".join(listed(kind))) for kind in ("omit", "protection", "otherwise-omit"))
+    tests = [test for test in re.finditer(r"^(?:@.*\n)*def (test_\w+)", source, re.MULTILINE) if not left_out.search(test[0])]
+    return [test[1] for test in tests if protection.search(test[0]) or not (only_protection or acls.search(test[0]))]
 
 
 @contextmanager
 def ours(binary: str) -> Iterator[dict[str, str]]:
-    """The other users' key has a grant for none of the suite's buckets. A rival has one key for all users."""
+    """The other users' key has a grant only for the buckets that it creates. A rival has one key for all users."""
     with started(binary) as cluster:
         cluster.add_key("other 12345678 other no-such-bucket")
         wait_until("the second key", lambda: error_code(cluster.client(key=("other", "12345678")).list_buckets) is None)
-        yield cluster.environment
+        yield cluster.environment | {"QUORATE_KEYS": str(Path(cluster.nodes.data, "s3.keys"))}
 
 
 def configuration(server: dict[str, str]) -> str:
@@ -58,12 +60,13 @@ def main() -> int:
     servers.add_argument("--quorate")
     servers.add_argument("--rival", type=Path)
     parser.add_argument("--suite", required=True, type=Path)
+    parser.add_argument("--protection", action="store_true")
     args, more = parser.parse_known_args()
-    tests = [f"{TESTS}::{name}" for name in selected((args.suite / TESTS).read_text())]
+    tests = [f"{TESTS}::{name}" for name in selected((args.suite / TESTS).read_text(), args.protection)]
     with rival(args.rival) if args.rival else ours(args.quorate) as server, tempfile.NamedTemporaryFile() as config:
         Path(config.name).write_text(configuration(server))
         environment = {name: value for name, value in server.items() if name != "AWS_ENDPOINT_URL"} | {"S3TEST_CONF": config.name, "AWS_MAX_ATTEMPTS": "1"}
-        environment["PYTHONPATH"], more = str(Path(__file__).resolve().parent), ["-p", "ceph_clean_up", *more]
+        environment["PYTHONPATH"], more = str(Path(__file__).resolve().parent), ["-p", "ceph_clean_up", "-p", "ceph_owners", *more]
         command = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--tb=line", "--show-capture=no", "--disable-warnings", "-p", "no:cacheprovider", *tests, *more]
         done = subprocess.run(command, cwd=args.suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     print(done.stdout)

@@ -9,6 +9,8 @@ import os
 import random
 import subprocess
 import sys
+import time
+from datetime import UTC, datetime
 from pathlib import Path
 
 from s3_cluster import MIB, Record, S3Cluster, error_code, fetch, require, started, wait_until
@@ -67,11 +69,15 @@ def aws(shell: Shell) -> None:
     shell.run("aws", "s3", "rb", "--force", url)
 
 
-def rclone(shell: Shell) -> None:
+def configure_rclone(shell: Shell) -> None:
     settings = {"TYPE": "s3", "PROVIDER": "Other", "ENV_AUTH": "true", "ENDPOINT": shell.cluster.endpoint()}
     shell.environment |= {f"RCLONE_CONFIG_Q_{name}": value for name, value in settings.items()}
     # rclone takes its authorities from SSL_CERT_FILE, and fails if this is set.
     shell.environment.pop("AWS_CA_BUNDLE", None)
+
+
+def rclone(shell: Shell) -> None:
+    configure_rclone(shell)
     for _ in range(2):
         shell.run("rclone", "sync", "tree", f"q:{shell.bucket}")
         assert "0 differences" in shell.run("rclone", "check", "tree", f"q:{shell.bucket}")
@@ -79,6 +85,49 @@ def rclone(shell: Shell) -> None:
         shell.expect_tree("copy")
         (shell.place / "tree/a-b").unlink(missing_ok=True)
         os.utime(shell.place / "tree/a.b", (1, 1))
+
+
+def history(shell: Shell) -> None:
+    """The aws CLI enables versioning and makes a mess, and rclone reads the tree as it was before."""
+    url = f"s3://{shell.bucket}"
+    shell.run("aws", "s3api", "put-bucket-versioning", "--bucket", shell.bucket, "--versioning-configuration", "Status=Enabled")
+    shell.run("aws", "s3", "sync", "tree", url)
+    time.sleep(1)
+    before = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    time.sleep(1)
+    shell.run("aws", "s3", "rm", "--recursive", url)
+    for key in ["a-b", "later"]:
+        shell.run("aws", "s3", "cp", "tree/a.b", f"{url}/{key}")
+    assert shell.run("aws", "s3api", "list-object-versions", "--bucket", shell.bucket, "--query", "length(DeleteMarkers)").strip() == "6"
+    configure_rclone(shell)
+    shell.run("rclone", "copy", "--s3-version-at", before, f"q:{shell.bucket}", "copy")
+    shell.expect_tree("copy")
+
+
+def minio(shell: Shell) -> None:
+    """MinIO's client `mc`."""
+    bucket, url = f"q/{shell.bucket}", f"{shell.cluster.endpoint()}/{shell.bucket}"
+    shell.run("mc", "alias", "set", "q", shell.cluster.endpoint(), *shell.cluster.key)
+    shell.run("mc", "version", "enable", bucket)
+    shell.run("mc", "cp", "--recursive", "tree/", bucket)
+    shell.run("mc", "anonymous", "set", "download", f"{bucket}/a/")
+    assert [fetch(f"{url}/{key}")[0] for key in ["a/b", "a.b", ""]] == [200, 403, 403]
+    shell.run("mc", "anonymous", "set", "none", f"{bucket}/a/")
+    assert fetch(f"{url}/a/b")[0] == 403
+    shell.run("mc", "rm", "--recursive", "--force", bucket)
+    shell.run("mc", "undo", "--recursive", "--force", bucket)
+    shell.run("mc", "cp", "tree/a-b", f"{bucket}/a.b")
+    shell.run("mc", "undo", f"{bucket}/a.b")
+    shell.run("mc", "mirror", bucket, "copy")
+    shell.expect_tree("copy")
+    shell.run("mc", "mb", "--with-lock", "q/locked")
+    shell.run("mc", "retention", "set", "--default", "governance", "1d", "q/locked")
+    shell.run("mc", "cp", "tree/a-b", "tree/a.b", "q/locked")
+    shell.run("mc", "retention", "set", "--bypass", "compliance", "2d", "q/locked/a.b")
+    assert "COMPLIANCE" in shell.run("mc", "retention", "info", "q/locked/a.b")
+    for key, bypass, succeeds in [("a-b", [], False), ("a-b", ["--bypass"], True), ("a.b", ["--bypass"], False)]:
+        version = shell.client.head_object(Bucket="locked", Key=key)["VersionId"]
+        shell.run("mc", "rm", *bypass, "--version-id", version, f"q/locked/{key}", succeeds=succeeds)
 
 
 def restic(shell: Shell) -> None:
@@ -170,7 +219,7 @@ def terraform(shell: Shell) -> None:
 
 
 def main() -> int:
-    cases = {case.__name__: case for case in [aws, rclone, restic, s5cmd, s3fs, deltalake, slatedb, s3cmd, opentofu, terraform]}
+    cases = {case.__name__: case for case in [aws, rclone, history, minio, restic, s5cmd, s3fs, deltalake, slatedb, s3cmd, opentofu, terraform]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
     parser.add_argument("--tls", action="store_true")
