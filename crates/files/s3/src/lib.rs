@@ -57,6 +57,6 @@ pub use checksums::Digests;
 pub use dates::parse_zoned;
 pub use error::{Code, Error, Result};
 pub use host::{AccessKey, Exchange, ObjectStore, Refusal, Settings};
-pub use lifecycle::expire;
+pub use lifecycle::{advance_clocks, expire};
 pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};
 pub use response::{Body, Download, Response};

@@ -1,5 +1,5 @@
-//! Deletes the objects, old versions and abandoned uploads that a bucket's lifecycle rules select. The
-//! same search advances the steady clocks of the buckets with object lock.
+//! Deletes the objects, old versions and abandoned uploads that a bucket's lifecycle rules select. A
+//! search of its own advances the steady clocks of the buckets with object lock.
 
 use futures_util::future::join_all;
 use quorate_namespace::objects::{
@@ -35,6 +35,23 @@ pub(crate) fn expiration(settings: &Settings, key: &str, object: &Object) -> Opt
 /// Deletes the objects and uploads that have expired, in all buckets. A failure in one bucket does
 /// not hold up the others. The error names all failures, and the rules that are not applied.
 pub async fn expire(store: &impl ObjectStore) -> Result<()> {
+    in_buckets(store, |settings| settings.contains_key(SETTING), async |sweep| sweep.run().await)
+        .await
+}
+
+/// Advances the steady clocks. They would take a day without this call for a jump of the time.
+pub async fn advance_clocks(store: &impl ObjectStore) -> Result<()> {
+    let is_due = |settings: &Settings| {
+        LockSettings::of(settings).is_some_and(|it| it.needs_tick(store.unix_ms()))
+    };
+    in_buckets(store, is_due, async |sweep| sweep.change(ObjectChange::Tick).await).await
+}
+
+async fn in_buckets<S: ObjectStore>(
+    store: &S,
+    has_work: impl Fn(&Settings) -> bool,
+    work: impl AsyncFn(Sweep<'_, S>) -> Result<()>,
+) -> Result<()> {
     let mut page = Some(String::new());
     let mut failures = Vec::new();
     while let Some(after) = page {
@@ -42,11 +59,8 @@ pub async fn expire(store: &impl ObjectStore) -> Result<()> {
             ObjectAnswer::Buckets { buckets, next } =
                 ask(store, "", ObjectAsk::Buckets { after }).await?
         );
-        let has_work = |settings: &Settings| {
-            settings.contains_key(SETTING) || settings.contains_key(LockSettings::SETTING)
-        };
         for bucket in buckets.iter().filter(|bucket| has_work(&bucket.settings)) {
-            let swept = Sweep { store, bucket: &bucket.name }.run().await;
+            let swept = work(Sweep { store, bucket: &bucket.name }).await;
             failures.extend(swept.err().map(|Error { code, message }| Error {
                 code,
                 message: format!("bucket {}: {message}", bucket.name),
@@ -76,9 +90,6 @@ impl<S: ObjectStore> Sweep<'_, S> {
     /// Stops as soon as the rules are changed.
     async fn run(&self) -> Result<()> {
         let mut settings = bucket(self.store, self.bucket).await?.settings;
-        if LockSettings::of(&settings).is_some_and(|it| it.needs_tick(self.store.unix_ms())) {
-            self.change(ObjectChange::Tick).await?;
-        }
         let stored = settings.remove(SETTING);
         let rules = rules::enabled(stored.as_deref().unwrap_or_default());
         for rule in rules.iter().flatten() {

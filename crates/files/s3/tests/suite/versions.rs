@@ -127,10 +127,11 @@ fn a_lock_needs_its_bucket_and_its_permissions() {
 }
 
 impl Server {
-    /// Lets hours pass, with the leader's search in each.
+    /// Lets hours pass, with the leader's searches in each.
     fn pass_hours(&mut self, count: usize) {
         for _ in 0..count {
             self.unix_ms += HOUR_MS;
+            quorate_s3::advance_clocks(self).now_or_never().unwrap().unwrap();
             quorate_s3::expire(self).now_or_never().unwrap().unwrap();
         }
     }

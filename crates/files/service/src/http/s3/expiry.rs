@@ -1,5 +1,5 @@
-//! Deletes expired objects, old versions and abandoned uploads. Only the masters' leader does, although it would
-//! be harmless if several nodes did.
+//! Deletes expired objects, old versions and abandoned uploads, and advances the clocks of object lock.
+//! Only the masters' leader does, although it would be harmless if several nodes did.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,8 +15,26 @@ use crate::http::Api;
 
 /// A leader's first search begins within this time, so that restarts cannot keep postponing it.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The steady clocks must advance well within a day, however rare or long the search for expired
+/// objects is.
+const CLOCK_PAUSE: Duration = Duration::from_secs(3_600);
 
 pub(crate) async fn expire_regularly(api: Rc<Api>, node: NodeId, pause: Duration) {
+    let expire = async |names: Expiring<'_>| quorate_s3::expire(&names).await;
+    let advance = async |names: Expiring<'_>| quorate_s3::advance_clocks(&names).await;
+    tokio::join!(
+        repeat(&api, node, pause, expire, "some expired objects remain until the next search"),
+        repeat(&api, node, pause.min(CLOCK_PAUSE), advance, "a clock of object lock is late"),
+    );
+}
+
+async fn repeat(
+    api: &Rc<Api>,
+    node: NodeId,
+    pause: Duration,
+    search: impl AsyncFn(Expiring<'_>) -> Result<()>,
+    warning: &str,
+) {
     let mut next_pause = pause.min(FIRST_PAUSE_MAX);
     loop {
         tokio::time::sleep(next_pause).await;
@@ -25,11 +43,8 @@ pub(crate) async fn expire_regularly(api: Rc<Api>, node: NodeId, pause: Duration
             continue;
         }
         next_pause = pause;
-        if let Err(error) = quorate_s3::expire(&Expiring(Names::new(&api))).await {
-            tracing::warn!(
-                error = error.message,
-                "some expired objects remain until the next search"
-            );
+        if let Err(error) = search(Expiring(Names::new(api))).await {
+            tracing::warn!(error = error.message, "{warning}");
         }
     }
 }
