@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
@@ -12,11 +11,11 @@ use quorate_server::{Key, SettingsStatus, cluster_key, cluster_keys};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::request;
 use crate::status::workers::names;
 
 type Values = BTreeMap<String, Value>;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a change waits for the nodes to take it up, and how often it asks them.
 const TAKE_UP_WAIT: Duration = Duration::from_secs(10);
 const TAKE_UP_POLL: Duration = Duration::from_millis(100);
@@ -98,7 +97,8 @@ impl Config {
         };
         let body: BTreeMap<_, _> = changes.iter().map(|(key, value)| (&key.name, value)).collect();
         let via = <Survey>::take(&self.nodes.addresses()?)?.via;
-        let stored = request(via, "POST /config", &json!(body).to_string(), what)?;
+        let stored: Values =
+            request::change(via, what, "POST /config", &json!(body), "quorate config get")?;
         let keys: Vec<_> = changes.iter().map(|(key, _)| *key).collect();
         print(self.json, &json!(stored), &self.await_nodes(&keys, &stored));
         Ok(Done::Yes)
@@ -124,7 +124,7 @@ impl Config {
         let what = "read the settings";
         key.map(|key| find_key(key, what)).transpose()?;
         let survey = <Survey>::take(&self.nodes.addresses()?)?;
-        let stored = request(survey.via.clone(), "GET /config", "", what)?;
+        let stored: Values = request::read(survey.via.clone(), what, "GET /config")?;
         let nodes: Vec<_> = survey.nodes().map(|node| (node.id, &node.settings)).collect();
         let keys = cluster_keys().iter().filter(|it| key.is_none_or(|name| name == it.name));
         let all: Vec<_> =
@@ -259,28 +259,6 @@ fn setting(
         }
     }
     Setting { value, source, others }
-}
-
-fn request(via: Address, request: &str, body: &str, what: &str) -> Result<Values, Failure> {
-    let unknown = |cause: String| match body {
-        "" => Failure::new(Kind::Unreachable, what, cause, "see `quorate status`"),
-        _ => {
-            let help = "the change may have taken effect: check with `quorate config get`";
-            Failure::new(Kind::Unknown, what, cause, help)
-        }
-    };
-    let answer = admin::send(via, request, body.as_bytes(), TIMEOUT)
-        .and_then(|answer| Ok((answer.status, answer.text()?)));
-    match answer.map_err(|error| unknown(error.to_string()))? {
-        (200, text) => serde_json::from_str(&text).map_err(|error| unknown(error.to_string())),
-        (404, _) => {
-            Err(Failure::new(Kind::Refused, what, "the node runs an older build", "upgrade it"))
-        }
-        (..500, text) => {
-            Err(Failure::new(Kind::Refused, what, text_of(&text, "error"), "nothing was changed"))
-        }
-        (_, text) => Err(unknown(text_of(&text, "error"))),
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod config;
 mod dashboard;
 mod guest;
 mod redis;
+mod request;
 mod status;
 mod top;
 mod upgrade;

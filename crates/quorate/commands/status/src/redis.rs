@@ -4,7 +4,6 @@ use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_cli::admin::{self, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::{Api, Survey};
@@ -12,12 +11,11 @@ use quorate_cli::terminal::{Table, bytes, colours, counted, left, parse_size, ri
 use quorate_runtime::users::check_name;
 use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::request;
 use crate::status::instances::{Shard, shards};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
 const START_WAIT: Duration = Duration::from_secs(30);
 const START_POLL: Duration = Duration::from_millis(50);
@@ -124,7 +122,7 @@ type Output = Result<(Value, String), Failure>;
 
 impl Settings {
     fn options(&self, durability: Option<&str>, shards: Option<usize>) -> Value {
-        let (maxmemory, replicas) = (self.maxmemory, self.replicas);
+        let Self { maxmemory, replicas, .. } = *self;
         let policy = self.policy.as_deref().map(str::to_lowercase);
         let mut options =
             json!(RedisOptions { maxmemory, policy, replicas, shards, ..RedisOptions::default() });
@@ -159,8 +157,7 @@ impl Redis {
 
 fn create(mut cluster: Cluster, name: &str, options: &Value) -> Output {
     let what = format!("create {name}");
-    let answer: Answer =
-        send(&cluster, &what, &format!("POST /redis/instances/{name}"), Some(options))?;
+    let answer = change(&cluster, &what, &format!("POST /redis/instances/{name}"), options)?;
     let deadline = Instant::now() + START_WAIT;
     while !has_started(&cluster, &answer.instance) {
         if Instant::now() >= deadline {
@@ -225,7 +222,7 @@ fn durability(instance: &RedisInstance) -> String {
 
 fn list(cluster: &Cluster) -> Output {
     let instances: Vec<RedisInstance> =
-        send(cluster, "list the instances", "GET /redis/instances", None)?;
+        request::read(cluster.voter(), "list the instances", "GET /redis/instances")?;
     let mut table = Table::new([
         left("instance"),
         right("keys"),
@@ -255,7 +252,8 @@ fn list(cluster: &Cluster) -> Output {
             instance.replicas.into(),
         ]);
         let mut value = json!(instance);
-        (value["keys"], value["memory_bytes"]) = (json!(keys), json!(memory));
+        value["keys"] = json!(keys);
+        value["memory_bytes"] = json!(memory);
         values.push(value);
     }
     let text = match instances.is_empty() {
@@ -287,14 +285,14 @@ fn set(cluster: &Cluster, name: &str, options: &Value) -> Output {
         return Err(Failure::new(Kind::Refused, what, cause, help));
     }
     let Answer { instance, .. } =
-        send(cluster, &what, &format!("PATCH /redis/instances/{name}"), Some(options))?;
+        change(cluster, &what, &format!("PATCH /redis/instances/{name}"), options)?;
     Ok((json!({ "instance": instance }), describe(&instance)))
 }
 
 fn show_url(cluster: &Cluster, name: &str) -> Output {
     let what = format!("print the URL of {name}");
     let answer: Answer =
-        send(cluster, &what, &format!("GET /redis/instances/{name}/password"), None)?;
+        request::read(cluster.voter(), &what, &format!("GET /redis/instances/{name}/password"))?;
     if answer.password.is_none() {
         let help = format!("`quorate user add USER --grant redis@{name}` prints one");
         return Err(Failure::new(
@@ -330,36 +328,10 @@ fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
             ));
         }
     }
-    let _: Answer =
-        send(cluster, &what, &format!("DELETE /redis/instances/{name}"), Some(&json!({})))?;
+    change(cluster, &what, &format!("DELETE /redis/instances/{name}"), &json!({}))?;
     Ok((json!({ "deleted": name }), format!("deleted {name}")))
 }
 
-/// A request with a body changes something.
-fn send<T: DeserializeOwned>(
-    cluster: &Cluster,
-    what: &str,
-    request: &str,
-    body: Option<&Value>,
-) -> Result<T, Failure> {
-    let unknown = |cause: String| match body {
-        None => Failure::new(Kind::Unreachable, what, cause, "see `quorate status`"),
-        Some(_) => {
-            let help = "the change may have taken effect: check with `quorate redis list`";
-            Failure::new(Kind::Unknown, what, cause, help)
-        }
-    };
-    let text = body.map(Value::to_string).unwrap_or_default();
-    let answer = admin::send(cluster.voter(), request, text.as_bytes(), TIMEOUT)
-        .and_then(|answer| Ok((answer.status, answer.text()?)));
-    match answer.map_err(|error| unknown(error.to_string()))? {
-        (200, text) => serde_json::from_str(&text).map_err(|error| unknown(error.to_string())),
-        (404, text) if !text.contains("no instance") => {
-            Err(Failure::new(Kind::Refused, what, "the node runs an older build", "upgrade it"))
-        }
-        (..500, text) => {
-            Err(Failure::new(Kind::Refused, what, text_of(&text, "error"), "nothing was changed"))
-        }
-        (_, text) => Err(unknown(text_of(&text, "error"))),
-    }
+fn change(cluster: &Cluster, what: &str, route: &str, body: &Value) -> Result<Answer, Failure> {
+    request::change(cluster.voter(), what, route, body, "quorate redis list")
 }

@@ -27,7 +27,7 @@ const PLAN_PPM: u32 = 100_000;
 
 /// What an operator asks for, until it is done.
 #[derive(Clone, Copy)]
-pub(super) enum Order {
+pub(super) enum Request {
     Create { name: &'static str, id: u32, shards: usize },
     Delete { name: &'static str, id: u32 },
 }
@@ -36,7 +36,7 @@ pub(super) struct Control {
     versions: Vec<Version>,
     /// Edits that are on their way to the log.
     proposed: Vec<Vec<RecordEdit>>,
-    orders: Vec<Order>,
+    requests: Vec<Request>,
     minds: BTreeMap<NodeId, Mind>,
     replace_after: Duration,
     /// The chain that is kept down.
@@ -89,9 +89,9 @@ impl Control {
     pub(super) fn new(replace_after: Duration) -> Self {
         let mut records = Records::default();
         records.apply(vec![records.put(Section::MEMORY, "claims", "{}")]).expect("no conflict");
-        let (proposed, orders, minds) = Default::default();
+        let (proposed, requests, minds) = Default::default();
         let versions = vec![Version::new(records)];
-        Self { versions, proposed, orders, minds, replace_after, broken: None }
+        Self { versions, proposed, requests, minds, replace_after, broken: None }
     }
 
     pub(super) fn crash(&mut self, node: NodeId) {
@@ -110,8 +110,8 @@ impl World {
         self.control.versions.last()?.rows[chain].0.as_ref()
     }
 
-    pub(super) fn order(&mut self, order: Order) {
-        self.control.orders.push(order);
+    pub(super) fn request(&mut self, request: Request) {
+        self.control.requests.push(request);
     }
 
     pub(super) fn set_broken(&mut self, chain: Option<usize>) {
@@ -175,21 +175,21 @@ impl World {
         Ok(())
     }
 
-    /// Each voter takes its own part of the orders, so that they race.
+    /// Each voter takes its own part of the requests, so that they race.
     fn plan(&mut self, node: NodeId, mind: &mut Mind) {
         let mut reachable =
             BTreeSet::from_iter(self.nodes().filter(|it| self.peers.process(*it).is_some()));
         reachable.retain(|other| !self.peers.network().is_cut(*other, node));
         let (placement, views, room) = (&self.placement, &mind.views, &self.room);
         let cluster = Cluster { key: KEY, placement, views, reachable: &reachable, room };
-        let Control { versions, proposed, orders, replace_after, .. } = &mut self.control;
+        let Control { versions, proposed, requests, replace_after, .. } = &mut self.control;
         let Version { records, instances, .. } = &versions[mind.version];
         let planned = mind.planner.plan(self.peers.now(), instances, &cluster, *replace_after);
         let is_planner = cluster.planner() == Some(node);
         let own =
-            orders.iter().enumerate().filter(|(number, _)| VOTERS[number % VOTERS.len()] == node);
-        let ordered = own.filter_map(|(_, order)| carry_out(*order, instances, &cluster));
-        let wanted = ordered.chain(is_planner.then_some(planned)).filter(|it| it != instances);
+            requests.iter().enumerate().filter(|(number, _)| VOTERS[number % VOTERS.len()] == node);
+        let requested = own.filter_map(|(_, request)| carry_out(*request, instances, &cluster));
+        let wanted = requested.chain(is_planner.then_some(planned)).filter(|it| it != instances);
         proposed.extend(wanted.map(|it| it.edits(records)));
         let is_left = |chain: &usize| {
             views.contains_key(NAMES[*chain]) && instances.is_deleted(NAMES[*chain])
@@ -297,14 +297,14 @@ impl World {
     }
 }
 
-/// Returns the instances after an order, unless it is done or must wait.
-fn carry_out(order: Order, instances: &Instances, cluster: &Cluster<'_>) -> Option<Instances> {
+/// Returns the instances after a request, unless it is done or must wait.
+fn carry_out(request: Request, instances: &Instances, cluster: &Cluster<'_>) -> Option<Instances> {
     let mut next = instances.clone();
-    match order {
-        Order::Create { name, id, .. } if next.has_used(id) || next.live.contains_key(name) => {
+    match request {
+        Request::Create { name, id, .. } if next.has_used(id) || next.live.contains_key(name) => {
             return None;
         }
-        Order::Create { name, id, shards } => {
+        Request::Create { name, id, shards } => {
             let shards = vec![Shard::default(); shards];
             let instance = Instance {
                 id,
@@ -315,7 +315,7 @@ fn carry_out(order: Order, instances: &Instances, cluster: &Cluster<'_>) -> Opti
             };
             next.admit(name, instance, cluster).ok()?;
         }
-        Order::Delete { name, id } => _ = next.delete(name).filter(|it| it.id == id)?,
+        Request::Delete { name, id } => _ = next.delete(name).filter(|it| it.id == id)?,
     }
     Some(next)
 }

@@ -23,7 +23,7 @@ use quorate_contracts::{NodeId, Time};
 
 use super::workload::Workload;
 use crate::{Failure, Report, RunOptions, Summary, check_history, guarded};
-use control::Order;
+use control::Request;
 use world::{NAMES, World};
 
 /// The scenario's name.
@@ -72,14 +72,14 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
 }
 
 fn script(world: &mut World, checker_steps: u64) -> Result<(), Failure> {
-    let create = |name, id, shards| Order::Create { name, id, shards };
-    world.order(create("a", 1, 3));
+    let create = |name, id, shards| Request::Create { name, id, shards };
+    world.request(create("a", 1, 3));
     world.pass(STORM)?;
-    world.order(create("b", 2, 1));
-    world.order(create("c", 3, 1));
+    world.request(create("b", 2, 1));
+    world.request(create("c", 3, 1));
     world.pass(STORM)?;
-    world.order(Order::Delete { name: "b", id: 2 });
-    world.order(create("b", 4, 1));
+    world.request(Request::Delete { name: "b", id: 2 });
+    world.request(create("b", 4, 1));
     world.add_last_node();
     world.pass(STORM)?;
     world.calm();
