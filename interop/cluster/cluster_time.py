@@ -9,7 +9,6 @@ Afterwards, all clocks jump together, which pauses the expiry of files until an 
 
 import argparse
 import contextlib
-import glob
 import http.client
 import json
 import os
@@ -34,6 +33,7 @@ from kazoo.client import KazooClient
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import Record, wait_until
+from fake_clock import clock_from_file
 from user_cluster import ADMIN, HOST, REDIS, S3, WEBHDFS, ZOOKEEPER, exchange
 
 HOUR_S, DAY_S = 3_600, 86_400
@@ -73,7 +73,6 @@ class Cluster:
         self.binary, self.dir = str(Path(binary).resolve()), Path(tempfile.mkdtemp())
         self.admin = self.dir / "n1" / "admin"
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        self.library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
 
     def __enter__(self) -> Self:
         token = re.findall(r"qrt1_\S+", self.create(1, "init", "--voters", "3"))[0]
@@ -101,10 +100,7 @@ class Cluster:
         return printed
 
     def start(self, node: int) -> None:
-        clock = {
-            "LD_PRELOAD": self.library, "FAKETIME_TIMESTAMP_FILE": f"{self.dir}/n{node}.clock", "FAKETIME_CACHE_DURATION": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1",
-        }
+        clock = clock_from_file(self.dir / f"n{node}.clock")
         with (self.dir / f"n{node}.log").open("ab") as log:
             command = [self.binary, "serve", "--config", f"{self.dir}/n{node}/quorate.toml"]
             self.processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | clock)

@@ -8,19 +8,24 @@ With --protection, it runs only the tests of versioning, object lock, policies a
 """
 
 import argparse
+import os
 import re
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from unittest import mock
 
 from rivals import rival
 from s3_cluster import error_code, started, wait_until
 
+# Importing `s3_cluster` has put the harness on the path.
+from fake_clock import clock_from_file  # isort: skip
+
 TESTS = "s3tests/functional/test_s3.py"
-OTHER_USERS = ["s3 alt", "s3 tenant", "iam", "iam root", "iam alt root"]
+OTHER_USERS = ["s3 alt", "s3 tenant", "iam", "iam alt root"]
 
 
 def listed(kind: str) -> list[str]:
@@ -37,10 +42,14 @@ def selected(source: str, only_protection: bool) -> list[str]:
 @contextmanager
 def ours(binary: str) -> Iterator[dict[str, str]]:
     """The other users' key has a grant only for the buckets that it creates. A rival has one key for all users."""
-    with started(binary) as cluster:
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        clock = Path(folder, "clock")
+        clock.write_text("+0\n")
+        with mock.patch.dict(os.environ, clock_from_file(clock)):
+            cluster = stack.enter_context(started(binary))
         cluster.add_key("other 12345678 other no-such-bucket")
         wait_until("the second key", lambda: error_code(cluster.client(key=("other", "12345678")).list_buckets) is None)
-        yield cluster.environment | {"QUORATE_KEYS": str(Path(cluster.nodes.data, "s3.keys"))}
+        yield cluster.environment | {"QUORATE_KEYS": str(Path(cluster.nodes.data, "s3.keys")), "QUORATE_CLOCK": str(clock)}
 
 
 def configuration(server: dict[str, str]) -> str:
@@ -48,7 +57,7 @@ def configuration(server: dict[str, str]) -> str:
     own = server["AWS_ACCESS_KEY_ID"], server["AWS_SECRET_ACCESS_KEY"]
     text = f"[DEFAULT]\nhost = {host}\nport = {port}\nis_secure = False\nssl_verify = False\n[fixtures]\nbucket prefix = test-{{random}}-\n"
     other = own if "S3_ENDPOINTS" in server else ("other", "12345678")
-    for section, user, key in [("s3 main", "quorate", own), *((section, "other", other) for section in OTHER_USERS)]:
+    for section, user, key in [("s3 main", "quorate", own), ("iam root", "quorate", own), *((section, "other", other) for section in OTHER_USERS)]:
         text += f"[{section}]\ndisplay_name = {user}\nuser_id = {user}\nemail = {user}@example.com\ntenant = none\n"
         text += f"access_key = {key[0]}\nsecret_key = {key[1]}\n"
     return text
@@ -66,7 +75,7 @@ def main() -> int:
     with rival(args.rival) if args.rival else ours(args.quorate) as server, tempfile.NamedTemporaryFile() as config:
         Path(config.name).write_text(configuration(server))
         environment = {name: value for name, value in server.items() if name != "AWS_ENDPOINT_URL"} | {"S3TEST_CONF": config.name, "AWS_MAX_ATTEMPTS": "1"}
-        environment["PYTHONPATH"], more = str(Path(__file__).resolve().parent), ["-p", "ceph_clean_up", "-p", "ceph_owners", *more]
+        environment["PYTHONPATH"], more = str(Path(__file__).resolve().parent), ["-p", "ceph_clean_up", "-p", "ceph_owners", "-p", "ceph_days", *more]
         command = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--tb=line", "--show-capture=no", "--disable-warnings", "-p", "no:cacheprovider", *tests, *more]
         done = subprocess.run(command, cwd=args.suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     print(done.stdout)
