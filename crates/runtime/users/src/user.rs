@@ -202,7 +202,8 @@ impl User {
     }
 
     /// Removes grants. A name without a scope removes that grant with all its scopes, and a service's
-    /// name also with all its modes. Fails if the user lacks one of them, since a mistyped revocation must not seem to have worked.
+    /// name also with all its modes. Fails if the user lacks one of them, since a mistyped revocation
+    /// must not seem to have worked.
     pub fn revoke(&mut self, grants: &[Grant]) -> Result<(), String> {
         let covers = |asked: &Grant, held: &Grant| {
             asked == held

@@ -26,7 +26,7 @@ pub(super) const MARKER: &str = ".s3-directory";
 pub(super) const UPLOADS: &str = ".s3-uploads";
 /// The directory of a bucket's old versions and delete markers.
 pub(super) const HISTORY: &str = ".s3:versions";
-/// The empty directory whose attribute is a bucket's policy.
+/// An empty directory that stores the bucket's policy in an extended attribute.
 pub(super) const POLICY: &str = ".s3:policy";
 
 /// Each replacement sorts where its character does. A dot is replaced only before `~` and greater

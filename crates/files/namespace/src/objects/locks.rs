@@ -20,7 +20,7 @@ const STEP_MS_MAX: u64 = DAY_MS.unsigned_abs();
 /// The steady clock is advanced when it is this old.
 const TICK_MS: u64 = STEP_MS_MAX / 48;
 
-/// Who can shorten a retention.
+/// The retention mode, which decides whether a retention can be bypassed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RetentionMode {
     /// A client with the permission to bypass it.
@@ -172,7 +172,7 @@ impl LockSettings {
     }
 }
 
-/// The lock of a new version whose writer has asked for `asked`.
+/// Returns a new version's lock: the requested one, with the bucket's default retention as a fallback.
 pub(super) fn of_new_version(bucket: &Inode, edit: &Edit, asked: Lock) -> Result<Lock> {
     if asked == Lock::default() && bucket.setting(LockSettings::SETTING).is_none() {
         return Ok(asked);

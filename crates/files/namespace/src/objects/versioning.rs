@@ -76,7 +76,7 @@ impl Stamp {
     }
 }
 
-/// The state of a bucket whose versioning has ever been set. It cannot be turned off again.
+/// A bucket's versioning state. Once set, versioning can be suspended but not turned off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Versioning {
     /// Whether new versions get ids. Otherwise versioning is suspended.

@@ -1,5 +1,4 @@
-//! The JSON of a policy. Unlike `serde_json::Value`, it refuses a repeated field, whose meaning would
-//! be doubtful.
+//! Parses a policy's JSON. Unlike `serde_json::Value`, it rejects duplicate keys, which are ambiguous.
 
 use std::collections::BTreeMap;
 use std::fmt;

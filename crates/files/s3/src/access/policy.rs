@@ -193,13 +193,12 @@ impl Policy {
         let anything = || Listed { values: Vec::new(), is_negated: true };
         let unreadable = |_| {
             let name = "(the policy cannot be read)".into();
-            let (principals, resources) = (anything(), anything());
             vec![Statement {
                 name,
                 allows: false,
-                principals,
+                principals: anything(),
                 actions: u64::MAX,
-                resources,
+                resources: anything(),
                 conditions: Vec::new(),
             }]
         };
