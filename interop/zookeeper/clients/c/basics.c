@@ -168,6 +168,9 @@ static int lists(session *s) {
     for (int i = 0; i < 3000 && !__atomic_load_n(&authenticated, __ATOMIC_SEQ_CST); i++) usleep(10000);
     CHECK(authenticated == 1);
     CHECK(zoo_create(other.handle, in_room("secret"), "x", 1, &ZOO_CREATOR_ALL_ACL, 0, NULL, 0) == ZOK);
+    /* The sessions may be at different servers. After a write of its own, this one has seen the other's. */
+    CHECK(zoo_create(s->handle, in_room("later"), "", 0, &ZOO_OPEN_ACL_UNSAFE, ZOO_EPHEMERAL, NULL, 0) == ZOK);
+    CHECK(zoo_delete(s->handle, in_room("later"), -1) == ZOK);
     CHECK(zoo_get(s->handle, in_room("secret"), 0, data, &length, NULL) == ZNOAUTH);
     CHECK(zoo_get(other.handle, in_room("secret"), 0, data, &length, NULL) == ZOK);
     CHECK(zookeeper_close(other.handle) == ZOK);
