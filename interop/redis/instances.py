@@ -2,7 +2,7 @@
 
     instances.py --quorate target/release/quorate [CASE ...]
 
-The cluster has three voters and a worker, TLS and users. The last case starts one without users.
+The cluster has three voters and a worker, TLS and users. The last two cases start one without users.
 The script ends with `N passed, M failed`.
 """
 
@@ -10,6 +10,7 @@ import argparse
 import contextlib
 import functools
 import json
+import subprocess
 import sys
 import time
 from collections.abc import Callable
@@ -315,6 +316,18 @@ def without_users_create_prints_a_url_that_works(binary: str) -> None:
         assert json.dumps(cluster.status()).count(str(login.password)) == cluster.said().count(str(login.password)) == 0
 
 
+def a_small_instance_slows_busy_clients_down(binary: str) -> None:
+    """Each load has several times more input on its way than the buffers hold."""
+    with QuorateCluster(binary) as cluster:
+        instances = Instances(lambda *words: quorate(binary, *words, "--dir", cluster.data))
+        for name, flags in (("plain", ()), ("sharded", ("--shards", "2"))):
+            url = instances.create(name, "--maxmemory", "16M", "--policy", "allkeys-lru", *flags)["url"]
+            for clients, pipeline, value_bytes in ((100, 1, 100_000), (10, 1, 1_000_000), (200, 8, 10_000), (500, 32, 1_000)):
+                load = f"-q -t set -r 5000 -c {clients} -P {pipeline} -d {value_bytes} -n {2 * clients * pipeline}"
+                done = subprocess.run(["redis-benchmark", "-u", url, *load.split()], capture_output=True, text=True, timeout=300, check=False)
+                assert done.returncode == 0 and "Error" not in done.stderr, (name, load, done.stderr)
+
+
 CASES: list[Callable[[InstanceCluster, Urls], None]] = [
     the_list_and_the_status_describe_an_instance, mistakes_are_refused_with_their_reason, the_login_chooses_the_instance_at_every_node,
     a_connection_stays_in_its_instance, databases_are_separate, channels_are_separate, scripts_and_settings_are_separate,
@@ -343,6 +356,7 @@ def main() -> int:
         if record.failed:
             print(cluster.logs())
     run(without_users_create_prints_a_url_that_works, args.quorate)
+    run(a_small_instance_slows_busy_clients_down, args.quorate)
     return int(record.close())
 
 

@@ -17,12 +17,14 @@
 //! | `greeting` | finds the login that chooses a connection's instance |
 //! | `gateway` | relays a node's clients to a replica |
 //! | `router` | Redis Cluster's protocol: spreads a client's commands over the gateways of several shards |
+//! | `allowance` | how much a relayed client may send at once |
 //! | `frames` | the protocol between a gateway and a replica |
 //! | `server` | the service of one node: connections, ordering, retries |
 //!
 //! Data types and their commands are in `quorate_keyspace`. Replication and sockets are also
 //! outside this crate.
 
+mod allowance;
 mod entry;
 mod frames;
 mod gateway;

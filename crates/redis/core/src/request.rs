@@ -90,9 +90,9 @@ impl Requests {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// Frees the memory of the requests that have run, if they take most of a large buffer.
+    /// Frees the memory of the requests that have run, if they take most of the buffer.
     pub(crate) fn compact(&mut self) {
-        if self.start > self.len().max(KEPT_BYTES) {
+        if self.start > self.len() {
             self.buffer = self.buffer[std::mem::take(&mut self.start)..].to_vec();
         }
     }

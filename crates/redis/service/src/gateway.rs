@@ -31,6 +31,8 @@ use super::limits::ProcessLimits;
 use super::relay::Relay;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(250);
+/// A gateway also keeps the writes that are on their way through the chain, whatever the instance's size.
+const INPUT_BYTES_MIN: usize = 8 << 20;
 
 /// What the acceptor and the gateways know of their node.
 #[derive(Clone)]
@@ -126,7 +128,7 @@ impl NodeFacts {
         // A transaction stays here until it has run, besides the requests that follow it.
         let config = |guards, limits: ProcessLimits| GatewayConfig {
             guards,
-            input_bytes: 2 * limits.input_bytes as usize,
+            input_bytes: (2 * limits.input_bytes as usize).max(INPUT_BYTES_MIN),
             reply_bytes: limits.output_bytes as usize,
         };
         let Some((name, id)) = served else {
@@ -277,6 +279,7 @@ impl Driver {
         self.relay.step(now, self.connections.sockets.take_requests(), &mut actions);
         actions.into_iter().for_each(|action| self.act(action));
         self.connections.flush();
+        self.connections.sockets.limit_reads(self.relay.allowance());
         if let clients @ 1.. = self.relay.resumed() - resumed {
             let instance = self.served.as_ref().map_or(DEFAULT_INSTANCE, |(name, _)| name);
             let replica = self.relay.replica().map(|node| node.0);

@@ -97,7 +97,7 @@ impl OutputBudget {
             client = id.0,
             unread_bytes = socket.outbox.backlog(),
             limit = self.limit.get(),
-            "disconnected a Redis client: all clients together have too much unread output; see `memory_bytes` of `[budget.redis]`"
+            "disconnected a Redis client: all clients together have too much unread output; see `memory_bytes` of `[budget.redis]`, or a named instance's `maxmemory`"
         );
         socket.outbox.abort();
         self.disconnected.update(|count| count + 1);

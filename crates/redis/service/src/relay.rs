@@ -71,6 +71,13 @@ impl Relay {
         }
     }
 
+    pub(super) fn allowance(&self) -> usize {
+        match self {
+            Self::Plain(gateway) => gateway.allowance(),
+            Self::Cluster(router) => router.allowance(),
+        }
+    }
+
     /// How many connections have been moved to another replica.
     pub(super) fn resumed(&self) -> u64 {
         match self {

@@ -40,6 +40,9 @@ pub(super) struct Sockets {
     /// The size of the input in `requests`.
     received_bytes: Cell<usize>,
     taken: Notify,
+    is_round_awaited: Cell<bool>,
+    /// While clients have a small allowance, they read into this buffer, which has that capacity.
+    small_buffer: RefCell<Option<BytesMut>>,
     /// All connections read into this shared buffer, so an idle connection needs no buffer of its
     /// own.
     buffer: RefCell<BytesMut>,
@@ -78,10 +81,23 @@ impl Sockets {
     }
 
     pub(super) fn take_requests(&self) -> Vec<Request> {
-        if self.received_bytes.take() > ROUND_BYTES {
+        self.received_bytes.set(0);
+        if self.is_round_awaited.take() {
             self.taken.notify_waiters();
         }
         self.requests.take()
+    }
+
+    /// Sets how much is read from one client before a round has seen it.
+    pub(super) fn limit_reads(&self, bytes: usize) {
+        let limit = (bytes < 4 * READ_BYTES).then_some(bytes);
+        if limit != self.read_limit() {
+            self.small_buffer.replace(limit.map(BytesMut::with_capacity));
+        }
+    }
+
+    fn read_limit(&self) -> Option<usize> {
+        self.small_buffer.borrow().as_ref().map(BytesMut::capacity)
     }
 
     pub(super) fn accept(self: Rc<Self>, kind: PortKind, port: Rc<Port>) -> JoinHandle<()> {
@@ -145,14 +161,21 @@ impl Sockets {
 
     /// Reads until the client closes its side of the connection.
     async fn read(&self, id: ConnectionId, channel: &Channel, socket: &Socket) -> io::Result<()> {
+        let mut unseen_bytes = 0;
         loop {
             while socket.is_throttled.get() {
                 socket.resumed.notified().await;
             }
-            match self.try_read(id, channel) {
+            let read = self.try_read(id, channel, socket.is_link);
+            unseen_bytes += read.as_ref().unwrap_or(&0);
+            let has_sent_enough = self.received_bytes.get() > ROUND_BYTES
+                || self.read_limit().is_some_and(|limit| unseen_bytes >= limit);
+            match read {
                 Ok(0) => return Ok(()),
                 // A round may be several yields away, and only a round can throttle the client.
-                Ok(_) if !socket.is_link && self.received_bytes.get() > ROUND_BYTES => {
+                Ok(_) if !socket.is_link && has_sent_enough => {
+                    unseen_bytes = 0;
+                    self.is_round_awaited.set(true);
                     self.taken.notified().await
                 }
                 // Yield before reading more, so that the server can run and apply backpressure.
@@ -166,12 +189,18 @@ impl Sockets {
         }
     }
 
-    fn try_read(&self, id: ConnectionId, channel: &Channel) -> io::Result<usize> {
+    fn try_read(&self, id: ConnectionId, channel: &Channel, is_link: bool) -> io::Result<usize> {
         let mut buffer = self.buffer.borrow_mut();
         if buffer.capacity() < READ_BYTES {
             buffer.reserve(4 * READ_BYTES);
         }
-        let bytes = channel.try_read(&mut buffer)?;
+        let bytes = match self.small_buffer.borrow_mut().as_mut().filter(|_| !is_link) {
+            Some(small) => {
+                small.clear();
+                channel.try_read(small).inspect(|_| buffer.extend_from_slice(small))?
+            }
+            None => channel.try_read(&mut buffer)?,
+        };
         self.received_bytes.update(|sum| sum + bytes);
         self.push(Request::Received(id, buffer.split().freeze()));
         Ok(bytes)

@@ -8,11 +8,13 @@ use quorate_contracts::Time;
 
 use super::uplinks::Uplinks;
 use super::{Actions, GatewayAction};
+use crate::allowance::ALLOWANCE_MIN;
 use crate::frames::{Checkpoint, Guards, Open, Output, Received, State, ToReplica};
 use crate::{ConnectionId, Peer, Response};
 
-/// The input that a client may have waiting for room at the replica, before it is throttled.
-const UNSENT_BYTES_MAX: u64 = 16 << 10;
+/// The input that a client may have waiting for room at the replica, before it is throttled,
+/// unless its allowance is smaller.
+const UNSENT_BYTES_MAX: usize = 16 << 10;
 /// The buffer that an idle client keeps.
 const KEPT_BYTES: usize = 4 << 10;
 /// The memory for a subscription, apart from its name.
@@ -93,6 +95,10 @@ impl Client {
         self.input.len() + self.subscribed_bytes
     }
 
+    pub(super) fn is_throttled(&self) -> bool {
+        self.is_throttled
+    }
+
     pub(super) fn has_opened(&self) -> bool {
         self.opened.is_some()
     }
@@ -128,7 +134,13 @@ impl Client {
     }
 
     /// Opens the connection at the current replica, if there is one.
-    pub(super) fn open(&mut self, now: Time, guards: Guards, uplinks: &mut Uplinks) {
+    pub(super) fn open(
+        &mut self,
+        now: Time,
+        guards: Guards,
+        allowance: usize,
+        uplinks: &mut Uplinks,
+    ) {
         let Some(link) = uplinks.current() else { return };
         if let Some((_, at)) = self.opened.replace((link, now)).filter(|_| self.is_in_doubt()) {
             let is_recent = now.since(at.max(self.asked_at)) < SUSPECT_WITHIN;
@@ -142,7 +154,9 @@ impl Client {
         if !self.is_in_doubt() && self.subscriptions.is_empty() {
             self.state.ticket = None;
         }
-        (self.outputs, self.room_until) = (0, self.sent_until + UNSENT_BYTES_MAX);
+        // The replica has promised nothing yet, and has less memory than the gateway.
+        let room = (allowance / 4).clamp(ALLOWANCE_MIN, UNSENT_BYTES_MAX);
+        (self.outputs, self.room_until) = (0, self.sent_until + room as u64);
         (self.owes_receipt, self.awaits_writable, self.has_sent_end) = Default::default();
         let open = Open {
             peer: self.peer,
@@ -157,11 +171,11 @@ impl Client {
     }
 
     /// Sends the input that the replica has room for, and throttles the client if much is left.
-    pub(super) fn forward(&mut self, uplinks: &mut Uplinks, out: &mut Actions) {
+    pub(super) fn forward(&mut self, allowance: usize, uplinks: &mut Uplinks, out: &mut Actions) {
         if !self.is_closing && self.opened.is_some_and(|(it, _)| Some(it) == uplinks.current()) {
             self.send_input(uplinks);
         }
-        let throttles = self.end() - self.sent_until > UNSENT_BYTES_MAX;
+        let throttles = self.end() - self.sent_until > allowance.min(UNSENT_BYTES_MAX) as u64;
         if std::mem::replace(&mut self.is_throttled, throttles) != throttles {
             out.push(GatewayAction::Respond(Response::Throttle(self.id, throttles)));
         }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_contracts::{NodeId, Time, WireFormat};
 
+use crate::allowance::allowance;
 use crate::frames::{Guards, ToGateway, ToReplica};
 use crate::{ConnectionId, Request, Response};
 use client::Client;
@@ -117,6 +118,16 @@ impl Gateway {
         self.input_bytes
     }
 
+    /// The most that the driver should read from one client between two steps.
+    pub fn allowance(&self) -> usize {
+        allowance(self.config.input_bytes, self.clients.len())
+    }
+
+    /// Whether any client has much input that its replica has no room for.
+    pub(crate) fn is_throttling(&self) -> bool {
+        self.clients.values().any(Client::is_throttled)
+    }
+
     /// Changes the settings.
     pub fn set_config(&mut self, config: GatewayConfig) {
         self.config = config;
@@ -195,9 +206,10 @@ impl Gateway {
         out: &mut Actions,
         change: impl FnOnce(&mut Client, &mut Uplinks, &mut Actions),
     ) {
+        let allowance = self.allowance();
         let Some(client) = self.clients.get_mut(&id) else { return };
         change(client, &mut self.uplinks, out);
-        client.forward(&mut self.uplinks, out);
+        client.forward(allowance, &mut self.uplinks, out);
         let bytes = client.memory_bytes();
         self.input_bytes += bytes;
         self.input_bytes -= std::mem::replace(&mut client.counted_bytes, bytes);
@@ -207,8 +219,10 @@ impl Gateway {
     }
 
     fn open(&mut self, id: ConnectionId, out: &mut Actions) {
-        let (now, guards) = (self.now, self.config.guards);
-        self.update(id, out, |client, uplinks, _| client.open(now, guards, uplinks));
+        let now = self.now;
+        let guards = self.config.guards;
+        let allowance = self.allowance();
+        self.update(id, out, |client, uplinks, _| client.open(now, guards, allowance, uplinks));
     }
 
     fn close(&mut self, id: ConnectionId, out: &mut Actions) {

@@ -16,8 +16,6 @@ use crate::{ConnectionId, GatewayAction, Peer, Request, Response};
 
 /// The most requests of one client that wait for their replies.
 const PENDING_MAX: usize = 1_024;
-/// A client that must wait is not read while it has this much input.
-const INPUT_BYTES_MAX: usize = 64 << 10;
 /// After this many bytes of the router's own replies, the client must read them.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
@@ -42,6 +40,8 @@ pub(super) struct Client {
     /// The size of the router's own replies since the client was last known to read.
     own_bytes: usize,
     awaits_writable: bool,
+    /// Whether its next request waits for replies or for a link.
+    is_waiting: bool,
     is_throttled: bool,
     pub(super) has_ended: bool,
     pub(super) is_closing: bool,
@@ -88,6 +88,7 @@ impl Client {
             output: Vec::new(),
             own_bytes: 0,
             awaits_writable: false,
+            is_waiting: false,
             is_throttled: false,
             has_ended: false,
             is_closing: false,
@@ -172,6 +173,7 @@ impl Client {
                 self.answer();
             }
         };
+        requests.compact();
         self.requests = requests;
         stop
     }
@@ -327,9 +329,14 @@ impl Client {
         if must_read && !std::mem::replace(&mut self.awaits_writable, true) {
             respond(Response::AwaitWritable(self.id));
         }
-        let throttles = !has_read_all && self.requests.len() > INPUT_BYTES_MAX;
+        self.is_waiting = !has_read_all;
+    }
+
+    /// Stops reading from a client that lacks a turn, or that waits and has used its allowance.
+    pub(super) fn control_flow(&mut self, allowance: usize, awaits_turn: bool, out: &mut Actions) {
+        let throttles = awaits_turn || (self.is_waiting && self.requests.len() > allowance);
         if std::mem::replace(&mut self.is_throttled, throttles) != throttles {
-            respond(Response::Throttle(self.id, throttles));
+            out.push(GatewayAction::Respond(Response::Throttle(self.id, throttles)));
         }
     }
 }

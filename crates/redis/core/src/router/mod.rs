@@ -19,6 +19,7 @@
 //! | here | inputs and outputs |
 //! | `shards` | the gateways, and which shards are up |
 //! | `client` | one client's sessions, and the order of its replies |
+//! | `turns` | the order in which large requests may arrive |
 //! | `dispatch` | sends a request to its shards |
 //! | `targets` | the shards that each command needs |
 //! | `setup` | the login and the other state that each new session must get |
@@ -34,18 +35,21 @@ mod setup;
 mod shards;
 mod subscriptions;
 mod targets;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 
+use crate::allowance::allowance;
 use crate::{ConnectionId, Gateway, GatewayAction, GatewayConfig, Request, Response};
 use client::Client;
 pub use map::{ShardNodes, SlotMap};
 use shards::Shards;
+use turns::Turns;
 
-/// How often clients that wait for a shard look at it again.
+/// How often clients that wait for a shard or a turn look again.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
 type Actions = Vec<GatewayAction>;
@@ -58,6 +62,7 @@ pub struct Router {
     runnable: BTreeSet<ConnectionId>,
     /// The clients that wait for a link to a shard.
     waiting: BTreeSet<ConnectionId>,
+    turns: Turns,
     retry_at: Time,
     /// The sum of the clients' `counted_bytes`.
     input_bytes: usize,
@@ -72,6 +77,7 @@ impl Router {
             clients: BTreeMap::new(),
             runnable: BTreeSet::new(),
             waiting: BTreeSet::new(),
+            turns: Turns::default(),
             retry_at: Time::ZERO,
             input_bytes: 0,
         }
@@ -100,6 +106,11 @@ impl Router {
         self.input_bytes + self.shards.gateways().map(Gateway::input_bytes).sum::<usize>()
     }
 
+    /// Like [`Gateway::allowance`].
+    pub fn allowance(&self) -> usize {
+        allowance(self.config.input_bytes, self.clients.len())
+    }
+
     /// How many sessions have been moved to another replica.
     pub fn resumed(&self) -> u64 {
         self.shards.gateways().map(Gateway::resumed).sum()
@@ -112,7 +123,8 @@ impl Router {
 
     /// When [`Self::step`] must be called, if nothing arrives earlier.
     pub fn deadline(&self) -> Option<Time> {
-        let retry_at = (!self.waiting.is_empty()).then_some(self.retry_at);
+        let is_anyone_waiting = !self.waiting.is_empty() || self.turns.is_anyone_waiting();
+        let retry_at = is_anyone_waiting.then_some(self.retry_at);
         self.shards.gateways().filter_map(Gateway::deadline).chain(retry_at).min()
     }
 
@@ -138,10 +150,19 @@ impl Router {
             if self.shards.linked() != linked {
                 self.runnable.append(&mut self.waiting);
             }
+            if self.runnable.is_empty() && self.turns.is_anyone_waiting() {
+                self.admit_senders();
+            }
             if self.runnable.is_empty() {
                 return;
             }
         }
+    }
+
+    fn admit_senders(&mut self) {
+        let room_bytes = (self.config.input_bytes / 4 * 3).saturating_sub(self.input_bytes());
+        let frees_memory = || self.shards.gateways().any(Gateway::is_throttling);
+        self.runnable.extend(self.turns.admit(self.shards.now, room_bytes, frees_memory));
     }
 
     fn handle(&mut self, request: Request, out: &mut Actions) {
@@ -169,12 +190,15 @@ impl Router {
     }
 
     fn run(&mut self, id: ConnectionId, out: &mut Actions) {
+        let allowance = self.allowance();
         let Some(client) = self.clients.get_mut(&id) else { return };
         // Half of the input's limit is for the requests that the gateways keep.
         let request_bytes = self.config.input_bytes / 2;
         if client.run(&mut self.shards, request_bytes, out) {
             self.waiting.insert(id);
         }
+        let awaits_turn = self.turns.must_wait(self.shards.now, id, &client.requests, allowance);
+        client.control_flow(allowance, awaits_turn, out);
         let bytes = client.requests.memory_bytes() + client.held_bytes();
         self.input_bytes += bytes;
         self.input_bytes -= std::mem::replace(&mut client.counted_bytes, bytes);
@@ -191,6 +215,7 @@ impl Router {
     fn close(&mut self, id: ConnectionId, out: &mut Actions) {
         if let Some(mut client) = self.clients.remove(&id) {
             self.input_bytes -= client.counted_bytes;
+            self.turns.remove(id);
             client.close_sessions(self.shards.all(), &mut self.shards);
             out.push(GatewayAction::Respond(Response::Close(id)));
         }

@@ -9,6 +9,7 @@ use quorate_contracts::{ServiceOutput, Time};
 use super::connection::Wait;
 use super::executor::{Stop, Turn};
 use super::{ConnectionId, Outputs, Response, Server};
+use crate::allowance::ALLOWANCE_MAX;
 use crate::request::Requests;
 
 /// A request or a reply of at most this size is small.
@@ -67,6 +68,7 @@ impl Turn<'_> {
     /// Decides whether the rest of a large request may be read.
     pub(super) fn pace_input(&mut self) {
         let now = self.server.now;
+        let allowance = self.server.allowance_of(self.connection);
         let connection = &mut *self.connection;
         let is_scarce = self.server.is_input_scarce();
         if is_scarce {
@@ -74,7 +76,7 @@ impl Turn<'_> {
         }
         let requests = &connection.requests;
         // A client can make these waits last for ever, so it has no turn during them.
-        let needs_turn = requests.known_bytes() > SMALL_BYTES
+        let needs_turn = requests.known_bytes() > SMALL_BYTES.min(allowance)
             && !matches!(connection.wait, Wait::Blocked | Wait::Writable | Wait::Room);
         let is_arriving = connection.wait == Wait::Nothing;
         let Backpressure { senders, queue, .. } = &mut self.server.backpressure;
@@ -94,12 +96,22 @@ impl Turn<'_> {
         if needs_turn && !is_arriving && queue.is_empty() {
             senders.insert(connection.id, Sender::new(requests, None));
         }
-        let must_wait = needs_turn && is_arriving && (is_scarce || connection.awaits_turn);
+        // With a turn, the rest arrives at once, and not in steps of a small allowance.
+        let needs_room = allowance < ALLOWANCE_MAX && requests.expected_bytes() > allowance;
+        let must_wait =
+            needs_turn && is_arriving && (is_scarce || needs_room || connection.awaits_turn);
         match (std::mem::replace(&mut connection.awaits_turn, must_wait), must_wait) {
             (false, true) => queue.push_back(connection.id),
             (true, false) => queue.retain(|id| *id != connection.id),
             _ => {}
         }
+    }
+
+    /// How much more a relayed client may be promised.
+    pub(super) fn promisable_bytes(&self) -> usize {
+        let sender = self.server.backpressure.senders.get(&self.connection.id);
+        let expected_bytes = sender.map_or(0, |it| it.expected_bytes.min(ALLOWANCE_MAX));
+        self.server.allowance_of(self.connection).max(expected_bytes)
     }
 
     /// Takes back the reply to a read, which begins at `start`, if the driver or the client's gateway

@@ -10,7 +10,8 @@ use super::connection::{Connection, Wait};
 use super::executor::Turn;
 use super::local::Handled;
 use super::scripts::NEXT_ROUND;
-use super::{ConnectionId, Server};
+use super::{ConnectionId, DEFAULT_INSTANCE, Server};
+use crate::allowance::{ALLOWANCE_MAX, allowance};
 
 /// The server stops reading from a waiting connection once its buffered input exceeds this size.
 const INPUT_BYTES_MAX: usize = 1 << 20;
@@ -26,6 +27,8 @@ pub(super) struct Buffers {
     /// The output since the driver's round began, and when it did.
     pub(super) output_bytes: usize,
     round: Time,
+    /// The allowance of each relayed client, once a turn has run.
+    allowance: Option<usize>,
 }
 
 impl Buffers {
@@ -56,8 +59,36 @@ impl Server {
     }
 
     /// How much input a connection that waits may buffer.
-    pub(super) fn input_bytes_max(&self) -> usize {
-        if self.is_input_scarce() { SCARCE_INPUT_BYTES_MAX } else { INPUT_BYTES_MAX }
+    pub(super) fn input_bytes_max(&self, connection: &Connection) -> usize {
+        match self.is_input_scarce() {
+            true => SCARCE_INPUT_BYTES_MAX.min(self.allowance_of(connection)),
+            false => INPUT_BYTES_MAX,
+        }
+    }
+
+    pub(super) fn allowance_of(&self, connection: &Connection) -> usize {
+        self.buffers.allowance.filter(|_| connection.relay.is_some()).unwrap_or(ALLOWANCE_MAX)
+    }
+
+    /// Follows the number of clients. A lower allowance takes back the room that idle clients were
+    /// promised, so it rises only when that is worth another fall.
+    pub(super) fn adjust_allowance(&mut self) {
+        let new = allowance(self.config.limits.buffer_bytes, self.connections.len());
+        let old = *self.buffers.allowance.get_or_insert(new);
+        if new < old || new >= 4 * old {
+            self.buffers.allowance = Some(new);
+        }
+        if new < old {
+            self.select(|it| it.relay.is_some()).into_iter().for_each(|id| self.update(id, |_| {}));
+        }
+    }
+
+    /// What an operator changes to raise the limits of the buffers.
+    pub(super) fn limit_hint(&self) -> &'static str {
+        match self.config.instance.name == DEFAULT_INSTANCE {
+            true => " (memory_bytes in [budget.redis])",
+            false => " (it grows with the instance's maxmemory)",
+        }
     }
 
     pub(super) fn is_input_scarce(&self) -> bool {
@@ -84,10 +115,8 @@ impl Server {
     }
 
     pub(super) fn input_refusal(&self) -> String {
-        format!(
-            "OOM the requests of all clients exceed {} bytes (memory_bytes in [budget.redis])",
-            self.config.limits.buffer_bytes
-        )
+        let limit = self.config.limits.buffer_bytes;
+        format!("OOM the requests of all clients exceed {limit} bytes{}", self.limit_hint())
     }
 
     pub(super) fn has_room_for_messages(&self) -> bool {
@@ -134,8 +163,8 @@ impl Turn<'_> {
         let limit = self.server.config.limits.buffer_bytes / 2;
         if self.server.buffers.subscribed_bytes + bytes > limit {
             return Err(format!(
-                "OOM the subscriptions of this node's clients would exceed {limit} bytes \
-                 (memory_bytes in [budget.redis])"
+                "OOM the subscriptions of this node's clients would exceed {limit} bytes{}",
+                self.server.limit_hint()
             ));
         }
         Ok(())

@@ -67,13 +67,8 @@ impl Turn<'_> {
     /// The error for a request that the parser has discarded.
     pub(super) fn too_large(&self) -> Stop {
         let limit = self.server.request_bytes_max(self.store);
-        let hint = if limit < self.server.config.limits.buffer_bytes / 8 * 7 {
-            ""
-        } else if self.server.config.instance.name == super::DEFAULT_INSTANCE {
-            " (memory_bytes in [budget.redis])"
-        } else {
-            " (it grows with the instance's maxmemory)"
-        };
+        let is_fixed = limit < self.server.config.limits.buffer_bytes / 8 * 7;
+        let hint = if is_fixed { "" } else { self.server.limit_hint() };
         format!("ERR a request is limited to {limit} bytes{hint}").into()
     }
 

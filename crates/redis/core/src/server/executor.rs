@@ -151,7 +151,8 @@ impl Turn<'_> {
     /// Whether the client must stop sending.
     pub(super) fn is_input_full(&self) -> bool {
         let Connection { wait, requests, awaits_turn, .. } = &*self.connection;
-        *awaits_turn || (*wait != Wait::Nothing && requests.len() > self.server.input_bytes_max())
+        let bytes_max = self.server.input_bytes_max(self.connection);
+        *awaits_turn || (*wait != Wait::Nothing && requests.len() > bytes_max)
     }
 
     fn is_output_full(&self) -> bool {

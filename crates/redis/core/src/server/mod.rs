@@ -356,6 +356,7 @@ impl Server {
                 self.update(id, |connection| connection.resume(Wait::Pipeline));
             }
         }
+        self.adjust_allowance();
         while !self.is_round_full()
             && let Some(id) = self.runnable.pop_front()
         {

@@ -20,7 +20,8 @@ use crate::{Args, Caller, Command, Event, Keyspace, Protocol, Reply, Route};
 const EXPIRED_PER_READ_MAX: usize = 1000;
 
 /// What changes the limits of a script.
-const HINT: &str = "(it follows from memory_bytes in [budget.redis])";
+const HINT: &str =
+    "(it follows from memory_bytes in [budget.redis], or from a named instance's maxmemory)";
 
 /// A script that has started. Resume it until it ends, or [stop](Self::stop) it. Dropping it
 /// does not undo its writes.

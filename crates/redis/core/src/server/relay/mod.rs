@@ -166,7 +166,8 @@ impl Turn<'_> {
         let Connection { requests, wait, transaction, is_closing, .. } = &*self.connection;
         let (is_last, is_subscribed) = (*is_closing, self.connection.is_subscribed());
         let is_full = self.is_input_full();
-        let room = if is_scarce { WINDOW_BYTES / 8 } else { WINDOW_BYTES };
+        let room_max = self.promisable_bytes() as u64;
+        let room = if is_scarce { room_max.min(WINDOW_BYTES / 8) } else { room_max };
         let (consumed, end) = (requests.consumed(), requests.end());
         let (is_queuing, awaits_receipt) = (transaction.is_some(), *wait == Wait::Gateway);
         let Some(relay) = &mut self.connection.relay else { return };
@@ -174,10 +175,11 @@ impl Turn<'_> {
         let is_kept = !bytes.is_empty() && relay.kept_bytes > IDLE_REPLY_BYTES_MAX;
         let needs_receipt = (awaits_receipt && relay.asked < relay.needed) || is_kept;
         let has_room = !is_full && relay.room_until < end + room / 2;
+        let has_too_much_room = relay.room_until > end + room_max;
         let is_behind = is_subscribed && backlog.is_far_behind(relay.checkpoint.published);
         let state = Some(state).filter(|it| !relay.is_executing && *it != relay.state);
         let has_news = relay.sent < relay.needed || state.is_some();
-        let is_due = has_news || needs_receipt || has_room || is_behind;
+        let is_due = has_news || needs_receipt || has_room || has_too_much_room || is_behind;
         if relay.resuming.is_some() || (bytes.is_empty() && !is_due && !is_last) {
             return;
         }
@@ -188,7 +190,8 @@ impl Turn<'_> {
         let needed_from = if is_queuing { transaction_from } else { answered };
         let published = backlog.applied;
         relay.checkpoint = Checkpoint { answered, needed_from, published };
-        relay.room_until = relay.room_until.max(if is_full { 0 } else { end + room });
+        let least = if is_full { 0 } else { end + room };
+        relay.room_until = relay.room_until.clamp(least, end + room_max);
         relay.sent += 1;
         relay.asked = if needs_receipt { relay.sent } else { relay.asked };
         state.iter().for_each(|it| relay.state.clone_from(it));
