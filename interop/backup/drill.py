@@ -150,8 +150,7 @@ class Drill:
         assert max(second["read_bytes"], second["added_bytes"]) - snapshots <= 2 * FILE_BYTES, second
         with urllib.request.urlopen(f"http://{cluster.admin(2)}/metrics", timeout=60) as reply:
             metrics = dict(line.rsplit(" ", 1) for line in reply.read().decode().splitlines() if line)
-        alerted = re.findall(r"quorate_backup_\w+", (ROOT / "packaging/monitoring/quorate-alerts.yml").read_text())
-        assert min(int(metrics[name]) for name in alerted) >= second["begun_unix_ms"] // 1000
+        assert min(int(metrics[f"quorate_backup_last_{it}_timestamp_seconds"]) for it in ("attempt", "success")) >= second["begun_unix_ms"] // 1000
         self.lost_revision = cluster.etcd("kv/put", key=b64("too late"))["header"]["revision"]
         assert len(self.repository.run("backup", "prune", "--keep-last", 1)["removed"]) == 1
         assert [it["id"] for it in self.repository.run("backup", "list")] == [second["id"]]

@@ -11,6 +11,8 @@ ROUTES = {
     "/join": [("POST", "/join", NOTHING)],
     "/renew": [("POST", "/renew", NOTHING)],
     "/status": [("GET", "/status", USER)],
+    "/ready/{protocol}": [("GET", "/ready/s3", NOTHING)],
+    "/findings": [("GET", "/findings", "status")],
     "/cluster": [("GET", "/cluster", USER)],
     "/roles": [("GET", "/roles", USER)],
     "/metrics": [("GET", "/metrics", "status")],

@@ -87,35 +87,14 @@ READ = [
     # Who could not be asked once what may be changed is asked again.
     ("(async () => { const ask = window.fetch; window.fetch = () => Promise.reject(new Error('no connection')); const before = await edits.rights(); "
      "window.fetch = ask; return [before, (await edits.rights()).role]; })()", [{}, "admin"]),
-    ("look()", []),
-    ("look({ room: 'little', disk_free_bytes: 4096 })",
-     ["bad: writes refused: Writes are refused: the disk of n1 is full, with 4.0\u2009KiB free."]),
-    ("look({}, { room: 'reserve', disk_free_bytes: 0 })", ["warn: disk full: The disk of n2 is full, with 0\u2009B free."]),
-    ("look({ kv: { serving: true, alarms: [[2, 1]] } })",
-     ["bad: writes refused: Writes to etcd are refused: n2 raised the alarm NOSPACE."]),
-    ("look({}, { certificates: [{ table: 'client_tls', until_unix_s: 1e9 + 5.5 * 86400 }] }, { serving: false })",
-     ["warn: 2 of 3 members: n3 is catching up.", "warn: certificate expires: n2: the certificate of client_tls expires in 5 days."]),
-    ("look({ certificates: [{ table: 'etcd_tls', until_unix_s: 1e9 - 1 }] })", ["bad: certificate expired: n1: the certificate of etcd_tls has expired."]),
-    ("look({}, { serving: false }, { serving: false })", ["bad: no majority: Only 1 of 3 voting members serve: no write can commit."]),
     # Failing writes are red, whatever the service's own summary says.
-    ("services.withServices([], services.summarizeAll([{ title: 'Redis', summarize: () => ({ state: 'repairing' }) }], "
-     "{ nodes: [{ id: 1 }, { id: 2, writes: [{ service: 'redis', refused: 'no room' }] }] })).map((it) => `${it.kind}: ${it.text}`)",
-     ["bad: Redis: Writes fail on n2: no room."]),
-    # A store is as full as its fullest budget on any node.
-    ("capacity.capacityTroubles({ nodes: [50, 85].map((used, i) => ({ id: i + 1, budgets: [{ service: 'etcd', name: 'quota', used, limit: 100 }, "
-     "{ service: 'etcd', name: 'data_memory', used: 1, limit: 100 }, { service: 'redis', name: 'data', used: 79, limit: 100 }] })) }).map((it) => it.text)",
-     ["etcd data has reached 85% of its limit on n2."]),
-    # Observers that are down keep nobody from deciding.
-    ("look({}, { serving: false, observes: true }, { serving: false, observes: true })", ["warn: 1 of 3 members: n2 and n3 are catching up."]),
+    ("services.summarizeAll([{ title: 'Redis', summarize: () => ({ state: 'repairing' }) }], "
+     "{ nodes: [{ id: 1 }, { id: 2, writes: [{ service: 'redis', refused: 'no room' }] }] }).map((it) => `${it.state}: ${it.text}`)",
+     ["failing: Writes fail on n2: no room."]),
+    # Without a majority, a service is not healthy, whatever its own summary says.
+    ("services.summarizeAll(['healthy', 'off'].map((state) => ({ title: 'Jobs', summarize: () => ({ state }) })), "
+     "{ health: { findings: [{ name: 'no_majority', severity: 'error', cause: 'x', next: 'y' }] } }).map((it) => it.state)", ["failing", "off"]),
 ]
-# What is said of three healthy members that differ in this, at 1e9 seconds.
-LOOK = """(...differences) => {
-  const voters = [1, 2, 3].filter((id) => !differences[id - 1]?.observes);
-  const node = (id) => ({
-    id, serving: true, room: "enough", kv: { serving: true, alarms: [] }, certificates: [],
-    groups: [{ name: "kv", role: id === 1 ? "leader" : "follower", term: 1, voters }], ...differences[id - 1] });
-  return health.troubles({ nodes: [1, 2, 3].map(node), unreachable: [], members: {} }, 1e12).map(({ kind, word, text }) => `${kind}: ${word}: ${text}`);
-}"""
 
 
 class Dashboard:
@@ -161,9 +140,9 @@ class Dashboard:
         with self.open(1) as page:
             lines = json.dumps("\n".join(json.dumps(event) for event in TRACE))
             page.run("(async () => { window.traces = await import('/dashboard/trace.js'); window.figures = await import('/dashboard/figures.js'); "
-                     "window.news = await import('/dashboard/news.js'); window.health = await import('/dashboard/health.js'); "
+                     "window.news = await import('/dashboard/news.js'); "
                      "window.edits = await import('/dashboard/edits.js?unused'); window.services = await import('/dashboard/services.js'); "
-                     "window.capacity = await import('/dashboard/capacity.js'); window.look = %s; window.trace = traces.readTrace(%s); })()" % (LOOK, lines))
+                     "window.trace = traces.readTrace(%s); })()" % lines)
             for expression, expected in READ:
                 came_to = page.run(expression)
                 assert came_to == expected, "%s: %s, not %s" % (expression, came_to, expected)

@@ -201,7 +201,7 @@ class Story:
             word = wait_until("the page to say so", lambda: self.right_word(page.run("document.querySelector('#health')?.textContent")), 15)
             if word == "writes refused":
                 said = page.run("document.querySelector('#headline.bad').textContent")
-                assert "are refused: the disk" in said, said
+                assert "Writes to" in said and "disk" in said, said
             assert page.run("document.querySelectorAll('#nodes .bad').length") > 1
             assert not page.problems, page.problems
 

@@ -112,6 +112,8 @@ def three_states_only_raise_the_alarm(cluster: QuorateCluster) -> None:
     cluster.start_all()
     wait_until("the alarm", lambda: all(len(digests(cluster, node)["kv"]["differing"]) == 2 for node in cluster.ids), 60, 0.2)
     assert "the replicas of kv differ" in quorate(cluster.binary, "status", "--strict", "--dir", cluster.data, code=1)
+    with urllib.request.urlopen(f"http://{cluster.members()[1]['admin']}/metrics", timeout=60) as reply:
+        assert b'{finding="replicas_differ",severity="error"} 0' not in (metrics := reply.read()) and b"replicas_differ" in metrics
     assert not any(digests(cluster, node)["kv"]["contradicted"] for node in cluster.ids)
 
 

@@ -129,6 +129,7 @@ def files_cannot_start(binary: str) -> None:
 
         blocked.unlink()
         strict(nodes, 0, "n1: `files` failed")
+        wait_until("the finding's metric", lambda: nodes.metric(1, 'quorate_findings{finding="recent_failure",severity="advice"}') == 1)
         nodes.client().put("/file", b"text")
         assert nodes.client().get("/file") == b"text" and get(nodes, 1, "/health")[0] == 200
         assert nodes.stop(1) == 0

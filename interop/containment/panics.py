@@ -104,7 +104,8 @@ def check_what_operators_see(cluster: SecureCluster, name: str, index: int) -> N
     for words in (f"{name} is parked at the entry {index}@", "a planted panic", f"--group {name} --index {index}"):
         cluster.refused(cluster.admin, "quorate status --strict", words)
     assert [health(cluster, node) for node in NODES] == [200] * 3
-    assert f'quorate_raft_parked{{group="{name}"}} 1\n'.encode() in cluster.request(Proof.of(cluster.admin), ADMIN, "GET", "/metrics")[1]
+    metrics = cluster.request(Proof.of(cluster.admin), ADMIN, "GET", "/metrics")[1].decode()
+    assert f'quorate_raft_parked{{group="{name}"}} 1\n' in metrics and '{finding="group_parked",severity="error"} 1\n' in metrics
 
 
 def a_service_is_parked(service: str, cluster: SecureCluster) -> str:

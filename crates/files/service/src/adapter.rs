@@ -23,7 +23,7 @@ use super::data_path::{Command, FromDataThread, Shared};
 use super::master_inputs;
 use super::master_queue::MasterQueue;
 use super::queries::{CatchUp, HandleRequest, Holdings, IsUsed};
-use super::status::{Status, lacks_chunkservers};
+use super::status::{Status, lacks_chunkservers, spare_chunkservers};
 use crate::file_system::FileSystem;
 use crate::namespace_budget::NamespaceBudget;
 
@@ -192,6 +192,7 @@ impl Inspect<Master> for MasterAdapter {
             status.namespace_full = machine.namespace().memory_bytes() > limit;
             status.lacks_chunkservers = replica.raft().leader() == Some(NodeId(node.id))
                 && lacks_chunkservers(&health, self.shared.config.borrow().copies_needed());
+            status.spare_chunkservers = spare_chunkservers(&health, &self.shared.config.borrow());
             node.groups.push(GroupStatus::new("files", &replica.status()));
         }
         node.services.set(status);

@@ -67,6 +67,10 @@ pub struct Status {
     pub namespace_full: bool,
     /// Whether too few chunkservers can take a write. Only the leader reports this.
     pub lacks_chunkservers: bool,
+    /// How many chunkservers may fail while writes continue and a file with the default number of
+    /// replicas keeps one. Older builds leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spare_chunkservers: Option<u8>,
     /// Whether the node counts only its own replicas and disks, because it is a worker or a learner,
     /// or its master has an outage.
     pub is_local: bool,
@@ -106,11 +110,21 @@ pub struct Activity {
     pub(super) s3: crate::http::s3::metrics::Requests,
 }
 
+fn usable_chunkservers(health: &Health) -> usize {
+    let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
+    live.filter(|server| server.disks.iter().any(|disk| !disk.full && !disk.failed)).count()
+}
+
 /// Whether fewer chunkservers can take a write than it needs.
 pub(super) fn lacks_chunkservers(health: &Health, replicas_min: u8) -> bool {
-    let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
-    let usable = live.filter(|server| server.disks.iter().any(|disk| !disk.full && !disk.failed));
-    !health.loading && usable.count() < health.servers.len().min(replicas_min.into())
+    !health.loading && usable_chunkservers(health) < health.servers.len().min(replicas_min.into())
+}
+
+/// See [`Status::spare_chunkservers`].
+pub(super) fn spare_chunkservers(health: &Health, config: &crate::Config) -> Option<u8> {
+    let usable = u8::try_from(usable_chunkservers(health)).unwrap_or(u8::MAX);
+    let for_writes = usable.saturating_sub(config.copies_needed());
+    (!health.loading).then_some(for_writes.min(config.replication.saturating_sub(1)))
 }
 
 impl Status {

@@ -3,6 +3,7 @@
 
 mod config;
 mod config_file;
+pub mod health;
 mod keys;
 mod managed;
 mod services;
@@ -80,7 +81,7 @@ pub fn serve(
         cluster_settings,
         check_restart,
         plan: config.plan(None),
-        open_admin: &|node| quorate_admin::open(node, WEB),
+        open_admin: &|node| quorate_admin::open(node, WEB, health::MODEL),
     };
     quorate_management::serve::serve(&setup, Box::pin(stop))
 }

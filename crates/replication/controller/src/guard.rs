@@ -1,5 +1,7 @@
 //! Answers one question for every operation that lowers redundancy: is it safe to lose this node?
 
+use std::collections::BTreeSet;
+
 use quorate_contracts::NodeId;
 use thiserror::Error;
 
@@ -32,6 +34,8 @@ pub enum Obstacle {
     Silent(NodeId),
     #[error("{0} {1}")]
     Sick(NodeId, Sickness),
+    #[error("{0} does not hear {1}")]
+    Cut(NodeId, NodeId),
     #[error("{0} has not caught up")]
     Behind(NodeId),
     #[error("{0} is becoming a voter")]
@@ -46,7 +50,9 @@ pub fn may_lose(survey: Survey<'_>, node: NodeId, loss: Loss) -> Result<(), Obst
         Loss::Vote => keeps_majority(survey, node),
         Loss::Process { allow_downtime } => {
             check_voters(survey, node, allow_downtime)?;
-            is_whole(survey, Some(node))
+            is_whole(survey, Some(node))?;
+            let cut = cut_links(survey, node).into_iter().next();
+            cut.map_or(Ok(()), |(deaf, unheard)| Err(Obstacle::Cut(deaf, unheard)))
         }
     }
 }
@@ -66,8 +72,31 @@ fn keeps_majority(survey: Survey<'_>, node: NodeId) -> Result<(), Obstacle> {
     let mut staying = survey.view.placement.roster.voters();
     staying.remove(&node);
     let is_well = |id: &&NodeId| survey.reports.get(id).is_some_and(|it| it.sickness.is_none());
-    let has_majority = staying.iter().filter(is_well).count() > staying.len() / 2;
-    if has_majority || staying.is_empty() { Ok(()) } else { Err(Obstacle::NoMajority) }
+    let mut well = BTreeSet::from_iter(staying.iter().filter(is_well).copied());
+    let is_majority = |well: &BTreeSet<_>| well.len() > staying.len() / 2 || staying.is_empty();
+    if !is_majority(&well) {
+        return Err(Obstacle::NoMajority);
+    }
+    for (deaf, unheard) in cut_links(survey, node) {
+        if well.contains(&unheard) && well.remove(&deaf) && !is_majority(&well) {
+            return Err(Obstacle::Cut(deaf, unheard));
+        }
+    }
+    Ok(())
+}
+
+/// The pairs of other voters that both answer, although the first does not hear the second.
+fn cut_links(survey: Survey<'_>, except: NodeId) -> Vec<(NodeId, NodeId)> {
+    let voters = survey.view.placement.roster.voters();
+    let others = || survey.reports.iter().filter(|(id, _)| voters.contains(id) && **id != except);
+    // A build without a controller lists no member.
+    let listeners = others().filter(|(_, report)| !report.hears.is_disjoint(&voters));
+    let mut cut = Vec::new();
+    for (id, report) in listeners {
+        let unheard = others().filter(|(other, _)| *other != id && !report.hears.contains(other));
+        cut.extend(unheard.map(|(other, _)| (*id, *other)));
+    }
+    cut
 }
 
 /// Checks that every node is up, and that all data has its replicas. `except` may be sick, because a

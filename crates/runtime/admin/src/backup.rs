@@ -43,7 +43,7 @@ use super::{AdminHandle, Unavailable, error_response};
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// The keys of the records with the times of the last backups.
 const BEGUN: &str = "begun";
-const FINISHED: &str = "finished";
+const FINISHED: &str = quorate_management::calls::BACKUP_FINISHED;
 const PIECE_BYTES: usize = 256 << 10;
 /// How many chunks to read ahead when the client is slower than the disk.
 const PIECES_AHEAD: usize = 4;

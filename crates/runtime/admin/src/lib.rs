@@ -13,6 +13,8 @@
 //! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |
 //! | `/health` | 200 once the node serves the clients of every service that is not parked; 503 before, and while it stops |
+//! | `/ready/PROTOCOL` | 200 while a load balancer should send this node the clients of that protocol (`health`) |
+//! | `/findings` | JSON: the cluster's health |
 //! | `/metrics` | Prometheus text |
 //! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
 //! | `/users` | the cluster's users (`users`) |
@@ -31,6 +33,7 @@ mod clock;
 mod connections;
 mod dashboard;
 mod enrolment;
+mod health;
 mod nodes;
 mod owner;
 mod rules;
@@ -57,7 +60,7 @@ use quorate_runtime::catalog::Catalog;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::net::http::cross_site_error;
-use quorate_runtime::net::{Limit, Port, PortOptions, TRANSFERS};
+use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::query::Query;
 use quorate_runtime::records::ClusterRecords;
 use quorate_runtime::service::OpenContext;
@@ -75,6 +78,7 @@ pub use backup::{
 pub use bodies::{BodyError, BodyReader, discard_body, read_body};
 pub use connections::{Peer, serve_router};
 pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
+pub use health::HealthModel;
 pub use rules::{Need, Rule};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,6 +118,7 @@ impl Web {
 pub fn open(
     node: &mut OpenContext<'_>,
     web: &'static [&'static Web],
+    health: HealthModel,
 ) -> Result<StartAdmin, ServeError> {
     let config = node.config.clone();
     let mut load = |label, tls: &Option<ClientTls>| {
@@ -149,7 +154,9 @@ pub fn open(
     Ok(Box::new(move |node| {
         let (catalog, log) = (node.reporter.client().catalog, node.log.clone());
         let records = node.records.clone();
-        let admin = AdminHandle { node: Remote::new(Rc::new(node)), catalog, log, records };
+        let assessor = health::Assessor::new(health);
+        let admin =
+            AdminHandle { node: Remote::new(Rc::new(node)), catalog, log, records, assessor };
         if let Some(port) = metrics {
             // Any Host header is accepted, because scrapers may reach the node under any host name.
             let router =
@@ -172,6 +179,7 @@ pub struct AdminHandle {
     catalog: Catalog,
     log: PathBuf,
     records: ClusterRecords,
+    assessor: Arc<health::Assessor>,
 }
 
 /// The event loop did not answer, because the node is shutting down or overloaded.
@@ -188,6 +196,16 @@ impl AdminHandle {
     /// This node's status.
     pub async fn status(&self) -> Result<NodeStatus, Unavailable> {
         self.ask(TIMEOUT, async |node| node.reporter.status().await).await?.ok_or(Unavailable)
+    }
+
+    /// The status of every member and worker.
+    async fn cluster(&self) -> Result<ClusterStatus, Unavailable> {
+        let gather = async |node: Rc<NodeHandle>| {
+            let client = node.reporter.client();
+            let (cluster, workers) = tokio::join!(client.cluster(), client.workers());
+            ClusterStatus { workers, ..cluster }
+        };
+        self.ask(TIMEOUT, gather).await
     }
 
     /// Queries a group's state. Returns `None` if the requested item does not exist.
@@ -243,12 +261,12 @@ fn router(
         .merge(settings::routes())
         .merge(clock::routes())
         .merge(skip::routes())
+        .merge(health::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(may_back_up))
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))
         .route("/lead/{id}", post(give_lead))
-        .route("/health", get(give_health))
         .route("/metrics", get(give_metrics))
         .fallback(async || {
             let cause = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands, /roles, /drain/ID, POST /remove/ID, POST /demote/ID and POST /lead/ID";
@@ -269,12 +287,7 @@ async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Unava
 }
 
 async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
-    let cluster = admin.ask(TIMEOUT, async |node| {
-        let client = node.reporter.client();
-        let (cluster, workers) = tokio::join!(client.cluster(), client.workers());
-        ClusterStatus { workers, ..cluster }
-    });
-    let cluster = cluster.await?;
+    let cluster = admin.cluster().await?;
     Ok(json_response(StatusCode::OK, serde_json::to_string(&cluster).unwrap_or_default()))
 }
 
@@ -290,31 +303,16 @@ async fn give_lead(
     })
 }
 
-async fn give_health(State(admin): State<AdminHandle>) -> Response {
-    let down = quorate_runtime::supervision::failures().into_iter().filter(|it| it.is_down);
-    let down = Vec::from_iter(down.map(|it| it.name));
-    if !down.is_empty() {
-        // The route needs no credentials, so it leaves out the causes.
-        let health = serde_json::json!({ "healthy": false, "down": down });
-        return json_response(StatusCode::SERVICE_UNAVAILABLE, health);
-    }
-    match admin.status().await {
-        Ok(status) if status.is_ready() && !TRANSFERS.is_stopping() => {
-            json_response(StatusCode::OK, "{\"healthy\":true}")
-        }
-        _ => json_response(StatusCode::SERVICE_UNAVAILABLE, "{\"healthy\":false}"),
-    }
-}
-
 async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
     let status = admin.status().await?;
+    let health = admin.health_metrics(status.is_worker()).await?;
     let text = admin.ask(TIMEOUT, async move |node| {
         let mut expiries = quorate_runtime::status::Metrics::default();
         expiries.add_expiries(&node.reporter.client().expiries());
         node.services.metrics(&status).await + &expiries.to_string()
     });
     let text = text.await?;
-    let text = text + &backup::metrics(&admin.records().current());
+    let text = text + &health + &backup::metrics(&admin.records().current());
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 

@@ -45,6 +45,7 @@ impl Rule {
 const RULES: &[Rule] = &[
     // Probes cannot authenticate, and learn only whether the node is serving.
     Rule::get("/health", Need::Nothing),
+    Rule::get("/ready/{protocol}", Need::Nothing),
     // These requests carry their own proof, or get only what is public.
     Rule::any("/join", Need::Nothing),
     Rule::any("/renew", Need::Nothing),
@@ -53,6 +54,7 @@ const RULES: &[Rule] = &[
     Rule::get("/status", Need::User),
     Rule::get("/cluster", Need::User),
     Rule::get("/roles", Need::User),
+    Rule::status("/findings"),
     Rule::status("/metrics"),
     Rule::status("/"),
     Rule::status("/dashboard"),

@@ -77,6 +77,8 @@ impl Drop for Lane {
 pub struct DiskGauge {
     directory: PathBuf,
     syncs: Arc<Mutex<Histogram>>,
+    /// When the running append to the log began.
+    busy_since: Arc<Mutex<Option<Instant>>>,
 }
 
 /// The number and total size of the files of one kind.
@@ -92,6 +94,11 @@ impl DiskGauge {
     /// The histogram of data sync latencies.
     pub fn syncs(&self) -> Histogram {
         *lock(&self.syncs)
+    }
+
+    /// For how long the running append to the log has taken. One that hangs is in no histogram.
+    pub fn busy_for(&self) -> Duration {
+        lock(&self.busy_since).map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Counts the readable files with this suffix.
@@ -122,7 +129,7 @@ impl RealDisk {
         delay: Option<&Path>,
         completed: impl Fn(Completion) + Clone + Send + 'static,
     ) -> io::Result<Self> {
-        let gauge = DiskGauge { directory: directory.to_path_buf(), syncs: Arc::default() };
+        let gauge = DiskGauge { directory: directory.to_path_buf(), ..DiskGauge::default() };
         let spawn = |name: &'static str, aside: Option<Sender<Submitted>>| {
             let (submit, submitted) = channel();
             let mut worker = Worker {
@@ -236,7 +243,14 @@ impl Worker {
                 let _ = aside.send((ticket, operation)); // cannot fail; see `submit`
                 continue;
             }
+            let is_log_append = operation.is_log_append();
+            if is_log_append {
+                *lock(&self.gauge.busy_since) = Some(Instant::now());
+            }
             let result = self.execute_patiently(&operation);
+            if is_log_append {
+                *lock(&self.gauge.busy_since) = None;
+            }
             completed(Completion { ticket, result });
         }
     }

@@ -406,6 +406,7 @@ fn report_log(storage: &Storage<RealDisk>, status: &mut NodeStatus) {
     (status.segments, status.segment_bytes) = (segments.count, segments.bytes);
     (status.snapshots, status.snapshot_bytes) = (snapshots.count, snapshots.bytes);
     status.fdatasyncs = counters.syncs;
+    status.log_busy_ms = gauge.busy_for().as_millis() as u64;
     (status.log_entries, status.log_bytes) = (counters.entries, counters.bytes);
     status.room = DiskState::from(space.room);
     (status.disk_free_bytes, status.log_room_bytes) = (space.free_bytes, space.log_bytes);

@@ -120,6 +120,9 @@ impl Peers {
         status.node_role = role.name().to_owned();
         status.rack = placement.rack(self.node).to_owned();
         status.wiped = self.known.wiped();
+        let heard = self.known.connected().into_iter().map(|id| id.0);
+        status.hears = (role != Role::Worker).then(|| heard.collect());
+        status.unsteady = self.known.unsteady();
         status.workers = placement.workers().count();
         status.draining = placement.is_draining(self.node);
     }

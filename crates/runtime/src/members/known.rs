@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorate_contracts::{Incarnation, NodeId};
 use quorate_roster::{Placement, Records, Role, Roster, Table};
@@ -12,6 +13,10 @@ use tokio::sync::watch;
 /// The roster and the placement table, as far as this node knows them. Any thread can read them and
 /// wait for a change. The table is empty for a moment after the node has started.
 pub type PlacementWatch = watch::Receiver<Placement>;
+
+/// A connection is unsteady if it has broken this often within this time.
+const BREAKS: usize = 3;
+const BREAKS_WITHIN: Duration = Duration::from_secs(15);
 
 /// This node's current view of the members and workers.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +28,8 @@ pub struct KnownMembers {
     directories: Rc<RefCell<BTreeMap<NodeId, Incarnation>>>,
     /// The number of open control connections from each member.
     inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
+    /// When each member's last control connections ended, oldest first.
+    breaks: Rc<RefCell<BTreeMap<NodeId, Vec<Instant>>>>,
 }
 
 impl KnownMembers {
@@ -47,7 +54,17 @@ impl KnownMembers {
         let mut inbound = self.inbound.borrow_mut();
         inbound.entry(member).and_modify(|count| *count -= 1);
         inbound.retain(|_, count| *count > 0);
+        let mut breaks = self.breaks.borrow_mut();
+        let times = breaks.entry(member).or_default();
+        times.push(Instant::now());
+        times.drain(..times.len().saturating_sub(BREAKS));
         ended
+    }
+
+    pub(crate) fn unsteady(&self) -> Vec<u64> {
+        let is_unsteady = |it: &[Instant]| it.len() == BREAKS && it[0].elapsed() < BREAKS_WITHIN;
+        let breaks = self.breaks.borrow();
+        breaks.iter().filter(|(_, times)| is_unsteady(times)).map(|(id, _)| id.0).collect()
     }
 
     /// The members whose messages arrive. A silent connection is closed after an election timeout.

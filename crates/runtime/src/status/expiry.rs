@@ -43,7 +43,7 @@ impl Holder {
 }
 
 impl Expiry {
-    /// How long before its end a certificate is announced. The alert rules use the same time.
+    /// How long before its end a certificate is announced.
     pub const NOTICE_S: u64 = 30 * DAY_S;
 
     /// Whether it is time to announce it.
@@ -51,14 +51,14 @@ impl Expiry {
         self.until_unix_s <= now_s + Self::NOTICE_S
     }
 
-    /// The announcement.
-    pub fn advice(&self, now_s: u64) -> String {
+    /// Says whose certificate ends, and when.
+    pub fn announcement(&self, now_s: u64) -> String {
         let when = match self.until_unix_s.checked_sub(now_s).map(|it| (it + DAY_S / 2) / DAY_S) {
             None => "has expired".into(),
             Some(0 | 1) => "expires in a day or less".into(),
             Some(days) => format!("expires in {days} days"),
         };
-        format!("the certificate of {} {} {when}: {}", self.kind.word(), self.name, self.remedy)
+        format!("the certificate of {} {} {when}", self.kind.word(), self.name)
     }
 }
 

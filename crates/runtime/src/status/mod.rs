@@ -8,6 +8,7 @@ mod metrics;
 mod outage;
 mod sections;
 mod stats;
+mod text;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,6 +35,7 @@ pub(crate) use outage::log_outage;
 pub use outage::{OutageKind, OutageStatus};
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
+pub use text::{bytes, duration, names};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
 pub const BUILD_LEVEL: u32 = 12;
@@ -76,6 +78,18 @@ pub struct NodeStatus<S = Sections> {
     /// The voters that this worker is connected to, or the workers connected to this voter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<u64>,
+    /// The other members whose messages arrive at this member. Older builds leave it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hears: Option<Vec<u64>>,
+    /// The members whose connection to this node has broken several times in the last seconds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unsteady: Vec<u64>,
+    /// The number of voters that a cluster from `quorate init` should have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub voters_wanted: Option<usize>,
+    /// When a backup into a repository was last completed, in Unix seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backed_up_unix_s: Option<u64>,
     /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejections: Vec<(u64, String)>,
@@ -86,6 +100,8 @@ pub struct NodeStatus<S = Sections> {
     pub resident_bytes: u64,
     /// The number of `fdatasync` calls on the log since startup.
     pub fdatasyncs: u64,
+    /// For how long the running write to the log has taken, or 0.
+    pub log_busy_ms: u64,
     /// Entries written to the log since startup.
     pub log_entries: u64,
     /// Bytes written to the log since startup.

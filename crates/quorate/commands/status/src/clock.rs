@@ -8,10 +8,9 @@ use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
 use quorate_cli::terminal::{duration, parse_noon, second};
-use quorate_server::{ClockStatus, TimeSource};
+use quorate_server::ClockStatus;
+use quorate_server::health::{self, Findings};
 use serde_json::{Value, json};
-
-use crate::status::workers::names;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const WHAT: &str = "confirm the time";
@@ -59,9 +58,11 @@ impl Clock {
         let nodes: Vec<Value> =
             clocks.iter().map(|(id, clock)| json!({ "id": id, "clock": clock })).collect();
         print(self.json, &json!({ "nodes": nodes }), &table(&clocks));
-        let remarks = remarks(&clocks);
-        remarks.iter().for_each(|remark| say(remark));
-        if remarks.is_empty() { Done::Yes } else { Done::No }
+        let mut found = Findings::default();
+        clocks.iter().for_each(|(id, clock)| health::clocks(*id, *clock, &mut found));
+        let (findings, _) = found.finish();
+        findings.iter().for_each(|it| say(&format!("{}: {}", it.cause, it.next)));
+        if findings.is_empty() { Done::Yes } else { Done::No }
     }
 
     /// One voter suffices, because the others learn from it.
@@ -125,50 +126,4 @@ fn table(clocks: &[(u64, ClockStatus)]) -> String {
 fn distance(ahead_ms: i64) -> String {
     let direction = if ahead_ms < 0 { "behind" } else { "ahead" };
     format!("{} {direction}", duration(ahead_ms.unsigned_abs()))
-}
-
-/// Warns about wrong clocks, and about a paused expiry.
-pub(crate) fn remarks(clocks: &[(u64, ClockStatus)]) -> Vec<String> {
-    let wrong = clocks.iter().filter(|(_, clock)| clock.is_host_wrong()).map(|(id, clock)| {
-        let next = "the node uses the cluster's time instead; synchronize the host's clock";
-        format!("the clock of n{id} is {}: {next}", distance(clock.host_ahead_ms))
-    });
-    let jump = clocks.iter().find_map(|(_, clock)| {
-        let (distance, time) = (distance(clock.jump_ms?), second(clock.unix_ms));
-        Some(format!(
-            "no file expires, because the cluster's time, {time} UTC, has jumped and is {distance}: \
-             set the voters' clocks right, or run `quorate clock confirm` with today's date"
-        ))
-    });
-    let guessing = clocks.iter().filter(|(_, clock)| clock.source == TimeSource::Provisional);
-    let guessing: Vec<u64> = guessing.map(|(id, _)| *id).collect();
-    let guess = (!guessing.is_empty()).then(|| {
-        let until = "no file expires until the clocks of a majority of the voters agree";
-        format!("the time is provisional on {}: {until}", names(&guessing))
-    });
-    wrong.chain(jump).chain(guess).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wrong_clock_and_a_paused_expiry_are_named() {
-        let good = ClockStatus { source: TimeSource::Agreed, ..ClockStatus::default() };
-        for (clock, expected) in [
-            (ClockStatus { host_ahead_ms: 4_000, ..good }, None),
-            (ClockStatus::default(), None),
-            (ClockStatus { host_ahead_ms: -3_600_000, ..good }, Some("n2 is 1 h 0 min behind")),
-            (
-                ClockStatus { jump_ms: Some(172_800_000), ..good },
-                Some("jumped and is 2 d 0 h ahead"),
-            ),
-            (ClockStatus { source: TimeSource::Provisional, ..good }, Some("provisional on n2")),
-        ] {
-            let remarks = remarks(&[(1, good), (2, clock)]);
-            assert_eq!(remarks.len(), usize::from(expected.is_some()), "{remarks:?}");
-            assert!(expected.is_none_or(|text| remarks[0].contains(text)), "{remarks:?}");
-        }
-    }
 }

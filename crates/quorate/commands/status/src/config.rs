@@ -7,12 +7,12 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
+use quorate_runtime::status::names;
 use quorate_server::{Key, SettingsStatus, cluster_key, cluster_keys};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::request;
-use crate::status::workers::names;
 
 type Values = BTreeMap<String, Value>;
 

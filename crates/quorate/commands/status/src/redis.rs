@@ -9,12 +9,12 @@ use quorate_cli::nodes::Nodes;
 use quorate_cli::target::{Api, Survey};
 use quorate_cli::terminal::{Table, bytes, colours, counted, left, parse_size, right};
 use quorate_runtime::users::check_name;
+use quorate_server::health::{Shard, shards};
 use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::request;
-use crate::status::instances::{Shard, shards};
 
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
 const START_WAIT: Duration = Duration::from_secs(30);

@@ -1,16 +1,13 @@
 //! `quorate status`: shows the state of each node.
 
 mod budgets;
-mod chain;
-mod digests;
-mod expiries;
-mod failures;
 mod files;
+mod findings;
 pub(crate) mod guests;
-pub(crate) mod instances;
-mod outages;
+mod raft;
+mod redis;
 pub(crate) mod tables;
-pub(crate) mod workers;
+mod workers;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,13 +18,15 @@ use quorate_cli::cluster::ask_cluster;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::nodes::{Nodes, with_all_members, worker_row};
 use quorate_cli::terminal::{Pace, View, colours, watch};
-use quorate_server::{ClusterStatus, NodeStatus, ServicesStatus};
+use quorate_server::health::{Cluster, Health, Node, assess};
+use quorate_server::{ClusterStatus, ServicesStatus};
 use serde_json::{Value, json};
 
 use crate::Row;
+use tables::Detail;
 
-/// Show the state of each node. Exits with 1 unless a majority of the voters are serving and every Raft
-/// group has a leader
+/// Show what needs attention, and the state of each node. Exits with 1 unless a majority of the voters
+/// are serving and every Raft group has a leader
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate status
@@ -49,7 +48,7 @@ pub struct Status {
     #[arg(long)]
     json: bool,
 
-    /// Exit with 1 unless every node is up, all data is fully replicated, no service fails writes, and there are no warnings
+    /// Exit with 1 if there is any error or warning. Advice does not count
     #[arg(long, conflicts_with = "watch")]
     strict: bool,
 
@@ -60,6 +59,10 @@ pub struct Status {
     /// List every worker, not only those that need attention
     #[arg(long, conflicts_with_all = ["json", "watch"])]
     workers: bool,
+
+    /// Also show each Raft group's terms and indexes
+    #[arg(long, conflicts_with = "json")]
+    raft: bool,
 
     /// Refresh every second
     #[arg(long)]
@@ -78,19 +81,18 @@ impl Status {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let rows = self.rows(TIMEOUT)?;
+        let detail = Detail { budgets: self.budgets, workers: self.workers, raft: self.raft };
         if self.watch {
-            let view = Live { rows: Ok(rows), json: self.json };
+            let view = Live { rows: Ok(rows), json: self.json, detail };
             watch(view, self.pace, move || self.rows(LIVE_TIMEOUT))?;
             return Ok(Done::Yes);
         }
+        let health = assess(&cluster_of(&rows));
         tell(&match self.json {
-            true => as_json(&rows).to_string(),
-            false => {
-                let all = tables::All { budgets: self.budgets, workers: self.workers };
-                tables::in_detail(&rows, all, colours())
-            }
+            true => as_json(&rows, &health).to_string(),
+            false => tables::text(&rows, &health, detail, colours()),
         });
-        let passes = is_well(&rows) && (!self.strict || is_redundant(&rows));
+        let passes = if self.strict { health.is_whole() } else { health.is_available };
         Ok(if passes { Done::Yes } else { Done::No })
     }
 
@@ -103,57 +105,22 @@ impl Status {
     }
 }
 
-/// Whether the cluster is healthy. This requires a majority of the voters to be serving all
-/// services and to know the leader of every group. Observers are considered only if no voter was
-/// queried.
-fn is_well(rows: &[Row]) -> bool {
-    let members = || rows.iter().filter(|row| !row.removed && !row.is_worker);
-    let groups = members().filter_map(|row| row.status.as_ref()).flat_map(|status| &status.groups);
-    let learners: BTreeSet<u64> = groups.flat_map(|group| group.learners.clone()).collect();
-    let observes = |row: &&Row| row.id.is_some_and(|id| learners.contains(&id));
-    let (observers, voters): (Vec<&Row>, Vec<&Row>) = members().partition(observes);
-    let judged = if voters.is_empty() { observers } else { voters };
-    let works = |status: &NodeStatus| {
-        let has_trouble = status.groups.iter().any(|group| group.trouble().is_some());
-        status.serves_all() && !has_trouble && status.leaderless().next().is_none()
-    };
-    let working = judged.iter().filter(|row| row.status.as_ref().is_some_and(works)).count();
-    working > judged.len() / 2
-}
-
-/// Whether every member is up, nothing needs attention, and every running guest has a backup.
-fn is_redundant(rows: &[Row]) -> bool {
-    let is_safe = |guest: &guests::Survey<'_>| {
-        matches!(guest.state(rows).0, "protected" | "restarting" | "ended")
-    };
-    let nodes = || rows.iter().flat_map(|row| &row.status);
-    let mut members = nodes()
-        .flat_map(|node| &node.groups)
-        .flat_map(|group| group.voters.iter().chain(&group.learners));
-    members.all(|id| nodes().any(|node| node.id == *id))
-        && rows.iter().all(|row| row.removed || row.status.is_some())
-        && tables::remarks(rows).is_empty()
-        && budgets::failing_writes(rows).is_empty()
-        && chain::has_every_node(rows)
-        && instances::remarks(rows).is_empty()
-        && guests::survey(rows).values().all(is_safe)
-}
-
-/// Says why `--strict` fails, if it does. While it succeeds, any one node can stop.
-pub(crate) fn obstacle(rows: &[Row]) -> Option<String> {
-    if is_well(rows) && is_redundant(rows) {
-        return None;
-    }
-    let down = rows.iter().filter(|row| !row.removed && row.status.is_none());
-    let down = down.map(|row| format!("{} does not answer", row.name()));
-    let mut causes = down.chain(tables::remarks(rows)).chain(budgets::failing_writes(rows));
-    Some(causes.next().unwrap_or_else(|| "a Redis replica or a guest's backup is not ready".into()))
+/// The rows, as the health model takes them.
+pub(crate) fn cluster_of(rows: &[Row]) -> Cluster<'_> {
+    let nodes = rows.iter().map(|row| Node {
+        id: row.id,
+        status: row.status.as_ref(),
+        is_worker: row.is_worker,
+        is_removed: row.removed,
+    });
+    Cluster { nodes: nodes.collect() }
 }
 
 /// The live view for `--watch`.
 struct Live {
     rows: Result<Vec<Row>, Failure>,
     json: bool,
+    detail: Detail,
 }
 
 impl View for Live {
@@ -166,11 +133,15 @@ impl View for Live {
     }
 
     fn text(&self, colours: bool, _lines: usize) -> String {
-        match &self.rows {
-            Ok(rows) if self.json => as_json(rows).to_string(),
-            Ok(rows) => tables::text(rows, colours),
+        let rows = match &self.rows {
+            Ok(rows) => rows,
             // Show the error and keep polling, because the node may come back.
-            Err(failure) => failure.to_string(),
+            Err(failure) => return failure.to_string(),
+        };
+        let health = assess(&cluster_of(rows));
+        match self.json {
+            true => as_json(rows, &health).to_string(),
+            false => tables::text(rows, &health, self.detail, colours),
         }
     }
 }
@@ -185,7 +156,7 @@ fn rows_via(server: &str) -> Result<Vec<Row>, Failure> {
 }
 
 /// One row for each node that the cluster lists.
-pub(crate) fn rows_of(cluster: ClusterStatus) -> Vec<Row> {
+fn rows_of(cluster: ClusterStatus) -> Vec<Row> {
     let silent = cluster.unreachable.into_iter();
     let mut rows: Vec<Row> = silent.map(|id| Row { id: Some(id), ..Row::default() }).collect();
     rows.extend(cluster.nodes.into_iter().map(|node| Row {
@@ -199,7 +170,7 @@ pub(crate) fn rows_of(cluster: ClusterStatus) -> Vec<Row> {
     rows
 }
 
-fn as_json(rows: &[Row]) -> Value {
+fn as_json(rows: &[Row], health: &Health) -> Value {
     let nodes: Vec<Value> = rows
         .iter()
         .map(|row| match &row.status {
@@ -227,88 +198,6 @@ fn as_json(rows: &[Row]) -> Value {
             }
         })
         .collect();
-    json!({ "nodes": nodes, "expiries": expiries::near(rows) })
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_server::{GroupStatus, REDIS_CHAIN, RedisState, ViewStatus};
-
-    use super::*;
-
-    fn row(kv_serves: bool, leader: Option<u64>) -> Row {
-        let group = GroupStatus { name: "kv".to_string(), leader, ..GroupStatus::default() };
-        let mut status = NodeStatus { groups: vec![group], ..NodeStatus::default() };
-        status.services.zookeeper.clients.serving = true;
-        status.services.etcd.clients.serving = kv_serves;
-        Row { status: Some(status), ..Row::default() }
-    }
-
-    /// The exit code is 0 only if both services are available and there is a leader. The leader is
-    /// checked separately, because nodes keep serving without one.
-    #[test]
-    fn a_cluster_is_healthy_when_a_majority_serves_every_service() {
-        let (good, down) = (|| row(true, Some(1)), Row::default);
-        assert!(is_well(&[good(), good(), good()]));
-        assert!(is_well(&[good(), good(), down()]));
-        assert!(!is_well(&[good(), down(), down()]));
-        assert!(!is_well(&[good(), row(true, None), row(true, None)]), "nobody leads");
-        assert!(
-            !is_well(&[good(), row(false, Some(1)), row(false, Some(1))]),
-            "no keys are served"
-        );
-    }
-
-    /// A restarted node must rejoin the Redis chain before it is safe to stop the next node.
-    #[test]
-    fn strict_status_waits_for_every_replica() {
-        let node = |state| {
-            let mut row = row(true, Some(1));
-            let status = row.status.as_mut().unwrap();
-            status.services.redis.state = state;
-            status.views = vec![ViewStatus {
-                name: REDIS_CHAIN.name.into(),
-                serving: vec![0],
-                ..Default::default()
-            }];
-            row
-        };
-        let with = |third| is_redundant(&[node(RedisState::Serving), node(RedisState::Off), third]);
-        assert!(with(node(RedisState::Serving)));
-        assert!(!with(node(RedisState::Joining)));
-        assert!(!with(node(RedisState::Unused)), "it has not heard of the chain yet");
-        assert!(!with(Row::default()));
-        let mut alone = row(true, Some(1));
-        alone.status.as_mut().unwrap().groups[0].voters = vec![0, 1, 2];
-        assert!(!is_redundant(&[alone]), "two members were not asked");
-    }
-
-    #[test]
-    fn an_expiry_is_announced_once_and_stops_nothing() {
-        let mut rows = [row(true, Some(1)), row(true, Some(1))];
-        let expiry =
-            json!({ "kind": "user", "name": "shop", "until_unix_s": 260_000, "remedy": "renew" });
-        for status in rows.iter_mut().flat_map(|row| &mut row.status) {
-            status.expiries = vec![serde_json::from_value(expiry.clone()).unwrap()];
-        }
-        let advice = "the certificate of user shop expires in 3 days: renew";
-        assert_eq!(tables::text(&rows, false).matches(advice).count(), 1);
-        assert_eq!(as_json(&rows)["expiries"], json!([expiry]));
-        assert!(is_well(&rows) && is_redundant(&rows));
-    }
-
-    /// Two out of three voters form a majority, regardless of how many observers are down.
-    #[test]
-    fn observers_do_not_count_towards_the_majority() {
-        let voter = |id| {
-            let mut row = Row { id: Some(id), ..row(true, Some(1)) };
-            let groups = row.status.iter_mut().flat_map(|status| &mut status.groups);
-            groups.for_each(|group| group.learners = vec![4, 5]);
-            row
-        };
-        let down = |id| Row { id: Some(id), ..Row::default() };
-        assert!(is_well(&[voter(1), voter(2), down(3), down(4), down(5)]));
-        assert!(!is_well(&[voter(1), down(2), down(3), voter(4), voter(5)]));
-        assert!(is_well(&[voter(4)]), "an observer alone was asked");
-    }
+    let expiries = BTreeSet::from_iter(cluster_of(rows).answers().flat_map(|it| &it.expiries));
+    json!({ "nodes": nodes, "expiries": expiries, "health": health })
 }

@@ -2,4 +2,5 @@
 
 mod configuration;
 mod dashboard;
+mod health;
 mod monitoring;

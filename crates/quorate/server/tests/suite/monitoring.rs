@@ -2,6 +2,7 @@
 
 use quorate_runtime::status::{GroupStatus, Metrics};
 use quorate_runtime::tls::CertificateStatus;
+use quorate_server::health::{Cluster, assess};
 use quorate_server::{FilesState, FilesStatus, NodeStatus, RedisState};
 
 /// Identifiers in the alert rules and the dashboard that are not Quorate metrics. They are part
@@ -40,7 +41,7 @@ fn names(expression: &str) -> Vec<String> {
         })
         .collect();
     let bare = bare.replace("(job, group)", " ").replace("(job, kind, name)", " ");
-    let bare = bare.replace("(job, name)", " ");
+    let bare = bare.replace("(job, name)", " ").replace("(job, finding)", " ");
     let words = bare.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let named = words.filter(|word| word.starts_with(|first: char| first.is_ascii_alphabetic()));
     named.filter(|word| !PROMQL.contains(word)).map(str::to_string).collect()
@@ -82,6 +83,7 @@ fn rules_and_dashboard_name_metrics_that_exist() {
         .add_metrics(&Default::default(), &mut metrics);
     metrics.add_node(&status);
     metrics.add_expiries(&[]);
+    assess(&Cluster { nodes: Vec::new() }).add_metrics(&mut metrics);
     let exported = metrics.to_string();
     let asked: Vec<String> = asked.iter().flat_map(|expression| names(expression)).collect();
     assert!(asked.len() > 15, "{asked:?}");

@@ -44,6 +44,13 @@ fn the_guard_says_whether_voter_3_can_stop_and_whether_it_can_leave() {
             "chunks",
             "ok",
         ),
+        (
+            "the link between the others is cut",
+            |it| _ = it.report(1).hears.remove(&NodeId(2)),
+            "n1 does not hear n2",
+            "n1 does not hear n2",
+        ),
+        ("its own link is cut", |it| _ = it.report(1).hears.remove(&NodeId(3)), "ok", "ok"),
         ("a promotion", |it| it.edit(PROMOTE), "n4 is becoming a voter", "ok"),
         (
             "two voters",

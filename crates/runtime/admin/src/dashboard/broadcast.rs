@@ -65,8 +65,11 @@ impl Broadcaster {
             }
             let next = tokio::time::Instant::now() + INTERVAL;
             let seen = lock(&self.cluster).seen();
-            if let Ok(gathered) = admin.gather(ClusterQuery::News(seen)).await {
-                let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered));
+            let (gathered, health) =
+                tokio::join!(admin.gather(ClusterQuery::News(seen)), admin.health());
+            if let Ok(gathered) = gathered {
+                let health = serde_json::json!(health.ok().as_deref());
+                let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered, &health));
                 self.latest.send_modify(|step| *step = Patch { number: step.number + 1, event });
             }
             tokio::time::sleep_until(next).await;

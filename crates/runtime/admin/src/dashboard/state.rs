@@ -47,7 +47,7 @@ impl ClusterState {
     }
 
     /// Stores the members' responses, and returns the patch to send to open pages.
-    pub(super) fn take(&mut self, at_ms: u64, gathered: ClusterAnswers) -> Value {
+    pub(super) fn take(&mut self, at_ms: u64, gathered: ClusterAnswers, health: &Value) -> Value {
         let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
         let (mut links, mut points) = (BTreeMap::new(), BTreeMap::new());
         for (id, answer) in gathered.answers {
@@ -66,7 +66,7 @@ impl ClusterState {
         self.nodes.retain(|id, _| gathered.members.contains_key(id) || *id == self.by);
         let state = json!({
             "nodes": nodes, "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
-            "workers": gathered.workers,
+            "workers": gathered.workers, "health": health,
         });
         let step = step(&self.state, &state).unwrap_or_else(|| json!({}));
         (self.state, self.at_ms) = (state, at_ms);
@@ -173,9 +173,9 @@ mod tests {
     #[test]
     fn up_to_date_pages_receive_only_the_diff() {
         let mut cluster = ClusterState::new(1);
-        cluster.take(100_000, answers_at(5_000, 8, &json!([[2_000, 1], [4_000, 2]])));
+        cluster.take(100_000, answers_at(5_000, 8, &json!([[2_000, 1], [4_000, 2]])), &Value::Null);
         assert_eq!(cluster.seen()[&1], Cursor { incarnation: 7, through_ms: 4_000 });
-        let next = cluster.take(101_000, answers_at(6_000, 9, &json!([[6_000, 3]])));
+        let next = cluster.take(101_000, answers_at(6_000, 9, &json!([[6_000, 3]])), &Value::Null);
         let changed = json!({ "nodes": { "0": { "uptime_ms": [6_000], "groups": { "0": { "commit": [9] } } } } });
         assert_eq!(
             next,
@@ -192,7 +192,11 @@ mod tests {
     fn the_oldest_points_are_dropped_at_the_limit() {
         let mut cluster = ClusterState::new(1);
         for at in 1..=POINTS_MAX as u64 + 10 {
-            cluster.take(at * 2_000, answers_at(at * 2_000, 1, &json!([[at * 2_000, at]])));
+            cluster.take(
+                at * 2_000,
+                answers_at(at * 2_000, 1, &json!([[at * 2_000, at]])),
+                &Value::Null,
+            );
         }
         let points = cluster.whole()["points"]["1"].as_array().unwrap().clone();
         assert_eq!((points.len(), &points[0][1]), (POINTS_MAX, &json!(11)));

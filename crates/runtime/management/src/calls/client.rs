@@ -7,8 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, WireFormat};
+use quorate_controller::joining::Shape;
 use quorate_controller::levels::Level;
-use quorate_roster::{Member, Role};
+use quorate_roster::{Member, Role, Section};
 use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::{ADMIN, Catalog};
@@ -31,6 +32,8 @@ use crate::calls::{self, CallResult, MemberRequest, WorkerListed};
 /// How long to wait for another member's status. The timeout is short because the dashboard must
 /// show within two seconds that a member is down.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
+/// The key of the record with the time of the last complete backup.
+pub const BACKUP_FINISHED: &str = "finished";
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 const LEAD_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -99,10 +102,18 @@ impl MemberClient {
     pub(crate) async fn status(&self) -> Option<NodeStatus> {
         let status = self.inbox.status().await?;
         let expiries = self.announced_expiries();
-        let is_level_held = Level::stored(&self.members.records()).is_held;
-        let certificates = self.certificates.status();
-        let (failures, panics) = (supervision::failures(), supervision::panic_count());
-        Some(NodeStatus { certificates, expiries, is_level_held, failures, panics, ..status })
+        let records = self.members.records();
+        let finished = records.get(Section::BACKUPS, BACKUP_FINISHED);
+        Some(NodeStatus {
+            certificates: self.certificates.status(),
+            expiries,
+            is_level_held: Level::stored(&records).is_held,
+            voters_wanted: Shape::wanted(&records).map(|shape| shape.voters),
+            backed_up_unix_s: finished.and_then(|it| str::from_utf8(&it.value).ok()?.parse().ok()),
+            failures: supervision::failures(),
+            panics: supervision::panic_count(),
+            ..status
+        })
     }
 
     /// Fetches every member's status in parallel. It leaves out the workers.

@@ -32,7 +32,7 @@ use quorate_runtime::tasks::{LocalFuture, spawn_local};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-pub use client::{ClusterStatus, MemberClient, MemberListed};
+pub use client::{BACKUP_FINISHED, ClusterStatus, MemberClient, MemberListed};
 pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, POINTS_MAX, Reporter};
 pub use workers::WorkerListed;
 

@@ -11,7 +11,7 @@ use quorate_rpc::Failure;
 use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_runtime::level::{CONTAINMENT, FIRST};
 use quorate_runtime::os::unix_ms;
-use quorate_runtime::status::{DiskState, GroupStatus, NodeStatus, ServiceStatuses};
+use quorate_runtime::status::{GroupStatus, NodeStatus, ServiceStatuses};
 use quorate_runtime::views;
 use serde::de::IgnoredAny;
 
@@ -144,8 +144,6 @@ impl Roles {
         let records = self.node.client.members.records().version();
         let has_all_skips = self.node.skips.delivered.get() == records;
         let status = self.node.client.status().await?;
-        let is_damaged = status.groups.iter().any(|group| group.missing.is_some())
-            || status.digests().any(|(_, digests)| digests.contradicted);
         // A parked service repairs nothing, so a restart would wait for it for ever.
         let services = self.node.client.catalog.services().zip(status.services.all());
         let mut running = services.filter(|(service, _)| !is_parked(service, &status.groups));
@@ -153,12 +151,7 @@ impl Roles {
         let sickness = match () {
             () if self.node.restarter.is_stopping() => Some(Sickness::Stopping),
             () if !self.syncs(&status).await? => Some(Sickness::DiskHangs),
-            () if status.room != DiskState::Enough => Some(Sickness::DiskFull),
-            () if is_damaged => Some(Sickness::Damaged),
-            // A parked group is no reason to keep other nodes running, and a restart may be its cure.
-            () if status.groups.iter().any(GroupStatus::is_sick) => Some(Sickness::ReplicaFailed),
-            () if !status.is_ready() => Some(Sickness::NotServing),
-            () => None,
+            () => quorate_health::sickness(&status),
         };
         Some(Report {
             run: self.node.run,

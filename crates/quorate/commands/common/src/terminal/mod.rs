@@ -11,6 +11,7 @@ use std::io::{IsTerminal, Write};
 pub use escape::{harmless, printable};
 pub use live::{Pace, View, watch};
 pub use progress::{Progress, bar};
+pub use quorate_runtime::status::{bytes, duration};
 pub use table::{Cell, Table, left, right};
 pub use text::{counted, minute, parse_noon, parse_past, parse_size, second};
 
@@ -70,37 +71,9 @@ pub fn redraw(line: &str) {
     }
 }
 
-/// Formats a byte count with a binary unit, such as `1.5 K` or `20 M`.
-pub fn bytes(count: u64) -> String {
-    let units = ["B", "K", "M", "G", "T", "P"];
-    let at = (count.max(1).ilog2() / 10) as usize;
-    let value = count as f64 / (1_u64 << (10 * at)) as f64;
-    let decimals = usize::from(at > 0 && value < 9.95);
-    format!("{value:.decimals$} {}", units[at.min(units.len() - 1)])
-}
-
-/// Formats a duration using at most its two most significant units.
-pub fn duration(ms: u64) -> String {
-    let s = ms / 1_000;
-    match s {
-        0..60 => format!("{s} s"),
-        60..3_600 => format!("{} min", s / 60),
-        3_600..86_400 => format!("{} h {} min", s / 3_600, s / 60 % 60),
-        _ => format!("{} d {} h", s / 86_400, s / 3_600 % 24),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_and_durations_are_formatted_compactly() {
-        let sizes = [0, 1_023, 1_024, 11 << 20, 1_500 << 20, 3 << 40].map(bytes);
-        assert_eq!(sizes, ["0 B", "1023 B", "1.0 K", "11 M", "1.5 G", "3.0 T"]);
-        let durations = [999, 61_000, 7_260_000, 90_000_000].map(duration);
-        assert_eq!(durations, ["0 s", "1 min", "2 h 1 min", "1 d 1 h"]);
-    }
 
     #[test]
     fn escape_codes_are_added_only_when_colours_are_on() {

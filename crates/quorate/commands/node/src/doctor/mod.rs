@@ -10,14 +10,15 @@
 //! | `budgets` | the node's memory, descriptors and disk, and the services' shares |
 //! | `certificates` | whether they parse, match their keys, are valid and are trusted |
 //! | `clocks` | the other members' clock skew and cluster id |
+//! | `cluster` | the findings of `quorate status`, if the node runs |
 //!
-//! The command creates one temporary file next to the log and removes it afterwards. To check the
-//! health of the cluster, use `quorate status`.
+//! The command creates one temporary file next to the log and removes it afterwards.
 
 mod access;
 mod budgets;
 mod certificates;
 mod clocks;
+mod cluster;
 mod configuration;
 mod discover;
 mod disk;
@@ -173,6 +174,7 @@ fn examine(config: &ServeConfig) -> Vec<Finding> {
         budgets::examine,
         certificates::examine,
         clocks::examine,
+        cluster::examine,
     ];
     written.into_iter().chain(checks.iter().flat_map(|check| check(&config).all)).collect()
 }

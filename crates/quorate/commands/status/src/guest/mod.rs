@@ -18,10 +18,12 @@ use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
 use quorate_cli::terminal::colours;
 use quorate_cli::terminal::harmless;
+use quorate_server::health::GuestSurvey;
 use quorate_server::{GuestsConfig, ServicesStatus};
 use serde_json::{Value, json};
 
-use crate::status::guests::{Survey, survey, table};
+use crate::status::cluster_of;
+use crate::status::guests::{survey, table, warnings};
 use target::{STATUS_TIMEOUT, Target, placement};
 
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -128,12 +130,12 @@ fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
     if rows.iter().all(|row| row.status.is_none()) {
         return Err(target::no_node("list the guests"));
     }
-    let describe = |guest: Survey<'_>| {
+    let describe = |guest: GuestSurvey<'_>| {
         let it = guest.record;
         json!({
-            "name": it.name, "state": guest.state(&rows).0, "epoch": it.epoch, "primary": it.primary, "backup": it.backup,
+            "name": it.name, "state": guest.state(&cluster_of(&rows)), "epoch": it.epoch, "primary": it.primary, "backup": it.backup,
             "failovers": it.failovers, "restarts": it.restarts, "ended": it.ended, "addresses": guest.addresses(),
-            "durability": it.durability, "recoveries": it.recoveries, "crashes": it.crashes, "warnings": guest.warnings().collect::<Vec<_>>(),
+            "durability": it.durability, "recoveries": it.recoveries, "crashes": it.crashes, "warnings": warnings(&guest).collect::<Vec<_>>(),
             "nodes": guest.reports,
         })
     };

@@ -11,11 +11,12 @@ use quorate_contracts::WireFormat;
 use quorate_guests::{
     Abi, Durability, EXITED_WELL, Hash, MODULE_BYTES_MAX, Options, Restart, Spec,
 };
+use quorate_server::health::GuestSurvey;
 use quorate_server::random_u64;
 use ring::digest::{SHA256, digest};
 
 use super::target::{Target, placement};
-use crate::status::guests::Survey;
+use crate::status::guests::warnings;
 
 /// How long to wait for a guest to start. Compiling a large module can take minutes on a small
 /// machine.
@@ -212,7 +213,7 @@ impl Run {
         Ok((spec, [module, image.unwrap_or_default()].concat()))
     }
 
-    fn judge(&self, guest: &Survey<'_>, is_alone: bool) -> Option<Result<String, Failure>> {
+    fn judge(&self, guest: &GuestSurvey<'_>, is_alone: bool) -> Option<Result<String, Failure>> {
         let (record, name) = (guest.record, &self.target.name);
         let logs = format!("`quorate guest logs {name}` shows its output");
         match record.ended.as_deref() {
@@ -231,8 +232,7 @@ impl Run {
         let has_ports =
             guest.reports.values().all(|it| it.address.is_some() || it.problem.is_some());
         (is_placed && has_ports && !guest.addresses().is_empty()).then(|| {
-            guest
-                .warnings()
+            warnings(guest)
                 .chain(guest.problems())
                 .for_each(|problem| say(&format!("warning: {problem}")));
             Ok(placement(guest))

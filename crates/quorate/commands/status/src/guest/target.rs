@@ -8,10 +8,11 @@ use quorate_cli::admin::{self, Address};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::Nodes;
 use quorate_server::ServicesStatus;
+use quorate_server::health::GuestSurvey;
 use serde_json::Value;
 
 use crate::Row;
-use crate::status::guests::{Survey, survey};
+use crate::status::guests::survey;
 
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The request timeout. It allows time for an election, or for a new cluster to start the Raft
@@ -50,7 +51,7 @@ pub(super) fn no_node(what: &str) -> Failure {
 }
 
 /// Describes where a guest runs.
-pub(super) fn placement(guest: &Survey<'_>) -> String {
+pub(super) fn placement(guest: &GuestSurvey<'_>) -> String {
     let (name, primary) = (&guest.record.name, guest.record.primary.unwrap_or_default());
     let backup = guest
         .record
@@ -176,7 +177,7 @@ impl Target {
     pub(super) fn wait<T>(
         &self,
         timeout: Duration,
-        mut judge: impl FnMut(&Survey<'_>, bool) -> Option<T>,
+        mut judge: impl FnMut(&GuestSurvey<'_>, bool) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
         let began = Instant::now();
         while began.elapsed() < timeout {

@@ -1,11 +1,8 @@
-//! The budgets in `quorate status`, and the services that fail writes.
-
-use std::collections::BTreeMap;
+//! The budgets in `quorate status`.
 
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, left, right};
 use quorate_server::{MeterStatus, MeterUnit, NodeStatus};
 
-use super::workers::names;
 use crate::Row;
 
 /// The most budgets to list, unless all are wanted.
@@ -65,28 +62,13 @@ pub(super) fn room(rows: &[Row]) -> Option<String> {
     (!parts.is_empty()).then(|| format!("Memory left for any one of: {}", parts.join(", ")))
 }
 
-/// One line for each service and cause of failing writes, with the nodes that report it.
-pub(super) fn failing_writes(rows: &[Row]) -> Vec<String> {
-    let mut causes: BTreeMap<_, Vec<u64>> = BTreeMap::new();
-    for node in members(rows) {
-        for (service, cause) in node.refused_writes() {
-            causes.entry((service, cause)).or_default().push(node.id);
-        }
-    }
-    let line = |((service, cause), nodes): ((&str, &str), Vec<u64>)| {
-        format!("writes to {service} fail on {}: {cause}", names(&nodes))
-    };
-    causes.into_iter().map(line).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use quorate_server::{Capacity, GroupStatus, WritesStatus};
+    use quorate_server::Capacity;
 
     use super::*;
-    use crate::status::{is_redundant, tables};
 
-    fn row(id: u64, refused: Option<&str>) -> Row {
+    fn row(id: u64) -> Row {
         let meter = |name: &str, used| MeterStatus {
             service: "redis".into(),
             name: name.into(),
@@ -95,24 +77,17 @@ mod tests {
             limit: 100 << 20,
             refusals: 3,
         };
-        let mut status = NodeStatus {
+        let status = NodeStatus {
             id,
             budgets: vec![meter("data", 90 << 20), meter("output", 0)],
-            writes: vec![WritesStatus {
-                service: "redis".into(),
-                refused: refused.map(Into::into),
-            }],
-            groups: vec![GroupStatus { leader: Some(1), ..GroupStatus::default() }],
             ..NodeStatus::default()
         };
-        status.services.zookeeper.clients.serving = true;
-        status.services.etcd.clients.serving = true;
         Row { status: Some(status), ..Row::default() }
     }
 
     #[test]
     fn only_budgets_near_their_limit_are_shown_by_default() {
-        let shown = |all| table(&[row(1, None)], all, false).unwrap();
+        let shown = |all| table(&[row(1)], all, false).unwrap();
         assert!(shown(false).contains("90 M") && !shown(false).contains("output"));
         assert!(shown(true).contains("output"));
         assert_eq!(table(&[Row::default()], true, false), None);
@@ -133,17 +108,6 @@ mod tests {
             room(&rows).unwrap(),
             "Memory left for any one of: redis 3.0 M, file metadata 3.0 M"
         );
-        assert_eq!(room(&[row(1, None)]), None);
-    }
-
-    #[test]
-    fn failing_writes_are_red_and_fail_the_strict_status() {
-        let rows =
-            [row(1, Some("the disk is full")), row(2, None), row(3, Some("the disk is full"))];
-        let line = "writes to redis fail on n1, n3: the disk is full";
-        assert!(tables::text(&rows, true).contains(&Tone::Bad.paint(line, true)));
-        assert_eq!(tables::text(&rows, false).matches("writes fail").count(), 2);
-        assert!(!is_redundant(&rows));
-        assert!(is_redundant(&rows[1..2]));
+        assert_eq!(room(&[row(1)]), None);
     }
 }

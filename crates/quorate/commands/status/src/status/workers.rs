@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use quorate_cli::terminal::{Table, Tone, bytes, duration, left, right};
+use quorate_server::NodeStatus;
 
-use super::tables::{state, without_status};
+use super::tables::{host, state, without_status};
 use crate::Row;
 
 /// The most workers to list, unless all are wanted.
@@ -49,33 +50,35 @@ fn summary(workers: &[&Row]) -> Option<String> {
     Some(text)
 }
 
-fn table(workers: &[&Row]) -> Table<5> {
-    let columns = [left("worker"), left("state"), left("rack"), right("memory"), right("up")];
-    let mut table = Table::new(columns);
+fn table(workers: &[&Row]) -> Table<7> {
+    let mut table = Table::new([
+        left("worker"),
+        left("state"),
+        left("rack"),
+        left("host"),
+        right("disk free"),
+        right("memory"),
+        right("up"),
+    ]);
     for row in workers {
         let rack = if row.rack.is_empty() { "-".into() } else { row.rack.escape_debug().into() };
-        let (state, memory, up) = match &row.status {
-            Some(it) => (state(row, it), bytes(it.resident_bytes), duration(it.uptime_ms)),
-            None => (without_status(row.closed), "-".into(), "-".into()),
-        };
-        table.row([row.name().into(), state, rack, memory.into(), up.into()]);
+        let status = row.status.as_ref();
+        let cell = |text: fn(&NodeStatus) -> String| status.map_or("-".into(), text).into();
+        table.row([
+            row.name().into(),
+            status.map_or(without_status(row.closed), |it| state(row, it)),
+            rack,
+            cell(|it| host(it).to_owned()),
+            cell(|it| bytes(it.services.files.free_bytes)),
+            cell(|it| bytes(it.resident_bytes)),
+            cell(|it| duration(it.uptime_ms)),
+        ]);
     }
     table
 }
 
-/// Names nodes briefly, as in `n1, n4 to n33`. The ids must be sorted.
-pub(crate) fn names(ids: &[u64]) -> String {
-    let runs = ids.chunk_by(|a, b| a + 1 == *b).flat_map(|run| match run {
-        [first, _, _, .., last] => vec![format!("n{first} to n{last}")],
-        _ => run.iter().map(|id| format!("n{id}")).collect(),
-    });
-    runs.collect::<Vec<_>>().join(", ")
-}
-
 #[cfg(test)]
 mod tests {
-    use quorate_server::NodeStatus;
-
     use super::*;
 
     fn hundred(is_up: impl Fn(u64) -> bool) -> Vec<Row> {
@@ -106,10 +109,10 @@ mod tests {
         let lines = lines(&hundred(|id| id != 50), false);
         assert_eq!(
             lines[..2],
-            ["Workers: 99 of 100 serve, in 4 racks", "worker state rack memory up"]
+            ["Workers: 99 of 100 serve, in 4 racks", "worker state rack host disk free memory up"]
         );
         assert!(lines[2].starts_with("n7 draining r3"), "{lines:?}");
-        assert_eq!(lines[3..], ["n50 down r2 - -"]);
+        assert_eq!(lines[3..], ["n50 down r2 - - - -"]);
     }
 
     #[test]
@@ -119,10 +122,5 @@ mod tests {
         assert!(shown.starts_with("Workers: 75 of 100 serve, in 4 racks; none in rack r1\n"));
         assert!(shown.ends_with("and 16 more that need attention; --workers lists all workers"));
         assert_eq!((shown.lines().count(), lines(&rows, true).len()), (13, 102));
-    }
-
-    #[test]
-    fn runs_of_nodes_are_shortened() {
-        assert_eq!(names(&[1, 2, 3, 5, 6, 7, 8, 20]), "n1, n2, n3, n5 to n8, n20");
     }
 }

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Failure, Kind, say};
 use quorate_management::roles::Restarter;
+use quorate_server::health::assess_gathered;
 use quorate_server::NodeStatus;
 
 use super::{POLL, STOPPED, Survey, Upgrade, hold, run_command, tell_back};
-use crate::status::{obstacle, rows_of};
 
 /// The cluster must be whole in this many polls in a row. The nodes need a moment to report what a
 /// restarted node has missed.
@@ -158,7 +158,8 @@ impl Watch {
                 return Err(format!("n{id} has not restarted"));
             }
         }
-        obstacle(&rows_of(survey.cluster.clone())).map_or(Ok(survey), Err)
+        let health = assess_gathered(&survey.cluster);
+        health.problems().next().map_or(Ok(survey), |worst| Err(worst.cause.clone()))
     }
 }
 

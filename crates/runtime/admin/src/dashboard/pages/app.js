@@ -4,14 +4,13 @@ import { logInIfNeeded, showAccount } from "./account.js";
 import { byId, clock, make, say } from "./dom.js";
 import { Events } from "./events.js";
 import { History } from "./figures.js";
-import { capacityTroubles } from "./capacity.js";
-import { troubles } from "./health.js";
+import { tolerance, troubles } from "./health.js";
 import { patched } from "./news.js";
 import { showOverview } from "./overview.js";
 import { showPlots, showTiles } from "./plots.js";
 import { showRaft } from "./raft.js";
-import { loadServices, showServices, summarizeAll, withServices } from "./services.js";
-import { showWorkers, workerTroubles } from "./workers.js";
+import { loadServices, showServices, summarizeAll } from "./services.js";
+import { showWorkers } from "./workers.js";
 import { openClients, closeClients } from "./clients.js";
 
 /** The links to the pages, by name. A service's link names its script, a module that exports `openPage` or `updatePage`. */
@@ -101,27 +100,25 @@ function pill(kind, text) {
   say(health, text);
 }
 
-/** @param {object} cluster */
-function problems(cluster) {
-  return [...withServices([...troubles(cluster), ...workerTroubles(cluster)], summarizeAll(services, cluster)), ...capacityTroubles(cluster)];
-}
-
 /** Shows the problems, the worst as the headline. */
 function tellHealth(cluster) {
-  const found = problems(cluster);
-  const [worst, ...others] = found;
+  if (!cluster.health) return pill("warn", "unknown");
+  const found = troubles(cluster);
+  const worst = found.find(({ kind }) => kind !== "advice");
+  const others = found.filter((it) => it !== worst);
   const nodes = cluster.nodes.length + Object.keys(cluster.workers ?? {}).length;
   pill(worst?.kind ?? "good", worst?.word ?? "healthy");
   byId("health").title = found.map(({ text }) => text).join("\n");
   const headline = byId("headline");
   headline.className = worst?.kind ?? "";
+  headline.dataset.finding = worst?.name ?? "";
   say(headline, worst?.text ?? "Nothing needs attention.");
-  say(byId("since"), worst?.next ?? (nodes === 1 ? "The only node serves." : `All ${nodes} nodes serve.`));
+  say(byId("since"), `${worst?.next ?? (nodes === 1 ? "The only node serves." : `All ${nodes} nodes serve.`)} ${tolerance(cluster)}`);
   const list = byId("troubles");
   list.hidden = !others.length;
   const lines = others.map(({ kind, text, next }) => `${kind} ${text} ${next}`).join("\n");
   // Update only on change, or screen readers would announce it every second.
-  if (list.dataset.lines !== lines) list.replaceChildren(...others.map(({ kind, text, next }) => make("li", { class: kind }, make("b", { text }), ` ${next}`)));
+  if (list.dataset.lines !== lines) list.replaceChildren(...others.map(({ name, kind, text, next }) => make("li", { class: kind, "data-finding": name }, make("b", { text }), ` ${next}`)));
   list.dataset.lines = lines;
   document.title = `${worst?.word ?? "healthy"} – Quorate`;
 }

@@ -62,16 +62,6 @@ export function gauges(cluster) {
   ];
 }
 
-/** The stores that are nearly full, in the form that `health.js` uses. @param {Cluster} cluster */
-export function capacityTroubles(cluster) {
-  return STORES.flatMap(([title, service, names]) => {
-    const meter = fullest(cluster, service, names);
-    if (!meter || 100 * meter.share < NEAR_PERCENT) return [];
-    const text = `${title} has reached ${Math.floor(100 * meter.share)}% of its limit on n${meter.id}.`;
-    return [{ kind: "warn", word: "nearly full", text, next: "Writes are refused at the limit. Delete data, or raise the service's budget." }];
-  });
-}
-
 /** Each budget on the node where it is fullest, with the refusals of all nodes. @param {Cluster} cluster */
 export function budgetRows(cluster) {
   const all = meters(cluster);

@@ -2,6 +2,7 @@
 // module supplies its summary.
 
 import { make } from "./dom.js";
+import { troubles } from "./health.js";
 import { leading, membersOf, serviceTitle, troubleOf } from "./members.js";
 
 /** The states of a service from worst to best, each with its colour. */
@@ -47,24 +48,18 @@ function failedReplicas(title, { nodes = [] }) {
   return { state: failed.length * 2 < nodes.length ? "repairing" : "failing", text: `It is ${failed.map(({ id, trouble }) => `${trouble} on n${id}`).join(", ")}.` };
 }
 
+/** Without a majority, no service that is on can commit. @param {Summary} own @param {Parameters<troubles>[0]} cluster @returns {Summary} */
+function withMajority(own, cluster) {
+  const isLost = own.state !== "off" && troubles(cluster).some(({ name }) => name === "no_majority");
+  return isLost ? { state: "failing", text: "The voters have no majority." } : own;
+}
+
 /** @param {Source[]} sources @param {object} cluster @returns {Service[]} */
 export function summarizeAll(sources, cluster) {
   const states = Object.keys(TONES);
   // Healthy services keep their positions, so that the cards do not jump as load comes and goes.
   const rank = (/** @type {Service} */ { state }) => Math.min(states.indexOf(state), states.indexOf("busy"));
-  return sources.map(({ summarize, ...source }) => ({ ...source, ...(failedReplicas(source.title, cluster) ?? failingWrites(source.title, cluster) ?? summarize(cluster)) })).sort((a, b) => rank(a) - rank(b));
-}
-
-/**
- * Adds the services' problems to those of the cluster. A service is left out if a problem of the cluster is as severe,
- * because that is the likely cause.
- * @param {{ kind: string }[]} problems
- * @param {Service[]} services
- */
-export function withServices(problems, services) {
-  const own = services.filter(({ state }) => ["failing", "degraded"].includes(state))
-    .map(({ title, state, text, next = "" }) => ({ kind: TONES[state], word: `${title} ${state}`, text: `${title}: ${text}`, next }));
-  return [...own.filter(({ kind }) => !problems.some((it) => [kind, "bad"].includes(it.kind))), ...problems];
+  return sources.map(({ summarize, ...source }) => ({ ...source, ...(failedReplicas(source.title, cluster) ?? failingWrites(source.title, cluster) ?? withMajority(summarize(cluster), cluster)) })).sort((a, b) => rank(a) - rank(b));
 }
 
 /**

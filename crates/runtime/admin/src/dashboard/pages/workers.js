@@ -2,8 +2,8 @@
 
 import { byId, bytes, fillTable, make, say, span } from "./dom.js";
 
-/** The most workers to list, and the most to name in a sentence. */
-const [ROWS_MAX, NAMES_MAX] = [10, 5];
+/** The most workers to list. */
+const ROWS_MAX = 10;
 
 /**
  * @typedef {{ version: string, resident_bytes: number, uptime_ms: number, writes?: { service: string, refused?: string }[] }} Status
@@ -26,25 +26,6 @@ function stateOf({ status, draining }) {
 function workersOf({ workers = {} }) {
   const rank = (/** @type {Worker} */ { state }) => Object.keys(TONES).indexOf(state);
   return Object.entries(workers).map(([id, worker]) => ({ ...worker, id, state: stateOf(worker) })).sort((a, b) => rank(a) - rank(b));
-}
-
-/** @param {Worker[]} workers */
-function names(workers) {
-  const more = workers.length - NAMES_MAX;
-  return workers.slice(0, NAMES_MAX).map(({ id }) => `n${id}`).join(", ") + (more > 0 ? ` and ${more} more` : "");
-}
-
-/** The problems of the workers, in the form that `health.js` uses. @param {Cluster} cluster */
-export function workerTroubles(cluster) {
-  const all = workersOf(cluster);
-  const down = all.filter(({ state }) => state === "down");
-  if (!down.length) return [];
-  return [{
-    kind: "warn",
-    word: `${all.length - down.length} of ${all.length} workers`,
-    text: `${down.length > 1 ? "Workers" : "Worker"} ${names(down)} ${down.length > 1 ? "do" : "does"} not answer.`,
-    next: "The others take over. Remove a worker that is gone for good with `quorate node remove`.",
-  }];
 }
 
 /** @param {Cluster} cluster */

@@ -1,0 +1,77 @@
+//! Chunks that lack replicas, the disks that hold them, and the scrub.
+
+use quorate_runtime::status::duration;
+
+use super::{Cluster, Findings, Name};
+use crate::{FilesState, FilesStatus, NodeStatus};
+
+/// The status of the file system at its leader, or else at the most up-to-date master.
+pub fn newest<'a>(cluster: &Cluster<'a>) -> Option<&'a FilesStatus> {
+    let masters = cluster.answers().filter_map(|node| {
+        let group = node.groups.iter().find(|group| group.name == "files")?;
+        Some(((group.term, group.role == "leader", group.applied), &node.services.files))
+    });
+    masters.max_by_key(|(rank, _)| *rank).map(|(_, files)| files)
+}
+
+pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
+    for node in cluster.answers() {
+        examine_disks(node, found);
+        examine_scrub(node, found);
+    }
+    let Some(files) = newest(cluster) else { return };
+    match (files.missing, files.under_replicated) {
+        (0, 0) => {}
+        (0, count) => found.add(
+            Name::RedundancyLow,
+            format!("{count} chunks lack replicas"),
+            "`quorate fs health` shows the repair",
+        ),
+        (count, _) => found.add(
+            Name::DataUnavailable,
+            format!("{count} chunks cannot be read"),
+            "start their chunkservers; `quorate fs fsck` lists the files",
+        ),
+    }
+    // A chunk that lacks replicas may have only one left.
+    let is_whole = files.missing + files.under_replicated == 0;
+    if let Some(spare) = files.spare_chunkservers.filter(|_| files.chunks > 0) {
+        found.limit(if is_whole { spare.into() } else { 0 }, "the files");
+    }
+}
+
+fn examine_disks(node: &NodeStatus, found: &mut Findings) {
+    let files = &node.services.files;
+    let problems = match files.disk_problems.join("; ") {
+        none if none.is_empty() => "its log says which".into(),
+        problems => problems,
+    };
+    let mut add = |name, state: &str, next| found.add(name, format!("n{} {state}", node.id), next);
+    if files.state == FilesState::Failed {
+        add(Name::ComponentDown, "has stopped serving files", "its log says why");
+    }
+    if files.failed_disks > 0 {
+        let state = format!("has a failed disk for chunks: {problems}");
+        add(Name::DiskFailed, &state, "mount or replace that disk");
+    } else if !files.disk_problems.is_empty() {
+        let state = format!("avoids a disk for chunks: {problems}");
+        add(Name::DiskHangs, &state, "read that host's kernel log, and check the disk's load");
+    }
+    if files.full_disks > 0 {
+        let next = "add a disk, or delete files and run `quorate fs trash --empty`";
+        add(Name::DiskFull, "has a full disk for chunks", next);
+    }
+}
+
+/// Older builds report no scrub.
+fn examine_scrub(node: &NodeStatus, found: &mut Findings) {
+    let FilesStatus { scrub, replicas, .. } = &node.services.files;
+    let period_s = scrub.period_seconds;
+    let is_late = scrub.pass_seconds > period_s || scrub.age_seconds > 2 * period_s;
+    if *replicas > 0 && period_s > 0 && is_late {
+        let before =
+            format!("the chunks have not been verified within {} on ", duration(period_s * 1_000));
+        let next = "unset `scrub_bytes_per_second` and `scrub_pause_ms`, or look for a slow disk";
+        found.add_on(Name::ScrubLate, node.id, [&before, ""], next);
+    }
+}
