@@ -28,10 +28,10 @@ use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
-    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Figure, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
-use quorate_runtime::status::ClientPort;
+use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::tasks::spawn_essential;
 use quorate_runtime::threads::{Remote, ask_all, connection_threads};
 use quorate_runtime::tls::ClientTls;
@@ -264,6 +264,11 @@ impl RunningEtcd {
 }
 
 impl Running for RunningEtcd {
+    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+        let answers = node.services.get::<Status>().clients.answers_us.iter();
+        vec![Figure::Counter("etcd.requests", answers.map(|(_, count)| count).sum())]
+    }
+
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
         let budget = Budget::new(config, self.budgets.share(DESCRIPTOR.name));

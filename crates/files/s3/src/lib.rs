@@ -51,7 +51,7 @@ mod rules;
 mod xml;
 
 pub use access::{KeyGrant, PolicyCache, Verbs};
-pub use auth::sign;
+pub use auth::{LINK_SECONDS_MAX, presign, sign};
 pub use call::{Served, serve};
 pub use checksums::Digests;
 pub use dates::parse_zoned;
@@ -59,4 +59,5 @@ pub use error::{Code, Error, Result};
 pub use host::{AccessKey, Exchange, ObjectStore, Refusal, Settings};
 pub use lifecycle::{advance_clocks, expire};
 pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};
+pub use request::encode;
 pub use response::{Body, Download, Response};

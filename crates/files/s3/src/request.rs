@@ -24,7 +24,8 @@ pub(crate) struct Request {
     pub(crate) headers: HeaderMap,
 }
 
-pub(crate) fn encode(text: &str) -> String {
+/// Escapes text as a segment of a path, or as a parameter.
+pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 

@@ -15,6 +15,7 @@ use quorate_webhdfs::{FileAccess, Grant};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::data_path::Shared;
+use crate::http::s3::DashboardUser;
 
 /// The capacity of the request queue. Callers wait while it is full.
 const COMMANDS_MAX: usize = 256;
@@ -36,6 +37,7 @@ pub(crate) struct FileReply {
 /// A request to the file service. An empty `user` means the superuser.
 pub(crate) enum FileCommand {
     Call { user: String, request: Box<Request<Bytes>>, answer: Answer<FileReply> },
+    S3 { call: Box<(DashboardUser, Request<Body>)>, answer: Answer<Response> },
     Grant { user: String, answer: Answer<Grant> },
     WouldLoseData { nodes: Vec<NodeId>, answer: Answer<bool> },
     Backup { call: BackupCall, answer: Answer<Response> },
@@ -69,6 +71,19 @@ impl FileSystem {
         let request = Request::builder().method(method).uri(target).body(body);
         let request = Box::new(request.map_err(io::Error::other)?);
         self.send(|answer| FileCommand::Call { user: user.into(), request, answer }).await
+    }
+
+    /// Makes an S3 request for a user of the dashboard.
+    pub(crate) async fn call_s3(
+        &self,
+        user: DashboardUser,
+        request: Request<Body>,
+    ) -> io::Result<Response> {
+        self.send(|answer| FileCommand::S3 { call: Box::new((user, request)), answer }).await
+    }
+
+    pub(crate) fn s3_region(&self) -> String {
+        self.shared.config.borrow().s3.region.clone()
     }
 
     /// Makes a directory that only `user` can enter, unless the path exists.

@@ -22,13 +22,13 @@ use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
-    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::tasks::spawn_essential;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
-use quorate_runtime::users::{BACKUP, User};
+use quorate_runtime::users::{BACKUP, STATUS, User};
 use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
@@ -90,11 +90,25 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
+    other_pages: &[Page {
+        name: "s3",
+        title: "S3",
+        html: include_str!("dashboard/s3.html"),
+        script: include_str!("dashboard/s3.js"),
+    }],
+    modules: &[
+        ("s3-requests.js", include_str!("dashboard/s3-requests.js")),
+        ("s3-browser.js", include_str!("dashboard/s3-browser.js")),
+        ("s3-buckets.js", include_str!("dashboard/s3-buckets.js")),
+        ("s3-objects.js", include_str!("dashboard/s3-objects.js")),
+    ],
     dashboard_routes: crate::dashboard::routes,
     admin_routes: crate::backup::routes,
     rules: &[
         // The handler shows only the health to those who are not admins.
         Rule::status("/dashboard/webhdfs/v1/"),
+        // The handlers also check the user's grants for S3.
+        Rule::any("/dashboard/s3/*", Need::Grant(STATUS)),
         Rule::any("/backup/files/lease/*", Need::Grant(BACKUP)),
         Rule::any("/backup/files/mark/*", Need::Grant(BACKUP)),
         Rule::any("/backup/files/read", Need::Grant(BACKUP)),
@@ -287,6 +301,17 @@ impl Running for RunningFiles {
             }
             Ok(())
         })
+    }
+
+    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+        let activity = self.shared.activity();
+        let of_files = [
+            Figure::Counter("webhdfs.requests", activity.requests),
+            Figure::Counter("files.written", activity.counters.written_bytes),
+            Figure::Counter("files.read", activity.counters.read_bytes),
+            Figure::Gauge("files.bytes", node.services.get::<Status>().bytes),
+        ];
+        [of_files, activity.s3.figures()].concat()
     }
 
     fn add_metrics<'a>(

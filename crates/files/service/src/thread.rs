@@ -162,14 +162,14 @@ async fn run(
     if let Some(port) = port {
         spawn_essential("WebHDFS port", accept(api.clone(), port, Protocol::WebHdfs));
     }
-    if let Some(port) = s3_port {
-        let gateway = Gateway::new(&config, parts.keys, level);
+    let gateway = s3_port.is_some().then(|| Gateway::new(&config, parts.keys, level));
+    if let Some((port, gateway)) = s3_port.zip(gateway.clone()) {
         spawn_essential("S3 port", accept(api.clone(), port, Protocol::S3(gateway)));
     }
     let (expiring, pause) = (api.clone(), Duration::from_millis(config.s3.expiry_pause_ms));
     keep_running("S3 expiry", move || expire_regularly(expiring.clone(), id, pause));
     let calls = parts.calls.lock_owned().await;
-    spawn_essential("calls of other services", serve_services(api, first_call, calls));
+    spawn_essential("calls of other services", serve_services(api, gateway, first_call, calls));
     let mut event_loop = EventLoop::new(data_path.shared.waker.clone());
     let (commands, uptime) = (parts.commands.lock_owned().await, Uptime::start());
     let mut topology = data_path.shared.topology.subscribe();

@@ -20,10 +20,10 @@ use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::query::Query;
 use quorate_runtime::service::{
-    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
-use quorate_runtime::status::ClientPort;
+use quorate_runtime::status::{ClientPort, NodeStatus};
 use quorate_runtime::tasks::{spawn_essential, spawn_local};
 use quorate_runtime::views::shorten_election_timeout;
 use tokio::sync::{Notify, mpsc};
@@ -186,6 +186,12 @@ struct RunningGuests {
 }
 
 impl Running for RunningGuests {
+    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+        let guests = node.services.get::<Status>().all.iter();
+        let own = guests.filter(|guest| guest.primary == Some(node.id));
+        vec![Figure::Gauge("guests.primaries", own.count() as u64)]
+    }
+
     fn reconfigure(&self, _: &dyn Any) {
         let LocalGuests { budget, config, .. } = &*self.local_guests;
         budget.set_share(self.budgets.share(DESCRIPTOR.name), config);

@@ -18,9 +18,10 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::query::Query;
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
-    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
+use quorate_runtime::status::NodeStatus;
 use quorate_runtime::tasks::{keep_running, spawn_essential};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -193,6 +194,14 @@ impl RunningJobs {
 }
 
 impl Running for RunningJobs {
+    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+        let status = node.services.get::<Status>();
+        vec![
+            Figure::Gauge("jobs.running", status.running),
+            Figure::Gauge("jobs.tasks", status.busy_slots.into()),
+        ]
+    }
+
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
         self.worker.reconfigure(

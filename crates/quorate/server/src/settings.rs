@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use quorate_management::settings::{self, Facts, Settings, Update, Values};
 use quorate_runtime::status::SettingsStatus;
 use quorate_runtime::sync::lock;
+use serde_json::{Value, json};
 
 use crate::{Key, ServeConfig, cluster_key, cluster_keys};
 
@@ -116,7 +117,27 @@ pub(crate) fn apply_stored(file: &ServeConfig) -> (ServeConfig, Settings) {
         let (config, status) = lock(&in_use).take_up(facts, Key::applies_at_once);
         Update { status, tables: config.with_one_rack().services.into_tables() }
     });
-    (config, Settings { check, need_restart, update })
+    let parse = |key: &str, text: &str| cluster_key(key)?.parse(text);
+    (config, Settings { check, need_restart, parse, describe, update })
+}
+
+fn describe(stored: &Values, node: &SettingsStatus) -> Value {
+    let row = |key: &Key| {
+        let in_file = node.from_file.get(&key.name);
+        let fallback = in_file.or(node.from_voters.get(&key.name)).unwrap_or(&key.default);
+        let (value, source) = match stored.get(&key.name) {
+            Some(value) => (value, "cluster"),
+            None => (fallback, if in_file.is_some() { "file" } else { "default" }),
+        };
+        json!({
+            "key": key.name,
+            "value": key.with_unit(value).map_or_else(|| value.clone(), Value::from),
+            "source": source,
+            "at_once": key.applies_at_once(),
+            "in_use": node.from_cluster.get(&key.name).unwrap_or(fallback) == value,
+        })
+    };
+    cluster_keys().iter().map(row).collect()
 }
 
 fn need_restart(values: &Values) -> bool {

@@ -25,7 +25,7 @@ use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::Port;
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
-    Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
@@ -78,6 +78,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
+    modules: &[("redis-instances.js", include_str!("dashboard/redis-instances.js"))],
     admin_routes: instances::routes,
     admin_only_paths: &["/redis/instances/"],
     rules: instances::RULES,
@@ -342,6 +343,21 @@ struct RunningRedis {
 }
 
 impl Running for RunningRedis {
+    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+        let status = node.services.get::<Status>();
+        let named = |figure: fn(&instances::InstanceStatus) -> u64| {
+            status.instances.iter().map(figure).sum::<u64>()
+        };
+        vec![
+            Figure::Counter("redis.requests", status.commands + named(|it| it.commands)),
+            Figure::Gauge(
+                "redis.clients",
+                status.connections as u64 + named(|it| it.connections as u64),
+            ),
+            Figure::Gauge("redis.memory", status.memory_bytes + named(|it| it.memory_bytes)),
+        ]
+    }
+
     fn reconfigure(&self, table: &dyn Any) {
         let Some(new) = table.downcast_ref::<Config>() else { return };
         let limits = ProcessLimits::new(new, self.budgets.share(CHAIN.name));

@@ -14,30 +14,34 @@ use quorate_runtime::users::{Audit, AuditEntry, BACKUP, Login, UserWatch};
 use crate::Peer;
 use crate::rules::{Need, is_read};
 
-/// What a handler adds to its request's entry, as an extension of its response.
+/// What a handler adds to its request's entry, as an extension of its response. A read that has one
+/// is recorded too.
 #[derive(Clone)]
 pub struct AuditDetail(pub String);
 
-/// The entry for a request that changes something or takes a backup.
-fn entry((user, need): (&str, Need), request: &Request) -> Option<AuditEntry> {
+/// Whether a request changes something or takes a backup.
+fn is_recorded(need: Need, request: &Request) -> bool {
     let is_change = !is_read(request.method());
-    let is_recorded = match need {
+    match need {
         // One backup makes so many of these requests that they would displace all other entries.
         Need::Grant(BACKUP) => !(is_change && request.uri().path().ends_with("/read")),
         _ => is_change,
-    };
-    is_recorded.then(|| AuditEntry {
+    }
+}
+
+fn entry(user: &str, request: &Request) -> AuditEntry {
+    AuditEntry {
         user: user.into(),
         from: request.extensions().get::<ConnectInfo<Peer>>().map(|peer| peer.address),
         action: format!("{} {}", request.method(), request.uri().path()),
         outcome: "unknown".into(),
-    })
+    }
 }
 
 /// Logs a request whose user lacks the grant.
-pub(crate) fn refuse(users: Option<&UserWatch>, caller: (&str, Need), request: &Request) {
-    if let Some((users, entry)) = users.zip(entry(caller, request)) {
-        users.audit().refuse(&AuditEntry { outcome: "403".into(), ..entry });
+pub(crate) fn refuse(users: Option<&UserWatch>, (user, need): (&str, Need), request: &Request) {
+    if let Some(users) = users.filter(|_| is_recorded(need, request)) {
+        users.audit().refuse(&AuditEntry { outcome: "403".into(), ..entry(user, request) });
     }
 }
 
@@ -53,20 +57,23 @@ impl Drop for Unfinished<'_> {
 /// Runs a request, and records it before it is answered.
 pub(crate) async fn run(
     users: Option<&UserWatch>,
-    caller: (&str, Need),
+    (user, need): (&str, Need),
     request: Request,
     next: Next,
 ) -> Response {
-    let Some((users, mut entry)) = users.zip(entry(caller, &request)) else {
-        return next.run(request).await;
-    };
+    let Some(users) = users else { return next.run(request).await };
+    let mut entry = entry(user, &request);
+    let is_recorded = is_recorded(need, &request);
     // Everybody can send requests that need no grant, so only those count that had an effect.
-    let needs_grant = matches!(caller.1, Need::Grant(_));
-    let mut unfinished = Unfinished(users.audit(), needs_grant.then(|| entry.clone()));
+    let needs_grant = matches!(need, Need::Grant(_));
+    let mut unfinished =
+        Unfinished(users.audit(), (is_recorded && needs_grant).then(|| entry.clone()));
     let response = next.run(request).await;
     unfinished.1 = None;
-    if let Some(AuditDetail(detail)) = response.extensions().get() {
-        entry.action += &format!(" {detail}");
+    match response.extensions().get() {
+        Some(AuditDetail(detail)) => entry.action += &format!(" {detail}"),
+        None if is_recorded => {}
+        None => return response,
     }
     entry.outcome = response.status().as_str().into();
     if needs_grant || response.status().is_success() {

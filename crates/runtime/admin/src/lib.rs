@@ -83,6 +83,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Web {
     /// The service's page on the dashboard.
     pub page: Page,
+    /// Its further pages, each with a card on the overview.
+    pub other_pages: &'static [Page],
+    /// The modules that the pages' scripts import: each one's file name and text.
+    pub modules: &'static [(&'static str, &'static str)],
     /// Returns the routes that serve the data for the page.
     pub dashboard_routes: fn() -> Router<Dashboard>,
     /// Returns further routes. `may_back_up` says whether admins can download all data.
@@ -101,12 +105,19 @@ impl Web {
     pub const fn new(page: Page) -> Self {
         Self {
             page,
+            other_pages: &[],
+            modules: &[],
             dashboard_routes: Router::new,
             admin_routes: |_| Router::new(),
             admin_only_paths: &[],
             rules: &[],
             grants: &[],
         }
+    }
+
+    /// All pages of the service.
+    pub fn pages(&self) -> impl Iterator<Item = &Page> {
+        std::iter::once(&self.page).chain(self.other_pages)
     }
 }
 

@@ -62,6 +62,8 @@ const RULES: &[Rule] = &[
     Rule::status("/dashboard/clients"),
     Rule::status("/dashboard/clients/all"),
     Rule::status("/dashboard/me"),
+    Rule::status("/dashboard/history/*"),
+    Rule::status("/dashboard/settings"),
     Rule::any("/dashboard/links", Need::Grant(STATUS)),
     Rule::any("/dashboard/session", Need::Grant(STATUS)),
     Rule::status("/config"),

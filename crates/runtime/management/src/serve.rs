@@ -333,7 +333,7 @@ fn start(
         calls: calls.clone(),
         relay: Rc::default(),
     };
-    let reporter = Reporter::start(client.clone(), incarnation);
+    let reporter = Reporter::new(client.clone(), incarnation);
     let level = crate::level::start(data_dir, client.clone())?;
     compare_digests(config, level.clone(), inbox.clone());
     let recording = parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone());
@@ -387,6 +387,7 @@ fn start(
     let skips = roles::OwnSkips::open(data_dir.skips())?;
     context.groups.skips = skips.stored.borrow().groups.clone();
     let services = Services::start(opened.services, &mut context)?;
+    reporter.start_sampling(services.clone());
     let StartContext { mut groups, views, mut lanes, published, .. } = context;
     let parts = roles::Parts {
         client,

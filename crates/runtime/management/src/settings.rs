@@ -43,6 +43,10 @@ pub struct Settings {
     pub check: Check,
     /// Whether any of these values applies only when a node starts.
     pub need_restart: fn(&Values) -> bool,
+    /// Reads a key's value as a person writes it, such as `7d`.
+    pub parse: fn(key: &str, text: &str) -> Result<Value, String>,
+    /// Lists all keys for the dashboard, from the cluster's values and what this node runs with.
+    pub describe: fn(&Values, &SettingsStatus) -> Value,
     /// Derives what the running node must use.
     pub update: Arc<dyn Fn(&Facts) -> Update + Send + Sync>,
 }

@@ -16,7 +16,7 @@ use crate::status::{Metrics, NodeStatus, ViewStatus};
 
 pub use crate::tasks::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
-pub use traits::{Holding, NodeService, Running};
+pub use traits::{Figure, Holding, NodeService, Running};
 
 /// The services that have started.
 #[derive(Clone)]
@@ -104,6 +104,11 @@ impl Services {
         }
         metrics.add_node(status);
         metrics.to_string()
+    }
+
+    /// The figures of all services.
+    pub fn figures(&self, status: &NodeStatus) -> Vec<Figure> {
+        self.running.iter().flat_map(|service| service.figures(status)).collect()
     }
 
     /// Applies an edit from the dashboard.

@@ -55,6 +55,15 @@ pub struct Holding {
     pub count: Option<u64>,
 }
 
+/// A number that the dashboard charts. Its name is the protocol's, a dot, and a word.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Figure {
+    /// A count that only grows, and is charted as a rate.
+    Counter(&'static str, u64),
+    /// A current amount.
+    Gauge(&'static str, u64),
+}
+
 /// A service that has started.
 pub trait Running {
     /// Takes up the settings that apply at once. `table` is the service's [`NodeService`].
@@ -100,6 +109,11 @@ pub trait Running {
     /// Adds the metrics that do not follow from the service's status alone.
     fn add_metrics<'a>(&'a self, _: &'a NodeStatus, _: &'a mut Metrics) -> LocalFuture<'a, ()> {
         Box::pin(async {})
+    }
+
+    /// The service's figures on this node.
+    fn figures(&self, _: &NodeStatus) -> Vec<Figure> {
+        Vec::new()
     }
 
     /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service.

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-pub use audit::{Audit, AuditEntry};
+pub use audit::{AUDIT_PAGE, Audit, AuditEntry, AuditLine, AuditSearch};
 pub use lobby::{Eviction, Lobby, Seat};
 pub use quorate_users::*;
 pub use refusals::{Refusal, Refusals};

@@ -22,7 +22,7 @@ use quorate_runtime::groups::{Bell, GroupQueue};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
-    LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Figure, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
@@ -82,6 +82,8 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 
 /// What the service adds to the admin port.
 pub const WEB: Web = Web {
+    other_pages: &[],
+    modules: &[],
     page: dashboard::PAGE,
     dashboard_routes: dashboard::routes,
     admin_routes: admin::routes,
@@ -254,6 +256,11 @@ impl RunningZooKeeper {
 }
 
 impl Running for RunningZooKeeper {
+    fn figures(&self, node: &NodeStatus) -> Vec<Figure> {
+        let answers = node.services.get::<Status>().clients.answers_us.iter();
+        vec![Figure::Counter("zookeeper.requests", answers.map(|(_, count)| count).sum())]
+    }
+
     fn reconfigure(&self, table: &dyn Any) {
         let Some(config) = table.downcast_ref::<Config>() else { return };
         self.packet_bytes_max.store(config.packet_bytes_max, Relaxed);

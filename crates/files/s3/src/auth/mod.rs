@@ -13,7 +13,7 @@ mod v4;
 
 use subtle::ConstantTimeEq;
 pub(crate) use v4::Signer;
-pub use v4::sign;
+pub use v4::{LINK_SECONDS_MAX, presign, sign};
 
 use crate::error::{Result, ensure, error};
 use crate::host::AccessKey;

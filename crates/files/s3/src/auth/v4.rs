@@ -14,7 +14,7 @@ pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const PAYLOAD: &str = "x-amz-content-sha256";
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// The longest life of a presigned URL: a week.
-const EXPIRES_MAX: i64 = 604_800;
+pub const LINK_SECONDS_MAX: i64 = 604_800;
 
 /// Signs with one secret, for one time and region.
 pub(crate) struct Signer {
@@ -129,6 +129,24 @@ pub fn sign(
     set_header(&mut head.headers, "authorization", &value)
 }
 
+/// Returns the query of a URL with which anyone can download an object for some seconds.
+pub fn presign(
+    (host, path): (&str, &str),
+    (id, secret): (&str, &str),
+    region: &str,
+    (unix_ms, seconds): (i64, u32),
+) -> String {
+    let time = dates::compact(unix_ms);
+    let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
+    let credential = encode(&format!("{id}/{scope}"));
+    let query = format!(
+        "X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={credential}&X-Amz-Date={time}&X-Amz-Expires={seconds}&X-Amz-SignedHeaders=host"
+    );
+    let canonical = format!("GET\n{path}\n{query}\nhost:{host}\n\nhost\n{UNSIGNED}");
+    let signature = Signer::new(secret, &time, &scope).sign_request(canonical.as_bytes());
+    format!("{query}&X-Amz-Signature={signature}")
+}
+
 /// What a client says about its signature.
 struct Claim<'a> {
     id: &'a str,
@@ -191,7 +209,7 @@ impl Verifier<'_> {
             ));
         };
         ensure!(
-            (0..=EXPIRES_MAX).contains(&seconds),
+            (0..=LINK_SECONDS_MAX).contains(&seconds),
             AccessDenied,
             "X-Amz-Expires must be at most a week"
         );

@@ -1,4 +1,7 @@
 //! Serves the WebHDFS read operations under `/dashboard`, for the dashboard's Files page.
+//! `buckets` serves its S3 page.
+
+mod buckets;
 
 use axum::Router;
 use axum::extract::{Extension, State};
@@ -18,7 +21,7 @@ use super::queries::HandleRequest;
 const HEALTH: &str = "/webhdfs/v1/?op=GETHEALTH";
 
 pub(super) fn routes() -> Router<Dashboard> {
-    Router::new()
+    buckets::routes()
         .route("/dashboard/webhdfs/v1/", get(read))
         .route("/dashboard/webhdfs/v1/{*path}", get(read))
 }

@@ -49,6 +49,8 @@ pub(super) struct Peer {
     pub(super) certificate: Option<Vec<u8>>,
     /// The user who has made the latest request.
     pub(super) login: RefCell<Option<Login>>,
+    /// The S3 key of an administrator at the dashboard, who has none of their own.
+    pub(super) stand_in: Option<quorate_s3::AccessKey>,
 }
 
 /// Whether a login's credential has ended, or its grant covers less. A wider grant ends no transfer.

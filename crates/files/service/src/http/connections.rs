@@ -144,7 +144,7 @@ impl Connection {
         let expects = head.headers.contains_key(header::EXPECT);
         let mut reply = match &self.protocol {
             Protocol::S3(gateway) => {
-                Box::pin(gateway.respond(&self.api, &self.peer, head, &mut body)).await
+                Box::pin(gateway.respond(&self.api, &self.peer, head, &mut body)).await.0
             }
             _ => self.respond_in_webhdfs(&head, &mut body).await,
         };

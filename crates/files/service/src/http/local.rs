@@ -8,6 +8,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use http_body::Body;
+use hyper::StatusCode;
+use quorate_admin::error_response;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_runtime::tasks::{spawn_essential, spawn_local};
@@ -19,12 +21,14 @@ use super::connections::{Protocol, accept};
 use super::content::buffered;
 use super::request_body::RequestBody;
 use super::routing::execute;
+use super::s3::Gateway;
 use crate::file_system::{FileCommand, FileReply};
 
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
 pub(crate) async fn serve_services(
     api: Rc<Api>,
+    gateway: Option<Rc<Gateway>>,
     mut first: Option<FileCommand>,
     mut commands: OwnedMutexGuard<mpsc::Receiver<FileCommand>>,
 ) {
@@ -34,6 +38,16 @@ pub(crate) async fn serve_services(
         match command {
             FileCommand::Call { user, request, answer } => {
                 spawn_local(async move { _ = answer.send(call(&api, &user, *request).await) });
+            }
+            FileCommand::S3 { call, answer } => {
+                let (user, request) = *call;
+                let gateway = gateway.clone();
+                spawn_local(async move {
+                    _ = answer.send(match gateway {
+                        Some(gateway) => gateway.pass_on(&api, user, request).await,
+                        None => Ok(error_response(StatusCode::CONFLICT, "S3 is off on this node")),
+                    });
+                });
             }
             FileCommand::WouldLoseData { nodes, answer } => {
                 spawn_local(async move {

@@ -2,10 +2,11 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http_body::Body;
+use http_body::{Body, Frame};
 use hyper::body::Incoming;
 use quorate_runtime::net::{Eviction, TimeCredit};
 
@@ -24,10 +25,39 @@ pub(super) enum Broken {
     Disconnected,
 }
 
+/// Where a body comes from. Only one that the admin port passes on is boxed.
+enum Source {
+    Client(Incoming),
+    AdminPort(axum::body::Body),
+}
+
+impl Source {
+    fn length(&self) -> Option<u64> {
+        match self {
+            Self::Client(body) => body.size_hint().exact(),
+            Self::AdminPort(body) => body.size_hint().exact(),
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        match self {
+            Self::Client(body) => body.is_end_stream(),
+            Self::AdminPort(body) => body.is_end_stream(),
+        }
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, ()>>> {
+        match self {
+            Self::Client(body) => Pin::new(body).poll_frame(context).map_err(drop),
+            Self::AdminPort(body) => Pin::new(body).poll_frame(context).map_err(drop),
+        }
+    }
+}
+
 /// The unread part of a request's body.
 pub(super) struct RequestBody {
     pub(super) ready: Bytes,
-    rest: Option<Incoming>,
+    rest: Option<Source>,
     /// Drops the client's connection if it stalls while others wait for its memory.
     pub(super) client: Eviction,
     /// Without a minimum rate, only the length of a pause is limited.
@@ -37,7 +67,17 @@ pub(super) struct RequestBody {
 
 impl RequestBody {
     pub(super) fn new(body: Incoming, client: Eviction) -> Self {
-        Self { ready: Bytes::new(), rest: Some(body), client, credit: None, is_broken: false }
+        Self {
+            ready: Bytes::new(),
+            rest: Some(Source::Client(body)),
+            client,
+            credit: None,
+            is_broken: false,
+        }
+    }
+
+    pub(super) fn passed_on(body: axum::body::Body) -> Self {
+        Self { rest: Some(Source::AdminPort(body)), ..Self::whole(Bytes::new()) }
     }
 
     pub(super) fn whole(ready: Bytes) -> Self {
@@ -52,7 +92,7 @@ impl RequestBody {
 
     /// Returns the number of bytes remaining, or `None` if the body uses chunked encoding.
     pub(super) fn length(&self) -> Option<u64> {
-        let rest = self.rest.as_ref().map_or(Some(0), |rest| rest.size_hint().exact());
+        let rest = self.rest.as_ref().map_or(Some(0), Source::length);
         Some(self.ready.len() as u64 + rest?)
     }
 
@@ -60,18 +100,18 @@ impl RequestBody {
     /// cancel safe.
     pub(super) async fn wait_for_bytes(&mut self) -> Result<bool, Broken> {
         while self.ready.is_empty() {
-            let Some(rest) = self.rest.as_mut().filter(|rest| !rest.is_end_stream()) else {
+            let Some(rest) = self.rest.as_mut().filter(|rest| !rest.has_ended()) else {
                 return Ok(false);
             };
             let mut pause = TimeCredit::new(PAUSE_MAX);
             let credit = self.credit.as_mut().unwrap_or(&mut pause);
-            match credit.wait(poll_fn(|context| Pin::new(&mut *rest).poll_frame(context))).await {
+            match credit.wait(poll_fn(|context| rest.poll(context))).await {
                 Some(Some(Ok(frame))) => {
                     self.ready = frame.into_data().unwrap_or_default();
                     credit.earn(self.ready.len() as u64);
                 }
                 Some(None) => self.rest = None,
-                Some(Some(Err(_))) => return Err(self.fail(Broken::Disconnected)),
+                Some(Some(Err(()))) => return Err(self.fail(Broken::Disconnected)),
                 None => return Err(self.fail(Broken::Stalled)),
             }
         }

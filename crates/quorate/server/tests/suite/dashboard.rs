@@ -15,8 +15,9 @@ fn texts() -> impl Iterator<Item = (String, String)> {
     let files = std::fs::read_dir(folder)
         .unwrap()
         .map(|file| file.unwrap().file_name().into_string().unwrap());
-    let scripts = WEB.iter().map(|web| format!("{}.js", web.page.name));
-    files.chain(scripts).map(|name| (name.clone(), text_of(&name)))
+    let scripts = WEB.iter().flat_map(|web| web.pages()).map(|page| format!("{}.js", page.name));
+    let modules = WEB.iter().flat_map(|web| web.modules).map(|(name, _)| (*name).to_owned());
+    files.chain(scripts).chain(modules).map(|name| (name.clone(), text_of(&name)))
 }
 
 /// The pages must not contain inline code or external URLs, because the Content Security Policy
@@ -55,7 +56,7 @@ fn every_referenced_asset_is_embedded() {
 
 #[test]
 fn pages_of_services_are_in_the_dashboard() {
-    for page in WEB.iter().map(|web| &web.page) {
+    for page in WEB.iter().flat_map(|web| web.pages()) {
         assert!(
             text_of("index.html").contains(&format!("id=\"page-{}\"", page.name)),
             "{}",

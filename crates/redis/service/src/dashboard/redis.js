@@ -22,6 +22,10 @@ const FIGURES = [
   ["Keys", "keys", whole], ["Memory", "memory_bytes", bytes], ["Clients", "connections", whole],
 ];
 
+export function openPage() {
+  import("./redis-instances.js").then(({ showInstances }) => showInstances());
+}
+
 /** @param {{ nodes: Member[], unreachable: number[] }} cluster */
 export function updatePage({ nodes, unreachable }) {
   const view = newestView(nodes);
@@ -30,7 +34,7 @@ export function updatePage({ nodes, unreachable }) {
   say(byId("redis-note"), summary(nodes, view));
   byId("redis-chain")?.replaceChildren(...order.map((id) => box(members.find((member) => member.id === id) ?? { id }, role(id, view))));
   fillTable(byId("redis-replicas"), columns(view), members, nodes.length ? "No node has a replica yet." : "No node answers.");
-  fillTable(byId("redis-instances"), SHARD_COLUMNS, shards(nodes), "There is none. “quorate redis create NAME” adds one.");
+  fillTable(byId("redis-instances"), SHARD_COLUMNS, shards(nodes), "There is none.");
 }
 
 /** The chains of the named instances. @param {Member[]} nodes @returns {Shard[]} */

@@ -48,8 +48,9 @@ impl Page {
 /// the HTML.
 fn index(web: &[&Web]) -> String {
     let index = find("index.html").map_or("", |asset| asset.text);
-    let links: String = web.iter().map(|web| web.page.link()).collect();
-    let sections: String = web.iter().map(|web| web.page.section()).collect();
+    let pages = || web.iter().flat_map(|web| web.pages());
+    let links: String = pages().map(Page::link).collect();
+    let sections: String = pages().map(Page::section).collect();
     let index = index.replace("<!-- links of services -->", &links);
     index.replace("<!-- sections of services -->", &sections)
 }
@@ -90,6 +91,15 @@ const ASSETS: &[Asset] = &[
     asset!("compare.js", "text/javascript"),
     asset!("watches.js", "text/javascript"),
     asset!("clients.js", "text/javascript"),
+    asset!("requests.js", "text/javascript"),
+    asset!("actions.js", "text/javascript"),
+    asset!("nodes.js", "text/javascript"),
+    asset!("users.js", "text/javascript"),
+    asset!("backups.js", "text/javascript"),
+    asset!("settings.js", "text/javascript"),
+    asset!("audit.js", "text/javascript"),
+    asset!("operations.js", "text/javascript"),
+    asset!("charts.js", "text/javascript"),
     asset!("playground.html", "text/html"),
     asset!("playground.css", "text/css"),
     asset!("playground.js", "text/javascript"),
@@ -112,8 +122,11 @@ pub(super) fn find(name: &str) -> Option<&'static Asset> {
 
 /// Serves a static file with security headers. Responds with status 404 if the file does not exist.
 pub fn give(name: &str, web: &[&Web]) -> Response {
-    if let Some(page) = web.iter().map(|web| &web.page).find(|page| page.is_script(name)) {
+    if let Some(page) = web.iter().flat_map(|web| web.pages()).find(|page| page.is_script(name)) {
         return (headers("text/javascript; charset=utf-8"), page.script).into_response();
+    }
+    if let Some((_, text)) = web.iter().flat_map(|web| web.modules).find(|(own, _)| *own == name) {
+        return (headers("text/javascript; charset=utf-8"), *text).into_response();
     }
     match find(name) {
         Some(Asset { kind, name: "index.html", .. }) => (headers(kind), index(web)).into_response(),

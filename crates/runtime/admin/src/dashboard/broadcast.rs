@@ -5,6 +5,8 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -44,14 +46,20 @@ pub(super) struct Broadcaster {
     latest: watch::Sender<Patch>,
     cluster: Mutex<ClusterState>,
     opened: Notify,
+    /// Whether `cluster` is being kept up to date.
+    updated: AtomicBool,
 }
 
 impl Broadcaster {
     /// Starts the hub's task, which runs until the node stops.
     pub(super) fn start(admin: AdminHandle, by: u64) -> Arc<Self> {
         let (latest, opened) = (watch::Sender::default(), Notify::new());
-        let broadcaster =
-            Arc::new(Self { latest, cluster: Mutex::new(ClusterState::new(by)), opened });
+        let broadcaster = Arc::new(Self {
+            latest,
+            cluster: Mutex::new(ClusterState::new(by)),
+            opened,
+            updated: AtomicBool::new(false),
+        });
         let own = broadcaster.clone();
         keep_running("dashboard updates", move || own.clone().run(admin.clone()));
         broadcaster
@@ -61,6 +69,7 @@ impl Broadcaster {
         let clock = Clock::start();
         loop {
             while self.latest.receiver_count() == 0 {
+                self.updated.store(false, Relaxed);
                 self.opened.notified().await;
             }
             let next = tokio::time::Instant::now() + INTERVAL;
@@ -68,6 +77,7 @@ impl Broadcaster {
             if let Ok(gathered) = admin.gather(ClusterQuery::News(seen)).await {
                 let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered));
                 self.latest.send_modify(|step| *step = Patch { number: step.number + 1, event });
+                self.updated.store(true, Relaxed);
             }
             tokio::time::sleep_until(next).await;
         }
@@ -78,8 +88,12 @@ impl Broadcaster {
         if self.latest.receiver_count() >= PAGES_MAX {
             return None;
         }
-        // The last update may be stale, so a new page waits for the next one.
-        let latest = self.latest.subscribe();
+        // While no page was open, the last update has become stale.
+        let is_fresh = self.updated.load(Relaxed);
+        let mut latest = self.latest.subscribe();
+        if is_fresh {
+            latest.mark_changed();
+        }
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(self.clone().pass_on(latest, sender));
         self.opened.notify_one();

@@ -2,11 +2,14 @@
 //! created them. Each request is authorized with that credential again, so a revocation applies at
 //! once. Both live only in this node's memory.
 //!
+//! A browser sends the cookie to every port of the host, so the cookie alone cannot change the
+//! cluster. That also takes the session's key, which the page keeps where only its origin can read it.
+//!
 //! | path | response |
 //! | --- | --- |
 //! | `/dashboard/login` | the login page |
 //! | `POST /dashboard/links` | JSON: a code that can be exchanged for a session once |
-//! | `POST /dashboard/session` | a session's cookie, for a token, a certificate or a code |
+//! | `POST /dashboard/session` | a session's cookie and key, for a token, a certificate or a code |
 //! | `POST /dashboard/logout` | ends the session |
 
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use quorate_runtime::os::boot_clock;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::sync::{Mutex, lock};
 use ring::digest::{SHA256, digest};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::assets;
 use super::sessions::{Digest, Sessions};
@@ -32,6 +35,8 @@ use crate::{Peer, error_response, json_response};
 const LINK_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 const LINK_HEADER: &str = "x-quorate-link";
+const KEY_HEADER: &str = "x-quorate-session-key";
+const LINKS_PATH: &str = "/dashboard/links";
 const LOGIN_PATH: &str = "/dashboard/login";
 const SESSION_PATH: &str = "/dashboard/session";
 
@@ -49,7 +54,8 @@ pub(super) struct InSession;
 /// This node's links and sessions.
 pub(crate) struct Logins {
     links: Mutex<Sessions<Credential>>,
-    sessions: Mutex<Sessions<Credential>>,
+    /// Each session's credential, and the digest of its key.
+    sessions: Mutex<Sessions<(Credential, Digest)>>,
     /// Browsers send a host's cookies to all its ports, so each admin port has its own name.
     cookie: String,
     has_tls: bool,
@@ -113,27 +119,32 @@ impl Logins {
         values.next().map(|secret| digest_of(secret.as_bytes()))
     }
 
-    fn set_cookie(&self, secret: &str, lifetime: Duration) -> Response {
+    fn set_cookie(&self, secret: &str, lifetime: Duration, body: Value) -> Response {
         let (name, seconds) = (&self.cookie, lifetime.as_secs());
         let secure = if self.has_tls { "; Secure" } else { "" };
         let cookie = format!(
             "{name}={secret}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}"
         );
-        ([(header::SET_COOKIE, cookie)], json_response(StatusCode::OK, "{}")).into_response()
+        ([(header::SET_COOKIE, cookie)], json_response(StatusCode::OK, body)).into_response()
     }
 
     /// Gives a request the credential of its link or session. The request's own token takes
-    /// precedence. A session opens the dashboard's routes and reads, but not backups.
+    /// precedence. A session opens reads and edits, and with its key also changes, but never the
+    /// data of backups or a further session.
     fn restore(&self, request: &mut Request) {
         let (headers, path, now) = (request.headers(), request.uri().path(), boot_clock());
         let is_read = request.method().is_safe() && !path.starts_with("/backup");
+        let is_closed = matches!(path, LINKS_PATH | SESSION_PATH)
+            || path.starts_with("/backup") && !path.starts_with("/backup/schedule");
+        let shown_key = headers.get(KEY_HEADER).filter(|_| !is_closed);
+        let shown_key = shown_key.map(|key| digest_of(key.as_bytes()));
         if let Some(code) = headers.get(LINK_HEADER).filter(|_| path == SESSION_PATH) {
             let credential = lock(&self.links).remove(now, digest_of(code.as_bytes()));
             credential.into_iter().for_each(|it| it.put_into(request));
         } else if !headers.contains_key(header::AUTHORIZATION)
-            && (is_read || path == "/dashboard/edits")
             && let Some(secret) = self.session_of(headers)
-            && let Some(credential) = lock(&self.sessions).get(now, secret).cloned()
+            && let Some((credential, key)) = lock(&self.sessions).get(now, secret).cloned()
+            && (is_read || path == "/dashboard/edits" || shown_key == Some(key))
         {
             credential.put_into(request);
             request.extensions_mut().insert(InSession);
@@ -145,26 +156,33 @@ fn digest_of(secret: &[u8]) -> Digest {
     digest(&SHA256, secret).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// Stores the request's credential under a new secret. Returns the secret and the user's name.
-fn remember(
-    table: &Mutex<Sessions<Credential>>,
+type Refusal = (StatusCode, &'static str);
+
+fn new_secret() -> Result<String, Refusal> {
+    let parts = (0..4).map(|_| random_u64().map(|part| format!("{part:016x}")));
+    let secret: Result<String, _> = parts.collect();
+    secret.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "the system gives no random numbers"))
+}
+
+/// Stores what `entry` makes of the request's credential under a new secret. Returns the secret and
+/// the user's name.
+fn remember<T>(
+    table: &Mutex<Sessions<T>>,
     request: &Request,
-) -> Result<[String; 2], (StatusCode, &'static str)> {
+    entry: impl FnOnce(Credential) -> T,
+) -> Result<[String; 2], Refusal> {
     let (Some(credential), Some(caller)) =
         (Credential::of(request), request.extensions().get::<Caller>())
     else {
         return Err((StatusCode::UNAUTHORIZED, "logging in needs a token or a certificate"));
     };
-    let parts = (0..4).map(|_| random_u64().map(|part| format!("{part:016x}")));
-    let secret: String = parts
-        .collect::<Result<_, _>>()
-        .map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "the system gives no random numbers"))?;
-    lock(table).insert(boot_clock(), digest_of(secret.as_bytes()), &caller.name, credential);
+    let secret = new_secret()?;
+    lock(table).insert(boot_clock(), digest_of(secret.as_bytes()), &caller.name, entry(credential));
     Ok([secret, caller.name.clone()])
 }
 
 async fn make_link(State(logins): State<Arc<Logins>>, request: Request) -> Response {
-    match remember(&logins.links, &request) {
+    match remember(&logins.links, &request, |credential| credential) {
         Ok([code, user]) => {
             let link = json!({ "code": code, "user": user, "seconds": LINK_LIFETIME.as_secs() });
             json_response(StatusCode::OK, link)
@@ -174,17 +192,19 @@ async fn make_link(State(logins): State<Arc<Logins>>, request: Request) -> Respo
 }
 
 async fn log_in(State(logins): State<Arc<Logins>>, request: Request) -> Response {
-    match remember(&logins.sessions, &request) {
-        Ok([secret, _]) => logins.set_cookie(&secret, SESSION_LIFETIME),
-        Err((status, cause)) => error_response(status, cause),
-    }
+    let started = new_secret().and_then(|key| {
+        let with_key = |credential| (credential, digest_of(key.as_bytes()));
+        let [secret, _] = remember(&logins.sessions, &request, with_key)?;
+        Ok(logins.set_cookie(&secret, SESSION_LIFETIME, json!({ "key": key })))
+    });
+    started.unwrap_or_else(|(status, cause)| error_response(status, cause))
 }
 
 async fn log_out(State(logins): State<Arc<Logins>>, headers: HeaderMap) -> Response {
     if let Some(secret) = logins.session_of(&headers) {
         lock(&logins.sessions).remove(boot_clock(), secret);
     }
-    logins.set_cookie("", Duration::ZERO)
+    logins.set_cookie("", Duration::ZERO, json!({}))
 }
 
 /// Middleware that runs before authorization. It restores a session's credential, and leads a browser

@@ -9,20 +9,23 @@
 //! | `/dashboard/FILE` | static files (`assets`), including those of `quorate up --playground` |
 //! | `/dashboard/stream` | server-sent events: the members' status and time series (`broadcast`, `state`) |
 //! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of all nodes |
+//! | `/dashboard/audit/...`, `/dashboard/history/...`, `/dashboard/settings` | JSON: the audit logs, a day of figures, and all settings (`records`) |
 //! | others | service-specific data (`Web::dashboard_routes`) |
-//! | `/dashboard/me` | JSON: the user, and whether they can edit |
+//! | `/dashboard/me` | JSON: the user, and what they may do |
 //! | `/dashboard/login`, `/dashboard/links`, `/dashboard/session` | the login (`login`) |
 //! | `/dashboard/sign-in` | redirects an admin to the dashboard, and other browsers to the login |
 //! | `POST /dashboard/edits` | edits a service's data, if `dashboard_edits` allows it |
 //!
-//! The dashboard shows only world-readable data, because its users have not authenticated with the
-//! services. Data written by clients is sent to the browser as JSON and inserted into the page as
+//! The pages' actions use the routes that the command line uses. Of znodes and keys, the dashboard
+//! shows only world-readable data, because its users have not authenticated with the services.
+//! Data written by clients is sent to the browser as JSON and inserted into the page as
 //! plain text. The Content Security Policy allows only the scripts that are embedded in the binary.
 
 mod assets;
 mod broadcast;
 pub(crate) mod login;
 mod player;
+mod records;
 mod sessions;
 mod state;
 
@@ -40,6 +43,7 @@ use quorate_management::calls::{ClusterAnswers, ClusterQuery};
 use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
 use quorate_runtime::edits::{Author, EditError};
 use quorate_runtime::query::{Query, Watched, is_of_one_node};
+use quorate_runtime::users::{ADMIN, STATUS};
 use serde_json::{Value, json};
 
 use crate::{AdminHandle, Peer, TIMEOUT, Unavailable, Web, error_response, json_response};
@@ -63,6 +67,9 @@ pub struct Dashboard {
     backups: bool,
     /// Whether users can sign in.
     guarded: bool,
+    /// Whether the cluster has users, and with them an audit log.
+    has_users: bool,
+    has_tls: bool,
 }
 
 /// Builds the dashboard's routes. `backups` says whether admins may download a backup from this
@@ -76,9 +83,11 @@ pub(crate) fn router(
     let broadcaster = Broadcaster::start(admin.clone(), config.node);
     let (data, edits, guarded) =
         (config.dashboard_data, config.dashboard_edits, config.admin_asks_for_credentials());
+    let has_users = config.managed;
+    let has_tls = config.admin_tls.is_some();
     let of_services = web.iter().map(|web| (web.dashboard_routes)());
     of_services
-        .fold(Router::new(), Router::merge)
+        .fold(records::routes(), Router::merge)
         .route("/", get(async move || assets::give("index.html", web)))
         .route("/dashboard", get(async move || assets::give("index.html", web)))
         .route("/dashboard/player", get(async move || assets::give("player.html", web)))
@@ -92,7 +101,16 @@ pub(crate) fn router(
         .route("/dashboard/me", get(give_rights))
         .route("/dashboard/sign-in", get(async || Redirect::to("/")))
         .route("/dashboard/edits", post(make_edit))
-        .with_state(Dashboard { admin, broadcaster, data, edits, backups, guarded })
+        .with_state(Dashboard {
+            admin,
+            broadcaster,
+            data,
+            edits,
+            backups,
+            guarded,
+            has_users,
+            has_tls,
+        })
 }
 
 async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
@@ -133,6 +151,8 @@ async fn give_rights(
         "name": caller.name, "role": caller.role, "in_session": session.is_some(),
         "edits": on && is_admin, "sign_in": on && !is_admin,
         "is_known": !dashboard.guarded || is_admin,
+        "has_users": dashboard.has_users, "data": dashboard.data,
+        "grants": caller.user.as_ref().map_or_else(|| json!([if is_admin { ADMIN } else { STATUS }]), |user| json!(user.grants)),
     });
     json_response(StatusCode::OK, rights)
 }
@@ -181,6 +201,21 @@ async fn make_edit(
 }
 
 impl Dashboard {
+    /// The handle for querying the node.
+    pub fn admin(&self) -> &AdminHandle {
+        &self.admin
+    }
+
+    /// Whether the admin port speaks TLS.
+    pub fn has_tls(&self) -> bool {
+        self.has_tls
+    }
+
+    /// The response for a request for the services' data, if that is hidden.
+    pub fn data_refusal(&self) -> Option<Response> {
+        (!self.data).then(not_shown)
+    }
+
     /// Whether the user may see all data. This is allowed for users who can take a backup, because
     /// a backup contains all data anyway.
     pub fn has_all(&self, caller: &Caller) -> bool {

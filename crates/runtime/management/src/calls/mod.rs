@@ -5,7 +5,9 @@
 //! status or dashboard data and transferring leadership.
 
 mod client;
+mod everyone;
 mod expiries;
+mod history;
 mod reporter;
 pub(crate) mod users;
 mod workers;
@@ -29,11 +31,14 @@ use quorate_runtime::members::{Link, LinkEvent, Links};
 use quorate_runtime::query::Watched;
 use quorate_runtime::status::NodeStatus;
 use quorate_runtime::tasks::{LocalFuture, spawn_local};
+use quorate_runtime::users::AuditSearch;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
 pub use client::{ClusterStatus, MemberClient, MemberListed};
-pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, POINTS_MAX, Reporter};
+pub use everyone::{AuditPage, ClusterHistory};
+pub use history::{POINTS_MAX, Range};
+pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, Reporter};
 pub use workers::WorkerListed;
 
 /// The group id reserved for calls.
@@ -66,6 +71,10 @@ pub(crate) enum MemberRequest {
     Refusals(String),
     /// Asks a voter to prepare its services for a user, whose record this is in JSON.
     Prepare(Bytes),
+    /// Returns the newest lines of the audit log that match, as JSON.
+    Audit { through_ms: u64, text: String },
+    /// Returns the receiver's figures, as JSON.
+    History(Range),
 }
 
 /// Answers the requests of another module.
@@ -110,6 +119,8 @@ wire_format!(enum MemberRequest {
     21 => Records(request),
     30 => Refusals(user),
     31 => Prepare(user),
+    50 => Audit { through_ms, text },
+    51 => History(range),
 });
 wire_format!(struct Cursor { incarnation, through_ms });
 
@@ -141,6 +152,14 @@ impl MemberRequest {
                 Err(error) => Outcome::Failed(error.to_string()),
             },
             Self::Refusals(user) => in_json(Some(reporter.client().users.refusals().of(&user))),
+            Self::Audit { through_ms, text } => {
+                match reporter.client().users.audit().search(AuditSearch { through_ms, text }).await
+                {
+                    Ok(lines) => in_json(Some(lines)),
+                    Err(error) => Outcome::Failed(error.to_string()),
+                }
+            }
+            Self::History(range) => in_json(reporter.history(range).await),
             Self::Roles(_) | Self::Records(_) | Self::Prepare(_) => {
                 Outcome::Failed("only another node can ask this".into())
             }

@@ -2,11 +2,11 @@
 //! time series, round-trip times, clients and watches.
 //!
 //! The node takes a sample every two seconds even if no page is open, so that a new page can draw
-//! its plots immediately. This costs one status query per sample and a few KiB of memory.
+//! its plots immediately. This costs one status query per sample and a bounded `history`.
 //! Everything else is computed on demand.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -14,18 +14,35 @@ use quorate_contracts::NodeId;
 use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::query::{Query, Watched, is_of_one_node, merge};
+use quorate_runtime::service::{Figure, Services};
 use quorate_runtime::status::{NodeStatus, Stats};
 use quorate_runtime::tasks::{keep_running, spawn_local};
 use serde_json::{Value, json};
 
 use super::client::STATUS_TIMEOUT;
+use super::history::{History, Point, Range, Series};
 use crate::calls::{MemberClient, MemberListed, MemberRequest, WorkerListed};
 
 /// The sampling interval.
 const EVERY: Duration = Duration::from_secs(2);
-/// The number of data points to keep, enough for five minutes of history.
-pub const POINTS_MAX: usize = 150;
-const STATS: usize = 15;
+/// The figures that every node has, in the order of `NODE_KEYS` in `pages/figures.js`.
+const STATS: [&str; 15] = [
+    "ops",
+    "p50",
+    "p99",
+    "writes",
+    "fsyncs",
+    "fsync99",
+    "log",
+    "outstanding",
+    "clients",
+    "sessions",
+    "watches",
+    "keys",
+    "leases",
+    "memory",
+    "cpu",
+];
 /// The shortest interval between round-trip measurements.
 const TRIPS_EVERY: Duration = Duration::from_millis(500);
 
@@ -103,12 +120,6 @@ pub struct ClusterAnswers {
     pub workers: BTreeMap<u64, WorkerListed>,
 }
 
-/// One sample of the node's metrics. A metric that was not measured is NaN.
-struct Point {
-    at_ms: u64,
-    values: [f32; STATS],
-}
-
 /// Answers dashboard queries.
 #[derive(Clone)]
 pub struct Reporter(Rc<Samples>);
@@ -116,7 +127,7 @@ pub struct Reporter(Rc<Samples>);
 struct Samples {
     client: MemberClient,
     incarnation: u64,
-    points: RefCell<VecDeque<Point>>,
+    history: RefCell<History>,
     /// The round-trip time to each member, in microseconds.
     trips_us: RefCell<BTreeMap<u64, u64>>,
     measured: Cell<Option<Instant>>,
@@ -125,19 +136,21 @@ struct Samples {
 }
 
 impl Reporter {
-    /// Starts sampling. `incarnation` must be different each time the process starts.
-    pub(crate) fn start(client: MemberClient, incarnation: u64) -> Self {
-        let reporter = Self(Rc::new(Samples {
+    /// `incarnation` must be different each time the process starts.
+    pub(crate) fn new(client: MemberClient, incarnation: u64) -> Self {
+        Self(Rc::new(Samples {
             client,
             incarnation,
-            points: RefCell::default(),
+            history: RefCell::default(),
             trips_us: RefCell::default(),
             measured: Cell::default(),
             workers: RefCell::default(),
-        }));
-        let sampling = reporter.clone();
-        keep_running("dashboard sampling", move || sampling.clone().sample());
-        reporter
+        }))
+    }
+
+    pub(crate) fn start_sampling(&self, services: Services) {
+        let sampling = self.clone();
+        keep_running("dashboard sampling", move || sampling.clone().sample(services.clone()));
     }
 
     /// The handle used to call the other members.
@@ -150,24 +163,27 @@ impl Reporter {
         self.0.client.status().await
     }
 
-    async fn sample(self) {
-        let mut before: Option<NodeStatus> = None;
+    async fn sample(self, services: Services) {
+        let mut before: Option<(NodeStatus, Vec<Figure>)> = None;
         loop {
             tokio::time::sleep(EVERY).await;
             let Some(now) = self.0.client.inbox.status().await else { return };
-            if before.is_some() {
-                self.note(now.uptime_ms, &Stats::between(&now, before.as_ref()));
+            let figures = services.figures(&now);
+            if let Some((status, earlier)) = &before {
+                let seconds = now.uptime_ms.saturating_sub(status.uptime_ms).max(1) as f32 / 1e3;
+                let stats = STATS.into_iter().zip(values(&Stats::between(&now, Some(status))));
+                let all = stats.chain(figures.iter().map(|it| measure(*it, earlier, seconds)));
+                let named = all.map(|(name, value)| (name.to_owned(), value));
+                self.0.history.borrow_mut().add(now.uptime_ms, named);
             }
-            before = Some(now);
+            before = Some((now, figures));
         }
     }
 
-    fn note(&self, at_ms: u64, stats: &Stats) {
-        let mut points = self.0.points.borrow_mut();
-        if points.len() >= POINTS_MAX {
-            points.pop_front();
-        }
-        points.push_back(Point { at_ms, values: values(stats) });
+    /// This node's figures, or `None` if the node is shutting down.
+    pub(super) async fn history(&self, range: Range) -> Option<Series> {
+        let now_ms = self.0.client.inbox.status().await?.uptime_ms;
+        Some(self.0.history.borrow().series(now_ms, range))
     }
 
     /// Returns this node's dashboard data, or `None` if the node is shutting down.
@@ -181,9 +197,9 @@ impl Reporter {
             self.0.trips_us.borrow_mut().clear();
         }
         let known = if seen.incarnation == self.0.incarnation { seen.through_ms } else { 0 };
-        let points = self.0.points.borrow();
-        let points: Vec<Value> =
-            points.iter().filter(|point| point.at_ms > known).map(Point::to_json).collect();
+        let history = self.0.history.borrow();
+        let fresh = history.samples.iter().filter(|point| point.at_ms > known);
+        let points: Vec<Value> = fresh.map(|point| point_json(point, &history.names)).collect();
         let trips = self.0.trips_us.borrow();
         Some(
             json!({ "status": used(json!(status), self.0.client.catalog), "life": self.0.incarnation, "points": points, "trips_us": *trips }),
@@ -317,8 +333,22 @@ fn used(mut value: Value, catalog: Catalog) -> Value {
     value
 }
 
-/// Returns the values in the order of `STATS` in `pages/figures.js`.
-fn values(stats: &Stats) -> [f32; STATS] {
+/// A gauge's value, or a counter's rate since the earlier sample.
+fn measure(figure: Figure, earlier: &[Figure], seconds: f32) -> (&'static str, f32) {
+    match figure {
+        Figure::Gauge(name, value) => (name, value as f32),
+        Figure::Counter(name, count) => {
+            let before = earlier.iter().find_map(|it| match it {
+                Figure::Counter(other, count) if *other == name => Some(*count),
+                _ => None,
+            });
+            (name, count.saturating_sub(before.unwrap_or(count)) as f32 / seconds)
+        }
+    }
+}
+
+/// Returns the values in the order of [`STATS`].
+fn values(stats: &Stats) -> [f32; STATS.len()] {
     let time = |us: Option<u64>| us.map_or(f32::NAN, |us| us as f32);
     [
         stats.requests_per_s as f32,
@@ -339,19 +369,18 @@ fn values(stats: &Stats) -> [f32; STATS] {
     ]
 }
 
-impl Point {
-    /// Encodes the data point as a timestamp followed by its values. Values below 100 are rounded
-    /// to one decimal place, and others to integers.
-    fn to_json(&self) -> Value {
-        let value = |value: &f32| match f64::from(*value) {
-            value if value.is_nan() => Value::Null,
-            value if value < 100.0 && value.fract() != 0.0 => {
-                ((value * 10.0).round() / 10.0).into()
-            }
-            value => (value.round() as u64).into(),
-        };
-        std::iter::once(self.at_ms.into()).chain(self.values.iter().map(value)).collect()
-    }
+/// Encodes a data point as its timestamp, the values of [`STATS`], and an object with the services'
+/// figures that are not 0. Values below 100 are rounded to one decimal place, and others to integers.
+fn point_json(point: &Point, names: &[String]) -> Value {
+    let value = |value: &f32| match f64::from(*value) {
+        value if value.is_nan() => Value::Null,
+        value if value < 100.0 && value.fract() != 0.0 => ((value * 10.0).round() / 10.0).into(),
+        value => (value.round() as u64).into(),
+    };
+    let of_node = point.values.iter().take(STATS.len()).map(value);
+    let of_services = names.iter().zip(&point.values).skip(STATS.len());
+    let used = of_services.filter(|(_, it)| **it > 0.0).map(|(name, it)| (name.clone(), value(it)));
+    std::iter::once(point.at_ms.into()).chain(of_node).chain([used.collect()]).collect()
 }
 
 #[cfg(test)]
@@ -369,9 +398,11 @@ mod tests {
             cpu_percent: 12.34,
             ..Stats::default()
         };
-        let point = Point { at_ms: 4_000, values: values(&stats) };
-        let shown = point.to_json().to_string();
-        assert_eq!(shown, "[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3]");
+        let names = STATS.into_iter().chain(["one.busy", "one.idle"]).map(str::to_owned);
+        let point =
+            Point { at_ms: 4_000, values: [&values(&stats)[..], &[7.0, 0.0]].concat().into() };
+        let shown = point_json(&point, &Vec::from_iter(names)).to_string();
+        assert_eq!(shown, r#"[4000,1235,320,null,0.3,0,null,0,0,0,0,0,0,0,0,12.3,{"one.busy":7}]"#);
     }
 
     /// The status is filtered because it consists mostly of histograms and counters that the

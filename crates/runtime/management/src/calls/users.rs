@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
-use quorate_rpc::{CALLS_MAX, Failure, Outcome};
+use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::service::Services;
 use quorate_runtime::users::{Refusal, User};
 
 use super::{Handler, MemberClient, MemberRequest};
 
-const REFUSALS_TIMEOUT: Duration = Duration::from_secs(2);
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers [`MemberRequest::Prepare`].
@@ -43,18 +41,8 @@ impl MemberClient {
 
     /// What each node has refused a user. A node that is down, or has an older build, gives `None`.
     pub async fn refusals(&self, user: &str) -> BTreeMap<u64, Option<Vec<Refusal>>> {
-        let mut others: Vec<NodeId> = self.members.roster().members.into_keys().collect();
-        others.extend(self.members.placement().workers().map(|(id, _)| NodeId(id.0)));
-        others.retain(|node| *node != self.own);
-        let mut answers = BTreeMap::from([(self.own.0, Some(self.users.refusals().of(user)))]);
-        // Relayed calls all count against the limit of one peer.
-        for batch in others.chunks(CALLS_MAX / 2) {
-            let ask = |to| self.ask(to, MemberRequest::Refusals(user.into()), REFUSALS_TIMEOUT);
-            for (node, answer) in Vec::from_iter(batch.iter().map(|node| (node, ask(*node)))) {
-                let json = answer.await.ok().and_then(Result::ok);
-                answers.insert(node.0, json.and_then(|json| serde_json::from_slice(&json).ok()));
-            }
-        }
+        let mut answers = self.ask_others(&MemberRequest::Refusals(user.into())).await;
+        answers.insert(self.own.0, Some(self.users.refusals().of(user)));
         answers
     }
 }

@@ -230,6 +230,9 @@ impl Exchange for Connected<'_> {
     }
 
     fn access_key(&self, id: &str) -> Option<AccessKey> {
+        if self.peer.stand_in.is_some() {
+            return self.peer.stand_in.clone();
+        }
         self.peer.login.replace(self.gateway.keys.login(id));
         self.gateway.keys.get(id)
     }

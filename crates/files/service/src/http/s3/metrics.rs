@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use quorate_runtime::service::Figure;
 use quorate_runtime::status::Metrics;
 use quorate_s3::Served;
 
@@ -26,23 +27,27 @@ pub(crate) struct Requests(BTreeMap<Served, [f64; COUNTERS.len()]>);
 impl Requests {
     pub(super) fn count(
         &mut self,
-        mut served: Served,
+        served: &Served,
         status: StatusCode,
         (received, sent): (u64, u64),
         took: Duration,
     ) {
-        if self.0.len() >= SERIES_MAX && !self.0.contains_key(&served) {
-            served.bucket.clear();
-        }
         let [of_client, of_server] =
             [status.is_client_error(), status.is_server_error()].map(f64::from);
         let values = [1.0, of_client, of_server, received as f64, sent as f64, took.as_secs_f64()];
-        self.0
-            .entry(served)
-            .or_default()
-            .iter_mut()
-            .zip(values)
-            .for_each(|(sum, value)| *sum += value);
+        let has_room = self.0.len() < SERIES_MAX;
+        let sums = match self.0.get_mut(served) {
+            Some(sums) => sums,
+            None if has_room => self.0.entry(served.clone()).or_default(),
+            None => self.0.entry(Served { bucket: String::new(), ..*served }).or_default(),
+        };
+        sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+    }
+
+    pub(crate) fn figures(&self) -> [Figure; 4] {
+        let total = |at: usize| self.0.values().map(|values| values[at]).sum::<f64>() as u64;
+        [("s3.requests", 0), ("s3.errors", 2), ("s3.received", 3), ("s3.sent", 4)]
+            .map(|(name, at)| Figure::Counter(name, total(at)))
     }
 
     pub(crate) fn add_metrics(&self, metrics: &mut Metrics) {

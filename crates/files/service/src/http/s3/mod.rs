@@ -5,12 +5,14 @@
 //! | `keys` | looks up access keys |
 //! | `exchange` | one request's body, and its calls to the master and the chunkservers |
 //! | `expiry` | deletes expired objects |
+//! | `passing` | requests that come from the dashboard |
 //! | `metrics` | counts requests |
 
 mod exchange;
 mod expiry;
 mod keys;
 pub(crate) mod metrics;
+mod passing;
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -20,8 +22,9 @@ pub(crate) use expiry::expire_regularly;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 pub(crate) use keys::{GRANT, Keyring, READ_GRANT, WRITE_GRANT};
+pub(crate) use passing::DashboardUser;
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, VERSIONS};
-use quorate_s3::{Body, PolicyCache, Settings};
+use quorate_s3::{Body, PolicyCache, Served, Settings};
 
 use super::access::Peer;
 use super::api::Api;
@@ -66,7 +69,7 @@ impl Gateway {
         peer: &Peer,
         head: Parts,
         body: &mut RequestBody,
-    ) -> Reply {
+    ) -> (Reply, Served) {
         let (began, client) = (Instant::now(), body.client.clone());
         // hyper sends no `100 Continue` for an empty body, and boto3 then misreads its next response.
         let must_close = head.headers.contains_key(header::EXPECT) && body.length() == Some(0);
@@ -98,12 +101,12 @@ impl Gateway {
             reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         api.data_path.shared.activity().s3.count(
-            served,
+            &served,
             reply.status(),
             (received, sent),
             began.elapsed(),
         );
-        reply
+        (reply, served)
     }
 }
 

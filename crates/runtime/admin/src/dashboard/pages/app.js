@@ -1,6 +1,8 @@
 // The dashboard's entry point: reads the event stream, and shows the page named in the URL.
 
 import { logInIfNeeded, showAccount } from "./account.js";
+import { ACTED } from "./actions.js";
+import { showCharts } from "./charts.js";
 import { byId, clock, make, say } from "./dom.js";
 import { Events } from "./events.js";
 import { History } from "./figures.js";
@@ -8,21 +10,25 @@ import { capacityTroubles } from "./capacity.js";
 import { troubles } from "./health.js";
 import { patched } from "./news.js";
 import { showOverview } from "./overview.js";
-import { showPlots, showTiles } from "./plots.js";
+import { showTiles } from "./plots.js";
 import { showRaft } from "./raft.js";
+import { account, ask, hasGrant } from "./requests.js";
 import { loadServices, showServices, summarizeAll, withServices } from "./services.js";
 import { showWorkers, workerTroubles } from "./workers.js";
 import { openClients, closeClients } from "./clients.js";
 
-/** The links to the pages, by name. A service's link names its script, a module that exports `openPage` or `updatePage`. */
+/** The links to the pages, by name. A link's `script` or `module` exports `openPage` or `updatePage`; only services' scripts load at once. */
 const LINKS = new Map([...document.querySelectorAll("nav.pages a[href^='#']")].map((link) => [link.hash.slice(1), link]));
 /** The node sends an update every second. After this much silence it counts as down. */
 const SILENCE_MS = 4000;
 const RETRY_MS = 1000;
 /** A page that is hidden for this long closes its stream. That frees a browser connection and saves the node work. */
 const HIDDEN_MS = 5 * 60_000;
+const AUDIT_EVERY_MS = 15_000;
 
-const services = await loadServices([...LINKS.values()]);
+const loading = loadServices([...LINKS.values()]);
+/** The services' modules, once they have loaded. */
+let services = [];
 const history = new History();
 const events = new Events();
 let latest = null;
@@ -33,12 +39,16 @@ let heardAt = performance.now();
 let askedAt = 0;
 let source = null;
 let hidden = null;
+let auditDueAt = 0;
 
 function connect() {
   askedAt = performance.now();
   source?.close();
   source = new EventSource("/dashboard/stream");
-  source.addEventListener("message", (event) => take(JSON.parse(event.data)));
+  source.addEventListener("message", (event) => loading.then((loaded) => {
+    services = loaded;
+    take(JSON.parse(event.data));
+  }));
   source.addEventListener("error", lost);
 }
 
@@ -126,6 +136,23 @@ function tellHealth(cluster) {
   document.title = `${worst?.word ?? "healthy"} – Quorate`;
 }
 
+/** Adds what operators did to the events, for a user who may read the audit log. */
+async function fetchAudit() {
+  auditDueAt = Date.now() + AUDIT_EVERY_MS;
+  const user = await account();
+  if (!user.has_users || !hasGrant(user, "admin")) return;
+  const page = await ask("GET", `/dashboard/audit/${Number.MAX_SAFE_INTEGER}`).catch(() => null);
+  if (!page) return;
+  events.setAudit(page.entries.map(([, line]) => line));
+  render();
+}
+
+/** Loads a page's module, if it has one. */
+async function moduleOf(page) {
+  const { script, module = script } = LINKS.get(page).dataset;
+  return module ? import(module) : {};
+}
+
 function render() {
   if (!latest) return;
   tellHealth(latest);
@@ -134,13 +161,13 @@ function render() {
     showTiles(byId("tiles"), history, latest);
     showOverview(latest, history, events.recent);
     showWorkers(latest);
+    if (Date.now() >= auditDueAt) fetchAudit();
   } else if (current() === "raft") {
     showRaft(latest, history);
   } else if (current() === "figures") {
-    showPlots(byId("plots"), history, latest);
+    showCharts(history, latest);
   }
-  const { script } = LINKS.get(current()).dataset;
-  if (script) import(script).then((module) => module.updatePage?.(latest));
+  moduleOf(current()).then((module) => module.updatePage?.(latest));
 }
 
 function current() {
@@ -156,15 +183,18 @@ function turnPage() {
     else link.removeAttribute("aria-current");
   }
   closeClients();
-  const { script } = LINKS.get(page).dataset;
-  if (script) import(script).then((module) => module.openPage?.());
+  moduleOf(page).then((module) => module.openPage?.());
   if (page === "clients") openClients();
   render();
 }
 
 addEventListener("hashchange", turnPage);
 addEventListener("resize", render);
+addEventListener(ACTED, () => (auditDueAt = 0));
 document.addEventListener("visibilitychange", seenOrNot);
+// A page in the browser's history would otherwise keep one of the six connections to the node.
+addEventListener("pagehide", () => source.close());
+addEventListener("pageshow", ({ persisted }) => persisted && connect());
 setInterval(watch, 1000);
 connect();
 turnPage();

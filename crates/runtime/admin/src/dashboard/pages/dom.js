@@ -77,6 +77,11 @@ export function clock(unixMs) {
   return new Date(unixMs).toLocaleTimeString([], { hour12: false });
 }
 
+/** Formats a date and a time in the browser's time zone: `2026-03-01 12:03:11`. */
+export function date(unixMs) {
+  return new Date(unixMs).toLocaleString("sv");
+}
+
 /** Fills a table. Each column is a title, a cell function and an alignment. `empty` is shown if there are no rows. */
 export function fillTable(table, columns, rows, empty) {
   const head = make("tr", {}, ...columns.map(([title, , side]) => make("th", { text: title, class: side, scope: "col" })));

@@ -5,24 +5,55 @@ const KEPT = 300;
 /** Points closer than this are the same sample, since clocks and networks add jitter. */
 const SAME_MS = 1000;
 
-/** The plotted figures, in the order of a point's values. */
+/** The figures that every node has, in the order of a point's values. An object with the services' figures follows them. */
+const NODE_KEYS = ["ops", "p50", "p99", "writes", "fsyncs", "fsync99", "log", "outstanding", "clients", "sessions", "watches", "keys", "leases", "memory", "cpu"];
+
+/** The plotted figures. One with a `heading` begins a section. */
 export const FIGURES = [
-  { key: "ops", title: "Requests answered", unit: "/s" },
+  { key: "requests", title: "Requests to all services", unit: "/s", heading: "Nodes" },
+  { key: "cpu", title: "Processor", unit: "%" },
+  { key: "memory", title: "Resident memory", unit: "B" },
+  { key: "s3.requests", title: "S3 requests", unit: "/s", heading: "S3 and files" },
+  { key: "s3.received", title: "Uploaded to S3", unit: "B/s" },
+  { key: "s3.sent", title: "Downloaded from S3", unit: "B/s" },
+  { key: "s3.errors", title: "S3 server errors", unit: "/s" },
+  { key: "webhdfs.requests", title: "WebHDFS requests", unit: "/s" },
+  { key: "files.bytes", title: "Size of all files and objects", unit: "B" },
+  { key: "files.written", title: "Written to chunk replicas", unit: "B/s" },
+  { key: "files.read", title: "Read from chunk replicas", unit: "B/s" },
+  { key: "redis.requests", title: "Redis commands", unit: "/s", heading: "Redis, with all instances" },
+  { key: "redis.clients", title: "Redis clients", unit: "" },
+  { key: "redis.memory", title: "Redis data", unit: "B" },
+  { key: "zookeeper.requests", title: "ZooKeeper requests", unit: "/s", heading: "ZooKeeper and etcd" },
+  { key: "etcd.requests", title: "etcd requests", unit: "/s" },
   { key: "p50", title: "Latency, median", unit: "µs" },
   { key: "p99", title: "Latency, 99th percentile", unit: "µs" },
-  { key: "writes", title: "Entries committed", unit: "/s" },
-  { key: "fsyncs", title: "fdatasyncs", unit: "/s" },
-  { key: "fsync99", title: "fdatasync, 99th percentile", unit: "µs" },
-  { key: "log", title: "Written to the log", unit: "B/s" },
   { key: "outstanding", title: "Requests not answered yet", unit: "" },
   { key: "clients", title: "Clients connected", unit: "" },
   { key: "sessions", title: "ZooKeeper sessions", unit: "" },
   { key: "watches", title: "ZooKeeper and etcd watches", unit: "" },
   { key: "keys", title: "etcd keys", unit: "" },
   { key: "leases", title: "etcd leases", unit: "" },
-  { key: "memory", title: "Resident memory", unit: "B" },
-  { key: "cpu", title: "Processor", unit: "%" },
+  { key: "jobs.running", title: "Jobs running", unit: "", heading: "Jobs and guests" },
+  { key: "jobs.tasks", title: "Tasks running", unit: "" },
+  { key: "guests.primaries", title: "Primaries of guests", unit: "" },
+  { key: "writes", title: "Entries committed", unit: "/s", heading: "The log" },
+  { key: "fsyncs", title: "fdatasyncs", unit: "/s" },
+  { key: "fsync99", title: "fdatasync, 99th percentile", unit: "µs" },
+  { key: "log", title: "Written to the log", unit: "B/s" },
 ];
+
+/**
+ * A figure's value in one sample, or null if it was not measured. Nodes leave out the services' figures that are 0.
+ * @param {string} key
+ * @param {string[]} names The figures in the sample.
+ * @param {(name: string) => number | null | undefined} read
+ * @returns {number | null}
+ */
+export function valueOf(key, names, read) {
+  if (key === "requests") return names.filter((name) => name.endsWith(".requests")).reduce((sum, name) => sum + (read(name) ?? 0), 0);
+  return read(key) ?? (key.includes(".") ? 0 : null);
+}
 
 /** The points of all nodes. */
 export class History {
@@ -45,8 +76,10 @@ export class History {
 
   /** The points of one figure and node, the oldest first; a value is null where nothing was measured. */
   of(key, node) {
-    const at = FIGURES.findIndex((figure) => figure.key === key);
-    return (this.nodes.get(node) ?? []).map((point) => ({ at: point.at, value: point.values[at] ?? null }));
+    const at = NODE_KEYS.indexOf(key);
+    // An older release sends no figures of services.
+    const ofServices = (all) => (all ? valueOf(key, Object.keys(all), (name) => all[name]) : null);
+    return (this.nodes.get(node) ?? []).map((point) => ({ at: point.at, value: at < 0 ? ofServices(point.values[NODE_KEYS.length]) : point.values[at] ?? null }));
   }
 
   /** The newest value of a figure at a node; null if there is none. */

@@ -7,7 +7,10 @@ async function logIn(headers, ifUnknown) {
   let cause = "The node does not answer.";
   try {
     const answer = await fetch("/dashboard/session", { method: "POST", headers });
-    if (answer.ok) return location.replace(`/${location.hash}`);
+    if (answer.ok) {
+      localStorage.setItem("quorate-session-key", (await answer.json()).key);
+      return location.replace(`/${location.hash}`);
+    }
     cause = answer.status === 401 ? ifUnknown : (await answer.json()).error;
   } catch {
     // The first cause stands.

@@ -1,6 +1,6 @@
 // The overview's tables: nodes, capacity, addresses, budgets and events.
 
-import { byId, brief, bytes, clock, fillTable, make, span, whole } from "./dom.js";
+import { byId, brief, bytes, clock, date, fillTable, make, span, whole } from "./dom.js";
 import { budgetRows, gauges, NEAR_PERCENT } from "./capacity.js";
 import { membersOf, serviceTitle, troubleOf } from "./members.js";
 
@@ -15,13 +15,15 @@ import { membersOf, serviceTitle, troubleOf } from "./members.js";
  */
 /** @template Row @typedef {[string, (row: Row) => string | Node, string?][]} Columns */
 
+const DAY_MS = 24 * 3600_000;
+
 /** @param {Cluster} cluster @param {History} history @param {import("./events.js").Entry[]} events */
 export function showOverview(cluster, history, events) {
   showNodes(cluster, history);
   showCapacity(cluster);
   showAddresses(cluster);
   showBudgets(cluster);
-  updateTable("events", [["Time", ({ at }) => clock(at)], ["Event", ({ kind, text }) => make("span", { class: kind, text })]], events);
+  updateTable("events", [["Time", ({ at }) => (Date.now() - at < DAY_MS ? clock(at) : date(at))], ["Event", ({ kind, text }) => make("span", { class: kind, text })]], events);
 }
 
 /** A member's state and its colour. @param {Member} member @returns {[string, string]} */

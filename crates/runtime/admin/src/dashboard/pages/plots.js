@@ -5,17 +5,16 @@ import { FIGURES } from "./figures.js";
 
 const [HEIGHT, LEFT, BOTTOM, TOP, RIGHT] = [170, 72, 20, 8, 8];
 const MINUTE_MS = 60_000;
-/** The shortest and the longest time range of a plot. */
-const [SPAN_LEAST, SPAN_MOST] = [MINUTE_MS, 5 * MINUTE_MS];
-/** Points that are this far apart are not joined by a line. */
-const GAP_MS = 5000;
+const HOUR_MS = 60 * MINUTE_MS;
+/** The distances between the marks of the time axis, each with its unit. */
+const MARKS = [[15_000, 1000, "s"], [MINUTE_MS, MINUTE_MS, "min"], [15 * MINUTE_MS, MINUTE_MS, "min"], [2 * HOUR_MS, HOUR_MS, "h"], [6 * HOUR_MS, HOUR_MS, "h"]];
 const UNITS = { "µs": micros, B: bytes, "B/s": (v) => `${bytes(v)}/s`, "/s": (v) => `${brief(v)}/s`, "%": (v) => `${brief(v)}\u2009%`, "": brief };
 /** The cursor's position, as a fraction of the width. */
 let pointed = null;
 
 const TILES = [
-  { key: "ops", title: "ZooKeeper, etcd calls", join: sum },
-  { key: "p99", title: "latency p99", join: most },
+  { key: "requests", title: "requests to voters", join: sum },
+  { key: "p99", title: "ZooKeeper, etcd p99", join: most },
   { key: "writes", title: "entries committed", join: most },
   { key: "fsync99", title: "fdatasync p99", join: most },
   { key: "clients", title: "clients", join: sum },
@@ -52,16 +51,15 @@ function sparkline(values) {
   return svg;
 }
 
-/** Shows one plot per figure. */
-export function showPlots(place, history, cluster) {
-  // Silent members keep their lines, so that the colours do not shift.
-  const nodes = [...cluster.nodes.map((node) => node.id), ...cluster.unreachable].sort((a, b) => a - b);
+/** Shows one plot per figure, for the last `spanMost` milliseconds. If it `shrinks`, it begins with the oldest point. */
+export function showPlots(place, linesOf, spanMost, shrinks) {
   const now = Date.now();
+  const width = place.querySelector("svg")?.clientWidth;
   for (const figure of FIGURES) {
     const card = byId(`plot-${figure.key}`) ?? newCard(place, figure);
-    const lines = nodes.map((id) => ({ id, points: history.of(figure.key, id).filter((point) => point.at > now - SPAN_MOST) }));
-    const oldest = Math.min(now, ...lines.flatMap((line) => line.points.slice(0, 1).map((point) => point.at)));
-    fillCard(card, figure, lines, { now, span: Math.max(SPAN_LEAST, now - oldest) });
+    const lines = linesOf(figure.key).map((line) => ({ ...line, points: line.points.filter((point) => point.at > now - spanMost) }));
+    const oldest = Math.min(now, ...lines.map((line) => line.points.find((point) => point.value !== null)?.at ?? now));
+    fillCard(card, figure, lines, { now, width, span: shrinks ? Math.max(MINUTE_MS, now - oldest) : spanMost });
   }
 }
 
@@ -79,6 +77,7 @@ function newCard(place, figure) {
     event.preventDefault();
     point((pointed ?? 1) + step / 60);
   });
+  if (figure.heading) place.append(make("h2", { class: "heading", text: figure.heading }));
   place.append(card);
   return card;
 }
@@ -91,7 +90,7 @@ function shareAt(svg, clientX) {
 function fillCard(card, figure, lines, time) {
   const redraw = () => {
     const at = pointed === null ? time.now : time.now - (1 - pointed) * time.span;
-    const values = lines.map((line, i) => ({ ...line, hue: `hue${i % 5}`, value: valueAt(line.points, at) }));
+    const values = lines.map((line, i) => ({ ...line, hue: `hue${i % 5}`, value: valueAt(line, at) }));
     card.querySelector(".now").replaceChildren(...values.map((line) => key(line, figure)));
     drawPlot(card.querySelector("svg"), figure, values, time, at);
   };
@@ -101,13 +100,13 @@ function fillCard(card, figure, lines, time) {
   redraw();
 }
 
-function valueAt(points, at) {
+function valueAt({ points, gap }, at) {
   const point = points.findLast((point) => point.at <= at) ?? points[0];
-  return point && at - point.at < GAP_MS ? point.value : null;
+  return point && at - point.at < 2 * gap ? point.value : null;
 }
 
 function key(line, figure) {
-  return make("span", { class: `key ${line.hue}`, text: `n${line.id} ${told(line.value, figure)}` });
+  return make("span", { class: `key ${line.hue}`, text: `${line.name} ${told(line.value, figure)}` });
 }
 
 function told(value, figure) {
@@ -125,8 +124,8 @@ function ceiling(top, unit = "") {
   return [1, 2, 4, 6, 8, 10].map((step) => step * power).find((step) => step >= top);
 }
 
-function drawPlot(svg, figure, lines, { now, span }, at) {
-  const width = svg.clientWidth || 400;
+function drawPlot(svg, figure, lines, { now, span, width: known }, at) {
+  const width = known || svg.clientWidth || 400;
   const top = ceiling(Math.max(0, ...lines.flatMap((line) => line.points.map((point) => point.value ?? 0))), figure.unit);
   const x = (time) => LEFT + (1 - (now - time) / span) * (width - LEFT - RIGHT);
   const y = (value) => HEIGHT - BOTTOM - (value / top) * (HEIGHT - BOTTOM - TOP);
@@ -137,7 +136,7 @@ function drawPlot(svg, figure, lines, { now, span }, at) {
       draw("text", { x: x(at), y: HEIGHT - 5, "text-anchor": "middle", text: clock(at) }),
       ...lines.filter((line) => line.value !== null).map((line) => draw("circle", { class: `dot ${line.hue}`, cx: x(at), cy: y(line.value), r: 4 })));
   }
-  const words = lines.map((line) => `n${line.id} ${told(line.value, figure)}`).join(", ");
+  const words = lines.map((line) => `${line.name} ${told(line.value, figure)}`).join(", ");
   svg.setAttribute("aria-label", `${figure.title}${pointed === null ? "" : ` at ${clock(at)}`}: ${words}. Left and right arrows move through time.`);
 }
 
@@ -148,9 +147,9 @@ function grid(figure, top, y, width) {
 }
 
 function times(x, now, span) {
-  const step = span > 2 * MINUTE_MS ? MINUTE_MS : MINUTE_MS / 4;
+  const [step, unitMs, unit] = MARKS.find(([distance]) => span <= 5 * distance) ?? MARKS.at(-1);
   const marks = Array.from({ length: Math.floor((span - 1) / step) + 1 }, (_, i) => i * step);
-  const word = (ago) => (ago === 0 ? "now" : step < MINUTE_MS ? `−${ago / 1000} s` : `−${ago / MINUTE_MS} min`);
+  const word = (ago) => (ago === 0 ? "now" : `−${ago / unitMs} ${unit}`);
   return marks.map((ago) => draw("text", { x: x(now - ago), y: HEIGHT - 5, "text-anchor": ago ? "middle" : "end", text: word(ago) }));
 }
 
@@ -161,7 +160,7 @@ function curve(line, x, y) {
   for (const { at, value } of line.points) {
     const place = `${x(at).toFixed(1)} ${y(value ?? 0).toFixed(1)}`;
     // A single point is drawn as a zero-length line, which its round caps make visible.
-    if (value !== null) path += before !== null && at - before < GAP_MS ? `L${place}` : `M${place}h0`;
+    if (value !== null) path += before !== null && at - before < line.gap ? `L${place}` : `M${place}h0`;
     before = value === null ? null : at;
   }
   return draw("path", { class: `curve ${line.hue}`, d: path });
