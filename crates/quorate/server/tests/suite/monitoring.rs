@@ -14,6 +14,9 @@ const PROMQL: &[&str] = &[
     "on",
     "max",
     "rate",
+    "sum",
+    "operation",
+    "bucket",
     "histogram_quantile",
     "changes",
     "predict_linear",
@@ -77,6 +80,8 @@ fn rules_and_dashboard_name_metrics_that_exist() {
     };
     status.services.redis.state = RedisState::Serving;
     status.services.redis.instances.push(Default::default());
+    status.services.jobs.slots = Some(1);
+    status.services.guests.all.push(Default::default());
     let mut metrics = Metrics::default();
     FilesStatus { state: FilesState::Failed, ..FilesStatus::default() }
         .add_metrics(&Default::default(), &mut metrics);
@@ -84,6 +89,8 @@ fn rules_and_dashboard_name_metrics_that_exist() {
     metrics.add_expiries(&[]);
     let exported = metrics.to_string();
     let asked: Vec<String> = asked.iter().flat_map(|expression| names(expression)).collect();
+    // Those of S3 appear with the first request, so interop/console/charts.py checks them.
+    let asked = Vec::from_iter(asked.into_iter().filter(|name| !name.starts_with("quorate_s3_")));
     assert!(asked.len() > 15, "{asked:?}");
     // The admin port adds the metrics of backups, so interop/backup/drill.py checks those.
     for name in asked.into_iter().filter(|name| !name.starts_with("quorate_backup_")) {
