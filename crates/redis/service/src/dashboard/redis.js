@@ -9,6 +9,7 @@ import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
  * @typedef {{ chain: string, state: string, serving: number[], newest?: ShardReplica }} Shard
  * @typedef {{ name: string, epoch: number, serving: number[], joining: number[], leaving: number[] }} View
  * @typedef {{ id: number, redis?: Replica, views?: View[], isDown?: boolean }} Member
+ * @typedef {{ nodes: Member[], unreachable: number[], workers?: Record<string, { status: Member | null }> }} Cluster
  */
 
 /** @type {Record<string, string>} */
@@ -26,11 +27,17 @@ export function openPage() {
   import("./redis-instances.js").then(({ showInstances }) => showInstances());
 }
 
-/** @param {{ nodes: Member[], unreachable: number[] }} cluster */
-export function updatePage({ nodes, unreachable }) {
+/** The nodes that answer. Workers hold replicas too. @param {Cluster} cluster */
+function nodesOf({ nodes, workers = {} }) {
+  return [...nodes, ...Object.values(workers).flatMap(({ status }) => status ?? [])];
+}
+
+/** @param {Cluster} cluster */
+export function updatePage(cluster) {
+  const nodes = nodesOf(cluster);
   const view = newestView(nodes);
   const order = view ? [...view.serving, ...view.joining] : [];
-  const members = holders(nodes, unreachable);
+  const members = holders(nodes, cluster.unreachable);
   say(byId("redis-note"), summary(nodes, view));
   byId("redis-chain")?.replaceChildren(...order.map((id) => box(members.find((member) => member.id === id) ?? { id }, role(id, view))));
   fillTable(byId("redis-replicas"), columns(view), members, nodes.length ? "No node has a replica yet." : "No node answers.");
@@ -76,9 +83,10 @@ function holders(nodes, unreachable) {
   return [...ids].sort((a, b) => a - b).map((id) => nodes.find((node) => node.id === id) ?? { id, isDown: true });
 }
 
-/** @param {{ nodes: Member[], unreachable: number[] }} cluster */
-export function summarize({ nodes, unreachable }) {
-  const own = summarizeDefault(nodes, unreachable);
+/** @param {Cluster} cluster */
+export function summarize(cluster) {
+  const nodes = nodesOf(cluster);
+  const own = summarizeDefault(nodes, cluster.unreachable);
   const named = shards(nodes);
   if (!named.length || own.state === "failing") return own;
   const text = `${named.filter(({ state }) => state === "serving").length} of ${named.length} chains of named instances have all replicas.`;

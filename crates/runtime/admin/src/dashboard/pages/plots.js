@@ -115,7 +115,7 @@ function told(value, figure) {
 
 /** Rounds up to an axis limit. Bytes use powers of 1024. */
 function ceiling(top, unit = "") {
-  if (top <= 0) return 1;
+  if (top <= 1) return 1;
   if (unit.startsWith("B") && top >= 1024) {
     const power = 1024 ** Math.floor(Math.log2(top) / 10);
     return ceiling(top / power) * power;
