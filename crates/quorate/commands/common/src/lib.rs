@@ -7,6 +7,7 @@ pub mod failure;
 pub mod nodes;
 pub mod operate;
 pub mod process;
+pub mod request;
 pub mod resp;
 pub mod s3;
 pub mod servers;

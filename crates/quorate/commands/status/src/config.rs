@@ -11,8 +11,8 @@ use quorate_server::{Key, SettingsStatus, cluster_key, cluster_keys};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::request;
 use crate::status::workers::names;
+use quorate_cli::request;
 
 type Values = BTreeMap<String, Value>;
 

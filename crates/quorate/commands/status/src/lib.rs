@@ -6,7 +6,6 @@ mod config;
 mod dashboard;
 mod guest;
 mod redis;
-mod request;
 mod status;
 mod top;
 mod upgrade;

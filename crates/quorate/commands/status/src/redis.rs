@@ -13,8 +13,8 @@ use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::request;
 use crate::status::instances::{Shard, shards};
+use quorate_cli::request;
 
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
 const START_WAIT: Duration = Duration::from_secs(30);

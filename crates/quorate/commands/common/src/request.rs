@@ -2,25 +2,22 @@
 
 use std::time::Duration;
 
-use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Failure, Kind};
+use crate::admin::{self, Address, text_of};
+use crate::failure::{Failure, Kind};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn read<T: DeserializeOwned>(
-    via: Address,
-    what: &str,
-    request: &str,
-) -> Result<T, Failure> {
+/// Reads something.
+pub fn read<T: DeserializeOwned>(via: Address, what: &str, request: &str) -> Result<T, Failure> {
     send(via, what, request, "", |cause| {
         Failure::new(Kind::Unreachable, what, cause, "see `quorate status`")
     })
 }
 
-/// `check` is the command that shows whether the change has been made.
-pub(crate) fn change<T: DeserializeOwned>(
+/// Changes something. `check` is the command that shows whether the change has been made.
+pub fn change<T: DeserializeOwned>(
     via: Address,
     what: &str,
     request: &str,
