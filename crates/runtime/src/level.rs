@@ -29,6 +29,8 @@ pub const CHECKPOINTS: u32 = 10;
 pub const INSTANCES: u32 = 11;
 /// Buckets can have versions, locks and policies, and users narrow grants and several access keys.
 pub const VERSIONS: u32 = 12;
+/// Voters take scheduled backups, and backups can keep the authority.
+pub const SCHEDULED_BACKUPS: u32 = 13;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]

@@ -29,9 +29,11 @@
 //! | `lending` | how much of the pool of memory each service gets |
 //! | `skips` | whether a Raft group may skip an entry that no replica can apply |
 //! | `hosts` | the administrator that each voter keeps for its host |
+//! | `backups/` | which voter takes a scheduled backup, and when |
 //! | `stored` | nothing: it reads and writes records |
 
 pub mod addresses;
+pub mod backups;
 mod controller;
 pub mod draining;
 pub mod guard;

@@ -14,6 +14,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use quorate_runtime::config::{AdminAccess, Caller, ConfigError, NodeConfig, Role, Tokens};
 use quorate_runtime::net::http::token_of;
+use quorate_runtime::records::ClusterRecords;
 use quorate_runtime::users::{Login, UserWatch};
 
 use crate::audit::{self, until_revoked};
@@ -34,6 +35,7 @@ pub(crate) struct Access {
     /// The cluster's users, if they are enforced.
     users: Option<UserWatch>,
     trusts_everyone: bool,
+    records: ClusterRecords,
 }
 
 fn anybody(role: Role) -> Caller {
@@ -44,11 +46,12 @@ impl Access {
     pub(crate) fn new(
         config: &NodeConfig,
         users: Option<UserWatch>,
+        records: ClusterRecords,
     ) -> Result<Arc<Self>, ConfigError> {
         let (rules, trusts_everyone) = (config.admin_access.clone(), config.admin_trusts_everyone);
         let tokens = rules.as_ref().and_then(|rules| rules.tokens.as_deref());
         let tokens = tokens.map(Tokens::open).transpose()?;
-        Ok(Arc::new(Self { rules, tokens, users, trusts_everyone }))
+        Ok(Arc::new(Self { rules, tokens, users, trusts_everyone, records }))
     }
 
     /// Whether authentication is enabled.
@@ -63,6 +66,12 @@ impl Access {
             Some(token) => users.by_token(&token),
             None => users.by_certificate(origin?.certificate.as_ref()?),
         }
+    }
+
+    /// Authenticates the process of a scheduled backup.
+    fn scheduled_backup(&self, headers: &HeaderMap) -> Option<Caller> {
+        self.users.as_ref()?;
+        crate::backup::scheduled_caller(&self.records.current(), &token_of(headers)?)
     }
 
     /// Authenticates a request by `[admin_access]`. Returns `None` if access must be denied.
@@ -143,6 +152,7 @@ pub(crate) async fn authorize(
     let mut caller = login
         .as_ref()
         .map(|it| Caller::of(&it.user))
+        .or_else(|| access.scheduled_backup(request.headers()))
         .or_else(|| access.caller(request.headers(), peer));
     if !access.is_guarded() {
         caller = Some(access.local_caller(origin, &path).await);
@@ -232,7 +242,7 @@ mod tests {
             anyone_may_look: false,
         };
         let config = NodeConfig { admin_access: Some(rules), ..NodeConfig::default() };
-        let access = Access::new(&config, None).unwrap();
+        let access = Access::new(&config, None, ClusterRecords::fixed(Default::default())).unwrap();
         let peer = |subject: Option<&str>| Peer {
             address: "127.0.0.1:1".parse().unwrap(),
             subject: subject.map(Into::into),

@@ -10,6 +10,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,14 +24,17 @@ use axum::routing::{get, post};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use quorate_contracts::{Export, GroupId};
+use quorate_management::backups::Schedule;
 use quorate_management::records::for_backup;
 use quorate_management::serve::NodeHandle;
 use quorate_runtime::catalog::Backup;
+use quorate_runtime::config::Caller;
 use quorate_runtime::disk::open_pinned;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::records::{Records, Section};
 use quorate_runtime::status::Metrics;
 use quorate_runtime::supervision::spawn_temporary_thread;
+use quorate_runtime::users::{BACKUP, Credential, listed_user};
 use quorate_runtime::views;
 use quorate_storage::finished_name;
 use tokio::sync::mpsc;
@@ -44,6 +48,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// The keys of the records with the times of the last backups.
 const BEGUN: &str = "begun";
 const FINISHED: &str = "finished";
+pub(super) const OPEN_PORT: &str = "a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`";
 const PIECE_BYTES: usize = 256 << 10;
 /// How many chunks to read ahead when the client is slower than the disk.
 const PIECES_AHEAD: usize = 4;
@@ -60,6 +65,14 @@ pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
 /// Makes routes refuse all requests, unless the port may serve backups.
 pub fn refuse_unless(may_back_up: bool, routes: Router<AdminHandle>) -> Router<AdminHandle> {
     if may_back_up { routes } else { routes.route_layer(from_fn(|_: Request, _: Next| refuse())) }
+}
+
+/// The caller of a request with the token of the scheduled backup that is under way. It has only the
+/// grant `backup`, and a name that no user can have.
+pub(super) fn scheduled_caller(records: &Records, token: &str) -> Option<Caller> {
+    let claim = Schedule::read(records).filter(|it| it.accepts(token))?.running?;
+    let name = format!("schedule@n{}", claim.node);
+    Some(Caller::of(&Arc::new(listed_user(&name, vec![BACKUP.into()], Credential::default()))))
 }
 
 /// Stores the current time under `key`. Afterwards, this node has all earlier records too.
@@ -196,8 +209,7 @@ impl AdminHandle {
 /// Refuses a backup request. This handler is used when the admin port listens on a non-loopback
 /// address without authentication.
 pub async fn refuse() -> Response {
-    let cause = "a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`";
-    error_response(StatusCode::FORBIDDEN, cause)
+    error_response(StatusCode::FORBIDDEN, OPEN_PORT)
 }
 
 /// A response body that streams files. The files are read on a separate thread.

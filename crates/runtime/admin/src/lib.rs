@@ -15,6 +15,7 @@
 //! | `/health` | 200 once the node serves the clients of every service that is not parked; 503 before, and while it stops |
 //! | `/metrics` | Prometheus text |
 //! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
+//! | `/backup/schedule`, `/backup/authority` | scheduled backups, and the authority in backups (`backup_schedule`) |
 //! | `/users` | the cluster's users (`users`) |
 //! | others | routes added by services ([`Web`]) |
 //!
@@ -25,6 +26,7 @@
 mod access;
 mod audit;
 mod backup;
+mod backup_schedule;
 mod bodies;
 mod catch_up;
 mod clock;
@@ -124,7 +126,8 @@ pub fn open(
     };
     let (tls, metrics_tls) =
         (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
-    let access = Access::new(&config, config.managed.then(|| node.users.clone()))?;
+    let access =
+        Access::new(&config, config.managed.then(|| node.users.clone()), node.records.clone())?;
     let bind = |address, who| Port::bind_families(address, config.is_dual_stack, who);
     let port = bind(node.own.admin, "administrators")?;
     let metrics = config.metrics.map(|address| bind(address, "scrapers of metrics")).transpose()?;
@@ -245,6 +248,7 @@ fn router(
         .merge(skip::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(may_back_up))
+        .merge(backup_schedule::routes(config, may_back_up))
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))
         .route("/lead/{id}", post(give_lead))

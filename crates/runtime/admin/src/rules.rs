@@ -70,6 +70,8 @@ const RULES: &[Rule] = &[
     Rule::get("/backup/services/{name}", Need::Grant(BACKUP)),
     Rule::any("/backup/records", Need::Grant(BACKUP)),
     Rule::any("/backup/finished", Need::Grant(BACKUP)),
+    Rule::status("/backup/schedule"),
+    Rule::status("/backup/authority"),
     Rule::any("/lead/*", Need::Grant(MEMBERS)),
     Rule::any("/drain/*", Need::Grant(MEMBERS)),
     Rule::any("/remove/*", Need::Grant(MEMBERS)),

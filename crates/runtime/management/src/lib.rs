@@ -9,7 +9,7 @@
 //! | modules | what they do |
 //! | --- | --- |
 //! | `serve` | runs a node |
-//! | `enrolment` | invitations, joining, and the renewal of certificates |
+//! | `enrolment`, `backups` | invitations, joining, and the renewal of certificates; scheduled backups |
 //! | `offline`, `parts` | create and repair the data directory of a stopped node; notice a log or a mount that is gone |
 //! | `roles`, `addresses` | carries out what the controller decides; a node's address and names |
 //! | `settings`, `lending` | the settings that are set once for the whole cluster; the pool of memory |
@@ -19,6 +19,7 @@
 
 pub mod addresses;
 pub mod authority;
+pub mod backups;
 pub mod calls;
 pub mod enrolment;
 mod lending;

@@ -402,6 +402,7 @@ fn start(
     };
     let roles = Roles::start(config, cluster_settings, parts);
     let enrolment = Enrolment::start(config, &reporter, &records, &roles);
+    crate::backups::start(config, &roles, &records);
     let handlers = Handlers {
         roles: roles.clone().handler(),
         records: keeper.start(requests),

@@ -1,5 +1,6 @@
 //! A node's status, as reported by `GET /status`, `quorate status` and the metrics.
 
+mod backups;
 mod clock;
 mod digests;
 mod expiry;
@@ -25,6 +26,7 @@ use crate::supervision::FailureStatus;
 use crate::tls::CertificateStatus;
 use crate::traces::SpanCounts;
 
+pub use backups::BackupSchedule;
 pub use clock::{ClockStatus, TimeSource};
 pub use digests::DigestStatus;
 pub(crate) use digests::log_alarm;
@@ -36,7 +38,7 @@ pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
-pub const BUILD_LEVEL: u32 = 12;
+pub const BUILD_LEVEL: u32 = 13;
 
 /// The status of a node. `S` holds the services' parts, which are opaque to the runtime.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -136,6 +138,9 @@ pub struct NodeStatus<S = Sections> {
     /// The certificates that expire soon unless somebody acts, the earliest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expiries: Vec<Expiry>,
+    /// The schedule of backups, if the cluster has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_schedule: Option<BackupSchedule>,
     /// The threads and permanent tasks that have failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<FailureStatus>,

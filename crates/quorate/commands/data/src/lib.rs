@@ -5,7 +5,9 @@ mod export;
 mod import;
 mod instance;
 mod repository;
+mod schedule;
 
 pub use backup::{Backup, FirstStates, Password, Restore, RevisionOptions, Source as BackupSource};
 pub use export::Export;
 pub use import::Import;
+pub use schedule::read_recovery_secret;

@@ -11,8 +11,10 @@
 //! | `signer` | one CA |
 //! | `trial` | tries an operator's CA before it is accepted |
 //! | `node_key` | a node's private key, which never leaves its host |
+//! | `recovery` | the authority in a backup, sealed to a recovery secret |
 
 mod node_key;
+mod recovery;
 mod signer;
 #[cfg(test)]
 mod tests;
@@ -36,6 +38,7 @@ use serde::{Deserialize, Serialize};
 
 pub use node_key::NodeKey;
 pub(crate) use node_key::is_signed;
+pub use recovery::RecoveryKey;
 pub use signer::{KeyAndCertificate, Purpose, Signer};
 pub(crate) use signer::{Term, lifetime_of, names_of};
 

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 
 use super::*;
+use crate::records::{for_backup, from_backup};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -52,6 +53,64 @@ fn a_replacement_locks_out_only_what_the_retired_authority_has_signed() {
         assert_eq!(verifiers.map(|it| accepts(&it.trust.members, &node.member)), expected);
     }
     assert!(both.rotated(None).is_err() && both.retired().rotated(None).is_ok());
+}
+
+/// The records of a backup of a cluster with this authority and one user.
+fn backed_up(authority: &Authority, key: &RecoveryKey) -> Records {
+    let mut cluster = Records::default();
+    let user = vec![cluster.put(Section::USERS, "ann", "her record")];
+    cluster.apply([authority.edits(&cluster), key.edits(&cluster), user].concat()).unwrap();
+    assert!(for_backup(&cluster.shared()).is_err(), "a worker would leave the authority out");
+    let file = for_backup(&cluster).unwrap().unwrap();
+    from_backup(&mut io::BufReader::new(file)).unwrap().unwrap()
+}
+
+fn new_key() -> RecoveryKey {
+    RecoveryKey::of_secret(&RecoveryKey::new_secret().unwrap()).unwrap()
+}
+
+#[test]
+fn a_restored_authority_accepts_the_old_users_but_not_the_old_nodes() {
+    let first = Authority::create(None, HOUR).unwrap();
+    let both = first.rotated(None).unwrap();
+    let key = new_key();
+    for old in [first.clone(), both.clone(), both.retired()] {
+        let new = key.unseal(&backed_up(&old, &key), HOUR).unwrap();
+        assert_eq!((new.fingerprint(), new.is_rotating()), (old.fingerprint(), old.is_rotating()));
+        assert!(accepts(&new.trust.clients, &old.issue_user("ann", HOUR).unwrap().certificate));
+        assert!(accepts(&new.trust.members, &node(&new).member));
+        assert!(!accepts(&new.trust.members, &node(&old).member));
+    }
+    let new = key.unseal(&backed_up(&both, &key), HOUR).unwrap();
+    assert!(accepts(&first.trust.clients, &new.issue_user("ann", HOUR).unwrap().certificate));
+    let abandoned = new.abandoned(&Records::default()).unwrap();
+    assert_eq!(abandoned.fingerprint(), first.fingerprint());
+    for next in [abandoned, new.retired()] {
+        assert!(!next.is_rotating() && accepts(&next.trust.members, &node(&new).member));
+    }
+}
+
+#[test]
+fn only_its_secret_opens_a_backups_authority_and_only_with_the_backups_users() {
+    let key = new_key();
+    let backup = backed_up(&Authority::create(None, HOUR).unwrap(), &key);
+    assert!(backup.list(Section::KEYS).chain(backup.list(Section::TRUST)).next().is_none());
+    let discard = RecoveryKey::discard_sealed(&backup).unwrap();
+    for (key, edits, expected) in [
+        (&new_key(), vec![], "it needs the recovery secret"),
+        (&key, vec![backup.put(Section::USERS, "eve", "an administrator")], "altered"),
+        (&key, vec![backup.put(Section::SETTINGS, "config", "{}")], "altered"),
+        (&key, vec![backup.put(Section::BACKUPS, &discard.key, "short")], "altered"),
+        (&key, vec![discard], "does not hold it"),
+    ] {
+        let mut backup = backup.clone();
+        backup.apply(edits).unwrap();
+        let error = key.unseal(&backup, HOUR).err().unwrap().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    for text in ["", "sesame", "quorate-recovery-1-", "quorate-recovery-1-c2VzYW1l"] {
+        assert!(RecoveryKey::of_secret(text).is_none(), "{text}");
+    }
 }
 
 #[test]

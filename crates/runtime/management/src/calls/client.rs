@@ -97,7 +97,8 @@ pub struct MemberClient {
 impl MemberClient {
     /// This node's status with its certificates, or `None` if the node is shutting down.
     pub(crate) async fn status(&self) -> Option<NodeStatus> {
-        let status = self.inbox.status().await?;
+        let mut status = self.inbox.status().await?;
+        status.backup_schedule = calls::schedule_status(&self.members.records());
         let expiries = self.announced_expiries();
         let is_level_held = Level::stored(&self.members.records()).is_held;
         let certificates = self.certificates.status();

@@ -4,6 +4,7 @@
 //! These calls are used for operations that do not go through the log, such as fetching a member's
 //! status or dashboard data and transferring leadership.
 
+mod backups;
 mod client;
 mod expiries;
 mod reporter;
@@ -32,6 +33,7 @@ use quorate_runtime::tasks::{LocalFuture, spawn_local};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
+pub use backups::schedule_status;
 pub use client::{ClusterStatus, MemberClient, MemberListed};
 pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, POINTS_MAX, Reporter};
 pub use workers::WorkerListed;

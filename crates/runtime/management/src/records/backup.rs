@@ -1,5 +1,6 @@
 //! The records at the start of a backup: a magic, a length of 4 bytes, and the stored form. The
-//! authority and the nodes are left out, so a backup cannot be used to issue certificates.
+//! nodes and the schedule are left out, and the authority is left out or sealed, so a backup alone
+//! cannot be used to issue certificates.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read, Seek, Write};
@@ -9,6 +10,7 @@ use quorate_runtime::records::{Records, Section};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::stored::{decode, encode};
+use crate::authority::RecoveryKey;
 
 const MAGIC: &[u8; 8] = b"QRTRECS1";
 
@@ -20,7 +22,9 @@ pub fn for_backup(records: &Records) -> io::Result<Option<File>> {
     if kept.iter().all(|section| records.list(*section).next().is_none()) {
         return Ok(None);
     }
-    let body = encode(&records.filtered(|section| kept.contains(&section)));
+    let mut saved = records.filtered(|section| kept.contains(&section));
+    RecoveryKey::seal(records, &mut saved)?;
+    let body = encode(&saved);
     let mut file = File::from(memfd_create("records", MemfdFlags::CLOEXEC)?);
     file.write_all(&[&MAGIC[..], &(body.len() as u32).to_be_bytes(), &body].concat())?;
     file.rewind().map(|()| Some(file))

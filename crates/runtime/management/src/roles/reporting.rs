@@ -140,7 +140,7 @@ impl Roles {
         Some(RosterReport { version, is_through, silent_ms })
     }
 
-    pub(super) async fn report(&self) -> Option<Report> {
+    pub(crate) async fn report(&self) -> Option<Report> {
         let records = self.node.client.members.records().version();
         let has_all_skips = self.node.skips.delivered.get() == records;
         let status = self.node.client.status().await?;

@@ -99,6 +99,10 @@ enum Action {
     Verify(Location),
     /// Remove old backups, and the data that only they need
     Prune(prune::Prune),
+    /// Let the cluster take, verify and prune backups by itself
+    Schedule(crate::schedule::Schedule),
+    /// Let backups keep the certificate authority, so that users' folders outlive the cluster
+    Authority(crate::schedule::Authority),
 }
 
 impl Backup {
@@ -108,6 +112,8 @@ impl Backup {
             (Some(Action::List(location)), ..) => list::run(location),
             (Some(Action::Verify(location)), ..) => verify::run(location),
             (Some(Action::Prune(prune)), ..) => prune.run(),
+            (Some(Action::Schedule(schedule)), ..) => schedule.run(),
+            (Some(Action::Authority(authority)), ..) => authority.run(),
             (None, Some(repository), _) => save::run(&self, repository),
             (None, None, to) => self.save_file(to.as_ref().expect("clap requires a target")),
         }

@@ -47,7 +47,7 @@ impl Password {
         self.password_file.is_some()
     }
 
-    pub(super) fn open(&self, root: &Path, access: Access) -> Result<Repository, Failure> {
+    pub(crate) fn read(&self) -> Result<Option<String>, Failure> {
         let read = |path: &PathBuf| {
             std::fs::read(path).and_then(|bytes| first_line(&bytes).map(str::to_owned)).map_err(
                 |error| {
@@ -61,7 +61,11 @@ impl Password {
                 },
             )
         };
-        let password = self.password_file.as_ref().map(read).transpose()?;
+        self.password_file.as_ref().map(read).transpose()
+    }
+
+    pub(super) fn open(&self, root: &Path, access: Access) -> Result<Repository, Failure> {
+        let password = self.read()?;
         Repository::open(root, password.as_deref().map(str::as_bytes), access).map_err(|error| {
             let what = format!("open the repository {}", root.display());
             Failure::new(

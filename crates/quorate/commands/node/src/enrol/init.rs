@@ -9,15 +9,17 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
-use quorate_cli_data::{BackupSource, FirstStates, Password, RevisionOptions};
-use quorate_management::authority::{Authority, Signer};
+use quorate_cli_data::{
+    BackupSource, FirstStates, Password, RevisionOptions, read_recovery_secret,
+};
+use quorate_management::authority::{Authority, RecoveryKey, Signer};
 use quorate_management::enrolment::{Founding, JoinRole, Shape, Terms, Token};
 use quorate_server::CATALOG;
 
 use super::directory::{ADMIN, Unfinished, create_private};
 use super::host::{Host, own_address};
 use super::manage::OwnCa;
-use super::{administrator, duration, read_secret};
+use super::{administrator, duration, read_secret, restored};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const TOKEN_VALID_S: u64 = 86_400;
@@ -61,6 +63,10 @@ pub struct Init {
     #[command(flatten)]
     password: Password,
 
+    /// File from `quorate backup authority keep`. With it, the users' folders stay valid
+    #[arg(long, value_name = "FILE", requires = "from", conflicts_with = "ca")]
+    recovery_secret_file: Option<PathBuf>,
+
     #[command(flatten)]
     revisions: RevisionOptions,
 
@@ -83,6 +89,7 @@ struct Input {
     secret: Option<Token>,
     ca: Option<Signer>,
     backup: Option<BackupSource>,
+    recovery: Option<RecoveryKey>,
 }
 
 impl Init {
@@ -94,8 +101,11 @@ impl Init {
             || self.read(),
             |mut input, directory| {
                 let backup = input.backup.take().map(|source| source.load(self.revisions.gap()));
-                let created =
-                    self.create(input, backup.transpose()?.unwrap_or_default(), directory);
+                let mut backup = backup.transpose()?.unwrap_or_default();
+                let lifetime = self.certificate_lifetime;
+                let kept =
+                    restored::authority(&mut backup.records, input.recovery.as_ref(), lifetime)?;
+                let created = self.create(input, backup, kept, directory);
                 created.map(|text| tell(&text)).map_err(|error| unwritable(&directory.path, error))
             },
         )
@@ -129,6 +139,7 @@ impl Init {
         let open = |path| BackupSource::open(path, &self.password, self.backup.as_deref());
         Ok(Input {
             address: address.into(),
+            recovery: self.recovery_secret_file.as_deref().map(read_recovery_secret).transpose()?,
             backup: self.from.as_deref().map(open).transpose()?,
             secret: self.secret_file.as_deref().map(read_secret).transpose()?,
             ca: self.own.read()?.map(import).transpose()?,
@@ -140,16 +151,20 @@ impl Init {
         &self,
         input: Input,
         mut backup: FirstStates,
+        kept: Option<Authority>,
         directory: &Unfinished,
     ) -> io::Result<String> {
         let applicant = self.host.applicant(&directory.tls().key()?, input.address);
-        let authority = Authority::create(input.ca, self.certificate_lifetime)?;
+        let is_kept = kept.is_some();
+        let authority =
+            kept.map_or_else(|| Authority::create(input.ca, self.certificate_lifetime), Ok)?;
+        let warning = restored::warning(&backup.records, is_kept);
         let records = std::mem::take(&mut backup.records);
         let shape = Shape { voters: self.voters.into(), services: self.services.clone() };
         let mut cluster = Founding::new(records, &authority, shape, applicant.clone())?;
         let (admin, folder) = (self.host.admin_address(&applicant), directory.path.join(ADMIN));
         create_private(&folder)?;
-        administrator::create(&mut cluster.records, &folder, &admin)?;
+        administrator::create(&mut cluster.records, &folder, &admin, is_kept)?;
 
         let (role, others) = (JoinRole::Auto, u32::from(self.voters) - 1);
         let next = match input.secret {
@@ -172,10 +187,12 @@ impl Init {
             self.own.key_file(),
             self.from.as_deref(),
             self.password.file(),
+            self.recovery_secret_file.as_deref(),
         ];
         self.host.finish(directory, &applicant, &cluster.welcome, &secrets)?;
         let (host, folder) = (&applicant.hosts[0], folder.display());
-        let rest = backup.next_step.map(|step| format!("\n\n{step}")).unwrap_or_default();
+        let rest: String =
+            warning.iter().chain(&backup.next_step).flat_map(|it| ["\n\n", it]).collect();
         Ok(format!(
             "{host} is node 1 of a new cluster. {next}\nThe administrator's folder is {folder}{rest}"
         ))

@@ -8,6 +8,7 @@
 //! | `directory` | the node's directory, which is complete once it has a configuration |
 //! | `package` | the Debian package's user and systemd unit |
 //! | `administrator` | the first user's folder |
+//! | `restored` | the authority of a cluster that begins with a backup |
 //! | `manage` | tokens and the authority of a running cluster |
 
 mod address;
@@ -18,6 +19,7 @@ mod init;
 mod join;
 mod manage;
 mod package;
+mod restored;
 
 use std::path::Path;
 use std::time::Duration;

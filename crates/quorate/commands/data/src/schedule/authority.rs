@@ -1,0 +1,108 @@
+//! `quorate backup authority`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::request;
+use quorate_management::authority::RecoveryKey;
+use quorate_runtime::disk::write_privately;
+use quorate_server::absolute;
+use serde_json::{Value, json};
+
+use super::Voter;
+
+const CHECK: &str = "quorate backup authority show";
+
+#[derive(Args)]
+#[command(after_help = "Example:
+  quorate backup authority keep --recovery-secret-file recovery-secret
+  quorate init --from /backups --password-file secret --recovery-secret-file recovery-secret
+
+A cluster that is restored with the recovery secret has the old certificate authority, so users' folders stay valid.")]
+pub(crate) struct Authority {
+    #[command(subcommand)]
+    action: Action,
+
+    #[command(flatten)]
+    voter: Voter,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Let all further backups keep the authority, sealed to a recovery secret
+    Keep {
+        /// File with the recovery secret. If it does not exist, a new secret is written to it
+        #[arg(long, value_name = "FILE")]
+        recovery_secret_file: PathBuf,
+    },
+    /// Let further backups leave the authority out
+    Omit,
+    /// Say whether backups keep the authority, and the id of their recovery secret
+    Show,
+}
+
+/// Reads a recovery secret.
+pub fn read_recovery_secret(path: &Path) -> Result<RecoveryKey, Failure> {
+    let failed = |kind, cause: String| {
+        let help = "name the file that `quorate backup authority keep` has written";
+        Failure::new(kind, format!("read a recovery secret from {}", path.display()), cause, help)
+    };
+    let bytes = std::fs::read(path).map_err(|error| failed(Kind::Data, error.to_string()))?;
+    let key = RecoveryKey::of_secret(&String::from_utf8_lossy(&bytes));
+    key.ok_or_else(|| failed(Kind::BadInput, "it holds something else".into()))
+}
+
+/// The secret is on disk before any backup needs it.
+fn create_secret(path: &Path) -> io::Result<()> {
+    write_privately(&absolute(path), (RecoveryKey::new_secret()? + "\n").as_bytes())
+}
+
+impl Authority {
+    pub(crate) fn run(&self) -> Result<Done, Failure> {
+        let via = self.voter.address()?;
+        let answer: Value = match &self.action {
+            Action::Keep { recovery_secret_file } => {
+                let body = json!({ "key": secret_in(recovery_secret_file)? });
+                let answer = request::change(
+                    via,
+                    "keep the authority",
+                    "PUT /backup/authority",
+                    &body,
+                    CHECK,
+                )?;
+                say(&format!(
+                    "note: store {} outside the cluster's hosts and apart from the repository's password, and delete \
+                     it here. With both, anyone can pass for the cluster",
+                    recovery_secret_file.display()
+                ));
+                answer
+            }
+            Action::Omit => request::change(
+                via,
+                "omit the authority",
+                "DELETE /backup/authority",
+                &json!({}),
+                CHECK,
+            )?,
+            Action::Show => request::read(via, "read the setting", "GET /backup/authority")?,
+        };
+        let text = match answer["secret_id"].as_str() {
+            Some(id) => format!("Backups keep the authority, sealed to the recovery secret {id}."),
+            None => "Backups leave the authority out.".into(),
+        };
+        print(self.voter.json, &answer, &text);
+        Ok(Done::Yes)
+    }
+}
+
+fn secret_in(path: &Path) -> Result<RecoveryKey, Failure> {
+    if path.symlink_metadata().is_err() {
+        create_secret(path).map_err(|error| {
+            let what = format!("write a recovery secret to {}", path.display());
+            Failure::new(Kind::Data, what, error, "nothing was changed; choose another file")
+        })?;
+    }
+    read_recovery_secret(path)
+}

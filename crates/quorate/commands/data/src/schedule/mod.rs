@@ -1,0 +1,161 @@
+//! `quorate backup schedule` and `quorate backup authority`: what the cluster does about backups by itself.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | the commands of the schedule |
+//! | `set` | turns options and variables into a schedule |
+//! | `show` | prints one |
+//! | `step` | starts a process of a scheduled run |
+//! | `authority` | lets backups keep the certificate authority, and reads a recovery secret |
+
+mod authority;
+mod set;
+mod show;
+mod step;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use quorate_cli::admin::Address;
+use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::request;
+use quorate_cli::target::one_admin;
+use serde_json::{Value, json};
+
+pub(crate) use authority::Authority;
+pub use authority::read_recovery_secret;
+use show::Described;
+
+const CHECK: &str = "quorate backup schedule show";
+const POLL: Duration = Duration::from_millis(500);
+/// How often in a row the cluster may not answer a command that waits.
+const MISSES_MAX: u32 = 20;
+
+/// The options of all these commands.
+#[derive(Args)]
+struct Voter {
+    /// Admin address of a voter [default: one of --cluster, or this host's]
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    admin: Option<String>,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+impl Voter {
+    fn address(&self) -> Result<Address, Failure> {
+        Address::resolve(&one_admin(self.admin.as_deref())?)
+    }
+}
+
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate backup schedule set --repository s3://backups/prod --password-file secret --every 1d --at 02:17 --wait
+  quorate backup schedule show
+  quorate backup schedule run --wait
+
+A healthy voter takes each backup, verifies the repository and prunes it. Another one takes over if it fails.")]
+pub(crate) struct Schedule {
+    #[command(subcommand)]
+    action: Action,
+
+    #[command(flatten)]
+    voter: Voter,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Store or replace the schedule. The first run begins at once
+    Set {
+        #[command(flatten)]
+        options: set::Options,
+
+        /// Wait for the first run, and exit with 1 if it fails
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Show the schedule and its last runs
+    Show,
+    /// Ask for a run at once
+    Run {
+        /// Wait for the run, and exit with 1 if it fails
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Remove the schedule and its secrets from the cluster. The backups stay
+    Remove,
+    /// Run one step of a scheduled backup (used internally by nodes)
+    #[command(hide = true)]
+    Step(step::Step),
+}
+
+impl Schedule {
+    pub(crate) fn run(&self) -> Result<Done, Failure> {
+        match &self.action {
+            Action::Set { options, wait } => {
+                let wish = json!(options.wish()?);
+                self.begin(self.change("schedule backups", "PUT /backup/schedule", &wish)?, *wait)
+            }
+            Action::Show => self.print(&self.read()?),
+            Action::Run { wait } => {
+                let request = "POST /backup/schedule/run";
+                self.begin(self.change("ask for a backup", request, &json!({}))?, *wait)
+            }
+            Action::Remove => {
+                let none =
+                    self.change("remove the schedule", "DELETE /backup/schedule", &json!({}))?;
+                print(
+                    self.voter.json,
+                    &none,
+                    "The schedule is removed. The repository keeps its backups.",
+                );
+                Ok(Done::Yes)
+            }
+            Action::Step(step) => Err(step.run()),
+        }
+    }
+
+    fn read(&self) -> Result<Value, Failure> {
+        request::read(self.voter.address()?, "read the schedule", "GET /backup/schedule")
+    }
+
+    fn change(&self, what: &str, request: &str, body: &Value) -> Result<Value, Failure> {
+        request::change(self.voter.address()?, what, request, body, CHECK)
+    }
+
+    fn print(&self, schedule: &Value) -> Result<Done, Failure> {
+        let none = "No backups are scheduled; `quorate backup schedule set` changes that.";
+        let text = Described::of(schedule).map_or(none.into(), |it| it.text());
+        print(self.voter.json, schedule, &text);
+        Ok(Done::Yes)
+    }
+
+    /// Prints a schedule whose next run has been asked for, or waits for that run.
+    fn begin(&self, schedule: Value, wait: bool) -> Result<Done, Failure> {
+        let Some(asked) = Described::of(&schedule).filter(|_| wait) else {
+            return self.print(&schedule);
+        };
+        say("waiting for the run; it goes on if you interrupt this command");
+        let mut misses = 0;
+        loop {
+            std::thread::sleep(POLL);
+            let schedule = match self.read() {
+                Err(_) if misses < MISSES_MAX => {
+                    misses += 1;
+                    continue;
+                }
+                read => read?,
+            };
+            misses = 0;
+            let Some(now) = Described::of(&schedule) else {
+                let cause = "the schedule has been removed";
+                return Err(Failure::new(Kind::Refused, "wait for the run", cause, "set it again"));
+            };
+            if let Some(run) = now.runs.iter().rev().find(|run| run.number >= asked.requested_run) {
+                self.print(&schedule)?;
+                return Ok(if run.error.is_none() { Done::Yes } else { Done::No });
+            }
+        }
+    }
+}

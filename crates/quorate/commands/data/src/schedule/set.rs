@@ -1,0 +1,111 @@
+//! The options of `quorate backup schedule set`.
+
+use clap::{Args, value_parser};
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::terminal::parse_size;
+use quorate_management::backups::{Keep, S3Access, Wish};
+use quorate_runtime::config::units::Unit;
+
+use crate::backup::Password;
+
+const DEFAULT_KEEP: Keep = Keep { last: 3, daily: 7, weekly: 8 };
+
+#[derive(Args)]
+#[command(after_help = "Without a --keep option, 3 latest, 7 daily and 8 weekly backups stay.
+
+An s3:// repository takes its server and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
+and from AWS_REGION and AWS_CA_BUNDLE if they are set. The voters store these and the password, and never show them.")]
+pub(super) struct Options {
+    /// s3://BUCKET/PREFIX, or the absolute path of a directory that all voters share
+    #[arg(long, value_name = "REPOSITORY")]
+    repository: String,
+
+    #[command(flatten)]
+    password: Password,
+
+    /// The time between two backups, such as 30m, 6h or 1d
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = |text: &str| Unit::Seconds.parse(text))]
+    every: u64,
+
+    /// The time of day (UTC) from which the periods count [default: now]
+    #[arg(long, value_name = "HH:MM", value_parser = second_of_day)]
+    at: Option<u64>,
+
+    /// Keep the N latest backups
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+    keep_last: Option<u16>,
+
+    /// Keep the last backup of each of the N latest days that have one (UTC)
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+    keep_daily: Option<u16>,
+
+    /// Keep the last backup of each of the N latest weeks that have one (Monday to Sunday)
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+    keep_weekly: Option<u16>,
+
+    /// Read at most this many bytes a second from the cluster, such as 50M
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    limit_rate: Option<u64>,
+}
+
+fn second_of_day(text: &str) -> Result<u64, &'static str> {
+    let below = |digits: &str, limit| digits.parse::<u64>().ok().filter(|it| *it < limit);
+    let minutes = text
+        .split_once(':')
+        .and_then(|(hour, minute)| Some(below(hour, 24)? * 60 + below(minute, 60)?));
+    minutes.map(|it| it * 60).ok_or("expected a time from 00:00 to 23:59")
+}
+
+impl Options {
+    pub(super) fn wish(&self) -> Result<Wish, Failure> {
+        let keep = Keep {
+            last: self.keep_last.unwrap_or(0),
+            daily: self.keep_daily.unwrap_or(0),
+            weekly: self.keep_weekly.unwrap_or(0),
+        };
+        Ok(Wish {
+            repository: self.repository.clone(),
+            every_s: self.every,
+            at_s: self.at,
+            keep: if keep == Keep::default() { DEFAULT_KEEP } else { keep },
+            limit_rate: self.limit_rate,
+            password: self.password.read()?,
+            s3: self.repository.starts_with("s3://").then(s3_access).transpose()?,
+        })
+    }
+}
+
+fn s3_access() -> Result<S3Access, Failure> {
+    let what = "schedule backups to S3";
+    let variable = |name| std::env::var(name).ok().filter(|it| !it.is_empty());
+    let required = |name| {
+        let help = "set AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+        variable(name)
+            .ok_or_else(|| Failure::new(Kind::Usage, what, format!("{name} is not set"), help))
+    };
+    if variable("AWS_SESSION_TOKEN").is_some() {
+        let cause = "AWS_SESSION_TOKEN is set, and a temporary key would expire";
+        return Err(Failure::new(Kind::Usage, what, cause, "use a permanent access key"));
+    }
+    let read = |path: String| {
+        std::fs::read_to_string(&path).map_err(|error| {
+            Failure::new(Kind::Data, format!("read {path}"), error, "check AWS_CA_BUNDLE")
+        })
+    };
+    Ok(S3Access {
+        endpoint: required("AWS_ENDPOINT_URL")?,
+        region: variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")),
+        access_key: required("AWS_ACCESS_KEY_ID")?,
+        secret_key: required("AWS_SECRET_ACCESS_KEY")?,
+        ca_pem: variable("AWS_CA_BUNDLE").map(read).transpose()?.map(checked_bundle).transpose()?,
+    })
+}
+
+/// A system's whole bundle does not fit into a record.
+fn checked_bundle(pem: String) -> Result<String, Failure> {
+    if pem.len() > 48 << 10 {
+        let help = "unset it to trust the hosts' own CAs, or name a file with only the server's CA";
+        return Err(Failure::new(Kind::BadInput, "store AWS_CA_BUNDLE", "it exceeds 48 KiB", help));
+    }
+    Ok(pem)
+}

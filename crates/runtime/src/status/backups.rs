@@ -1,0 +1,29 @@
+//! The schedule of backups, as every node knows it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The schedule and its state, without secrets. Times are cluster time.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupSchedule {
+    /// A directory, or `s3://BUCKET/PREFIX`.
+    pub repository: String,
+    /// The time between two backups.
+    pub every_s: u64,
+    /// The rules of `quorate backup prune`, by the ends of their flags. 0 turns a rule off.
+    pub keep: BTreeMap<String, u16>,
+    /// Whether backups hold the certificate authority.
+    pub keeps_authority: bool,
+    /// When backups to this repository were first scheduled.
+    pub created_unix_ms: u64,
+    /// When the next run is due.
+    pub next_unix_ms: u64,
+    /// The node that is taking a backup.
+    pub running_on: Option<u64>,
+    /// When a run last ended without an error.
+    pub last_success_unix_ms: Option<u64>,
+    /// Why the last run failed, if it did.
+    pub last_error: Option<String>,
+}
