@@ -46,7 +46,7 @@ ROUTES = {
     "/commands/{name}": [("GET", "/commands/monitor", "status")] + [("GET", f"/commands/{it}", "admin") for it in ("dump", "wchp", "%64ump", "srst")],
     "/commands/snapshot": [("POST", "/commands/snapshot", "backup")],
     "/backup": [("GET", "/backup", "backup")],
-    "/backup/records": [("POST", "/backup/records", "backup")],
+    "/backup/records": [("GET", "/backup/records", "backup"), ("POST", "/backup/records", "backup")],
     "/backup/finished": [("POST", "/backup/finished", "backup")],
     "/backup/services/{name}": [("GET", "/backup/services/etcd", "backup")],
     "/backup/files/lease/{backup}/{below}": [("POST", "/backup/files/lease/99/0", "backup")],

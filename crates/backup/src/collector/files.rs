@@ -5,106 +5,104 @@ use std::io;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorate_cli::terminal::Progress;
-use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Extent, Namespace};
-use quorate_runtime::sync::lock;
 
-use super::nodes::Miss;
-use super::options::{unreadable, unwritable};
-use super::save::Saving;
-use super::saved::{files_lacking, namespace_of};
-use super::{FILES, THREADS};
-use crate::repository::{Index, Journal, Manifest, PIECE_BYTES, Stored};
+use super::{Collected, Collector, FILES, LiveCluster};
+use crate::repository::Journal;
+use crate::store::reached;
+use crate::{Fault, Index, Manifest, NewBackup, PIECE_BYTES, Shell, Stored, lock};
 
 const RENEW_EVERY: Duration = Duration::from_secs(60);
-const JOURNAL_EVERY: Duration = Duration::from_secs(1);
 const RANGES_PER_PIECE_MAX: usize = 4_096;
+/// The status of a read that no replica can serve.
+const GONE: u16 = 410;
 
-impl Saving {
-    pub(super) fn save_files(&self, manifest: &mut Manifest) -> Result<(), Miss> {
-        let (backup, members) = (manifest.id, &self.cluster.members);
-        let lease =
-            |below| members.call(&format!("POST /backup/files/lease/{backup}/{below}"), &[]);
-        if lease(u64::MAX)?.is_none() {
+pub(super) struct FileSaver<'a> {
+    pub(super) cluster: &'a dyn LiveCluster,
+    pub(super) backup: &'a NewBackup<'a>,
+}
+
+/// The ranges that are stored, and how many of them need no journal.
+struct Saved {
+    all: Vec<Stored>,
+    journaled: usize,
+    journaled_at: Duration,
+}
+
+impl FileSaver<'_> {
+    fn shell(&self) -> &dyn Shell {
+        self.backup.repository.shell()
+    }
+
+    pub(super) fn save(&self, manifest: &mut Manifest) -> Result<(), Fault> {
+        let id = manifest.id;
+        if !self.cluster.lease(id, ChunkId(u64::MAX))? {
             return Ok(());
         }
-        let below = &AtomicU64::new(u64::MAX);
-        let saved = std::thread::scope(|scope| {
-            let (_running, ended) = channel::<()>();
-            scope.spawn(move || {
-                while ended.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    // Without the lease, a read can fail, but it cannot return other bytes.
-                    _ = lease(below.load(Relaxed));
-                }
-            });
-            self.save_snapshot(FILES, manifest)?;
-            members.call(&format!("POST /backup/files/mark/{backup}"), &[])?;
-            let names = namespace_of(&self.repository, manifest)?;
+        let below = AtomicU64::new(u64::MAX);
+        // Without the lease, a read can fail, but it cannot return other bytes.
+        let renew = || _ = self.cluster.lease(id, ChunkId(below.load(Relaxed)));
+        let saved = self.shell().with_timer(RENEW_EVERY, &renew, &mut || {
+            let names = self.save_namespace(manifest)?;
             below.store(names.next_chunk_id().0, Relaxed);
             self.save_chunks(&names, manifest)
         });
-        _ = lease(0); // otherwise it expires
+        _ = self.cluster.lease(id, ChunkId(0)); // otherwise it expires
         saved
+    }
+
+    fn save_namespace(&self, manifest: &mut Manifest) -> Result<Namespace, Fault> {
+        let collector =
+            Collector { cluster: self.cluster, writer: self.backup, shell: self.shell() };
+        let mut collected = Collected::default();
+        collector.download(FILES, &mut collected)?;
+        manifest.parts.append(&mut collected.parts);
+        self.cluster.mark(manifest.id)?;
+        self.backup.repository.namespace_of(manifest)
+    }
+
+    /// The ranges of the latest backup of this namespace.
+    fn latest_ranges(&self, names: &Namespace) -> io::Result<Vec<Stored>> {
+        let repository = self.backup.repository;
+        let manifest = |id| reached(repository.manifest(id)).map(Result::ok);
+        // Manifests can be large, so only one is in memory at a time.
+        let mut latest = None;
+        for id in repository.backup_ids()?.into_iter().filter(|id| names.descends_from(*id)) {
+            latest = latest.max(manifest(id)?.map(|it| (it.begun_ms, id)));
+        }
+        let Some((_, id)) = latest else { return Ok(Vec::new()) };
+        Ok(manifest(id)?.unwrap_or_default().chunks)
     }
 
     /// What the latest backup of this namespace has stored, and the interrupted ones after it.
     fn stored_before(&self, names: &Namespace) -> io::Result<Vec<Stored>> {
-        let ids = self.repository.backup_ids()?.into_iter().filter(|id| names.descends_from(*id));
-        // Manifests can be large, so only one is in memory at a time.
-        let manifest = |id| self.repository.manifest(id).ok();
-        let latest = ids.filter_map(|id| Some((manifest(id)?.begun_ms, id))).max();
-        let mut all = latest.and_then(|(_, id)| manifest(id)).unwrap_or_default().chunks;
-        let journals = self.repository.journals()?.filter(|it| names.descends_from(it.backup));
-        all.extend(journals.flat_map(|it| it.chunks));
-        let present = self.repository.piece_ids()?;
-        all.retain(|stored| present.contains(&stored.piece));
+        let mut all = self.latest_ranges(names)?;
+        let journals = self.backup.repository.journals()?.into_iter();
+        all.extend(journals.filter(|it| names.descends_from(it.backup)).flat_map(|it| it.chunks));
+        all.retain(|stored| self.backup.has(&stored.piece));
         Ok(all)
     }
 
     /// Adds the live ranges that the repository has to the manifest, and returns the others.
     fn reuse_ranges(&self, names: &Namespace, manifest: &mut Manifest) -> io::Result<Vec<Extent>> {
         let stored = self.stored_before(names)?;
-        let (before, mut new) = (Index::from_iter(&stored), Vec::new());
-        for (chunk, _) in names.chunks_from(ChunkId(0)) {
-            for part in
-                joined(names.live_extents(chunk, 0)).into_iter().flat_map(|it| before.find(it))
-            {
-                match part {
-                    Ok(stored) => manifest.chunks.push(stored),
-                    Err(range) => new.push(range),
-                }
+        let before = Index::from_iter(&stored);
+        let live = |(chunk, _)| joined(names.live_extents(chunk, 0));
+        let mut new = Vec::new();
+        for part in names.chunks_from(ChunkId(0)).flat_map(live).flat_map(|it| before.find(it)) {
+            match part {
+                Ok(stored) => manifest.chunks.push(stored),
+                Err(range) => new.push(range),
             }
         }
         Ok(new)
     }
 
-    fn save_chunks(&self, names: &Namespace, manifest: &mut Manifest) -> Result<(), Miss> {
-        let pieces = pack(self.reuse_ranges(names, manifest).map_err(unreadable)?);
-        manifest.chunks.reserve_exact(pieces.iter().map(Vec::len).sum());
-        let journal = Journal { backup: manifest.id, chunks: Vec::new() };
-        let done = Mutex::new((&mut manifest.chunks, journal, Instant::now()));
-        Progress::run(
-            "pieces",
-            pieces.iter().map(|it| Extent::total(it)),
-            THREADS,
-            &|at, progress| {
-                let stored = self.save_piece(&pieces[at])?;
-                progress.advance(Extent::total(&pieces[at]) as usize);
-                progress.count_file();
-                let (chunks, journal, written) = &mut *lock(&done);
-                chunks.extend(&stored);
-                journal.chunks.extend(stored);
-                if written.elapsed() >= JOURNAL_EVERY {
-                    self.repository.add_journal(journal).map_err(unwritable)?;
-                    (journal.chunks, *written) = (Vec::new(), Instant::now());
-                }
-                Ok::<_, Miss>(())
-            },
-        )?;
+    fn save_chunks(&self, names: &Namespace, manifest: &mut Manifest) -> Result<(), Fault> {
+        let pieces = pack(self.reuse_ranges(names, manifest).map_err(Fault::Unreadable)?);
+        self.save_pieces(&pieces, manifest)?;
         let index = Index::from_iter(&manifest.chunks);
         if !pieces.iter().flatten().all(|range| index.covers(*range)) {
             let lost = files_lacking(names, &index);
@@ -113,36 +111,78 @@ impl Saving {
         Ok(())
     }
 
-    /// Leaves out the chunks that are lost, so that one of them does not prevent every backup.
-    fn save_piece(&self, ranges: &[Extent]) -> Result<Vec<Stored>, Miss> {
-        let request = WireFormat::<Fixed>::encoded(&ranges.to_vec());
-        let read = || self.cluster.gateways.call("POST /backup/files/read", &request);
-        let again = |miss| if matches!(miss, Miss::Refused(410, _)) { read() } else { Err(miss) };
-        let bytes = match read().or_else(again) {
-            Err(Miss::Refused(410, _)) => {
-                let chunks =
-                    ranges.chunk_by(|a, b| a.chunk == b.chunk).filter(|it| it.len() < ranges.len());
-                return Ok(chunks
-                    .map(|it| self.save_piece(it))
-                    .collect::<Result<Vec<_>, _>>()?
-                    .concat());
-            }
-            bytes => bytes?.unwrap_or_default(),
-        };
-        if bytes.len() as u64 != Extent::total(ranges) {
-            return Err(Miss::Transient("a node has sent a wrong number of bytes".into()));
+    fn save_pieces(&self, pieces: &[Vec<Extent>], manifest: &mut Manifest) -> Result<(), Fault> {
+        let mut all = std::mem::take(&mut manifest.chunks);
+        all.reserve_exact(pieces.iter().map(Vec::len).sum());
+        let saved =
+            Mutex::new(Saved { journaled: all.len(), all, journaled_at: self.shell().now() });
+        let sizes = Vec::from_iter(pieces.iter().map(|it| Extent::total(it)));
+        let id = manifest.id;
+        self.shell().for_each_piece(&sizes, &|at| {
+            let stored = self.save_piece(&pieces[at])?;
+            self.record(id, stored, &mut lock(&saved)).map_err(Fault::Unwritable)
+        })?;
+        manifest.chunks = std::mem::take(&mut lock(&saved).all);
+        Ok(())
+    }
+
+    fn record(&self, backup: u64, stored: Vec<Stored>, saved: &mut Saved) -> io::Result<()> {
+        saved.all.extend(stored);
+        if self.shell().now() >= saved.journaled_at + self.backup.journal_period() {
+            self.backup
+                .add_journal(&Journal { backup, chunks: saved.all[saved.journaled..].into() })?;
+            saved.journaled = saved.all.len();
+            saved.journaled_at = self.shell().now();
         }
-        let (piece, mut end) = (self.store(bytes)?, 0);
+        Ok(())
+    }
+
+    /// Leaves out the chunks that are lost, so that one of them does not prevent every backup.
+    fn save_piece(&self, ranges: &[Extent]) -> Result<Vec<Stored>, Fault> {
+        let Some(bytes) = self.read(ranges)? else {
+            let chunks =
+                ranges.chunk_by(|a, b| a.chunk == b.chunk).filter(|it| it.len() < ranges.len());
+            return Ok(chunks
+                .map(|it| self.save_piece(it))
+                .collect::<Result<Vec<_>, _>>()?
+                .concat());
+        };
+        let piece = self.backup.add(bytes)?;
+        let mut end = 0;
         let place = |&range: &Extent| {
             end += range.length;
             Stored { range, piece, offset: end - range.length }
         };
         Ok(ranges.iter().map(place).collect())
     }
+
+    /// Returns `None` if two attempts find that a chunk is lost.
+    fn read(&self, ranges: &[Extent]) -> Result<Option<Vec<u8>>, Fault> {
+        for _ in 0..2 {
+            match self.cluster.read(ranges) {
+                Err(Fault::Refused(GONE, _)) => {}
+                Ok(bytes) if bytes.len() as u64 != Extent::total(ranges) => {
+                    return Err(Fault::Unavailable(
+                        "a node has sent a wrong number of bytes".into(),
+                    ));
+                }
+                bytes => return bytes.map(Some),
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The paths of the files with bytes that are not in the index.
+pub fn files_lacking(names: &Namespace, index: &Index<'_>) -> impl Iterator<Item = String> {
+    names.everything().filter_map(|(path, inode)| {
+        let file = inode.file()?;
+        names.extents(file, 0..file.length).any(|it| !index.covers(it)).then_some(path)
+    })
 }
 
 /// Joins adjacent ranges of one chunk.
-pub(super) fn joined(ranges: impl Iterator<Item = Extent>) -> Vec<Extent> {
+pub fn joined(ranges: impl Iterator<Item = Extent>) -> Vec<Extent> {
     let mut all: Vec<Extent> = Vec::new();
     for range in ranges {
         match all.last_mut() {

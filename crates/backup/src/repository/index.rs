@@ -7,19 +7,22 @@ use super::PieceId;
 
 /// A range of a chunk, and its place in a piece.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Stored {
-    pub(crate) range: Extent,
-    pub(crate) piece: PieceId,
-    pub(crate) offset: u32,
+pub struct Stored {
+    /// The range of the chunk.
+    pub range: Extent,
+    /// The piece that holds it.
+    pub piece: PieceId,
+    /// Where it starts in the piece.
+    pub offset: u32,
 }
 wire_format!(struct Stored { range, piece, offset });
 
 /// Sorted by chunk and offset. No range lies within another, so their ends are sorted too.
-pub(crate) struct Index<'a>(Vec<&'a Stored>);
+pub struct Index<'a>(Vec<&'a Stored>);
 
 impl Index<'_> {
     /// Splits a range into the parts that are stored, and the gaps between them.
-    pub(crate) fn find(&self, mut range: Extent) -> impl Iterator<Item = Result<Stored, Extent>> {
+    pub fn find(&self, mut range: Extent) -> impl Iterator<Item = Result<Stored, Extent>> {
         std::iter::from_fn(move || {
             let Extent { chunk, offset, .. } = Some(range).filter(|it| it.length > 0)?;
             let at =
@@ -36,7 +39,8 @@ impl Index<'_> {
         })
     }
 
-    pub(crate) fn covers(&self, range: Extent) -> bool {
+    /// Whether all of a range is stored.
+    pub fn covers(&self, range: Extent) -> bool {
         self.find(range).all(|part| part.is_ok())
     }
 }
@@ -50,5 +54,41 @@ impl<'a> FromIterator<&'a Stored> for Index<'a> {
             it.range.chunk == kept.range.chunk && it.range.end() <= kept.range.end()
         });
         Self(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_contracts::Random;
+    use quorate_namespace::ChunkId;
+
+    use super::*;
+
+    #[test]
+    fn the_index_finds_what_a_table_of_single_bytes_finds() {
+        for seed in 0..500 {
+            let mut random = Random::new(seed);
+            let mut range = || {
+                let [chunk, offset, length] = [2, 30, 15].map(|end| random.next_u64() % end);
+                Extent { chunk: ChunkId(chunk), offset: offset as u32, length: length as u32 }
+            };
+            let all = [1, 2, 3, 4, 5, 6].map(|it| Stored {
+                range: range(),
+                piece: [it; 32],
+                offset: 100,
+            });
+            let (index, wanted) = (Index::from_iter(&all), range());
+            let expected = (wanted.offset..wanted.end()).map(|at| {
+                let has =
+                    |it: Extent| it.chunk == wanted.chunk && (it.offset..it.end()).contains(&at);
+                let first = all.iter().filter(|it| has(it.range)).min_by_key(|it| it.range.offset);
+                first.map(|it| (it.piece, 100 + at - it.range.offset))
+            });
+            let found = index.find(wanted).flat_map(|part| {
+                let length = part.map_or_else(|gap| gap.length, |it| it.range.length);
+                (0..length).map(move |at| part.ok().map(|it| (it.piece, it.offset + at)))
+            });
+            assert!(found.eq(expected), "seed {seed}");
+        }
     }
 }

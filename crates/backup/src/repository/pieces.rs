@@ -1,18 +1,78 @@
 //! Pieces hold all data. Each is named by the hash of its content, so equal pieces are stored once.
+//! In a bucket the name also has the id of the backup that wrote it, and there may be several copies.
 
-use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Cursor, Read};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::io::{self, Cursor, ErrorKind, Read};
 
 use quorate_contracts::hex;
 
-use super::sealing::damaged;
-use super::{PIECES, Repository, disk};
+use super::sealing::{Format, damaged};
+use super::{PIECES, Repository, named, parse_id, read};
+use crate::lock;
+use crate::store::reached;
 
-pub(crate) const PIECE_BYTES: u32 = 4 << 20;
+/// The most data in one piece.
+pub const PIECE_BYTES: u32 = 4 << 20;
 
-pub(crate) type PieceId = [u8; 32];
+/// The hash of a piece's data.
+pub type PieceId = [u8; 32];
+
+/// One copy of a piece.
+#[derive(Clone, Copy)]
+pub(super) struct PieceObject {
+    pub(super) id: PieceId,
+    writer: Option<u64>,
+    pub(super) bytes: u64,
+}
+
+impl PieceObject {
+    fn parse(key: &str, bytes: u64) -> Option<Self> {
+        let mut names = key.rsplit('/').next()?.split('.');
+        let id = blake3::Hash::from_hex(names.next()?).ok()?.into();
+        Some(Self { id, writer: names.next().and_then(parse_id), bytes })
+            .filter(|it| it.key() == key)
+    }
+
+    pub(super) fn key(&self) -> String {
+        piece_key(&self.id, self.writer)
+    }
+}
+
+fn folder_of(id: &PieceId) -> String {
+    format!("{PIECES}/{}", hex(&id[..1]))
+}
+
+pub(super) fn piece_key(id: &PieceId, writer: Option<u64>) -> String {
+    let writer = writer.map(|backup| format!(".{backup:016x}")).unwrap_or_default();
+    format!("{}/{}{writer}", folder_of(id), hex(id))
+}
+
+/// The copies of some pieces.
+#[derive(Default)]
+pub(crate) struct Pieces(BTreeMap<PieceId, Vec<PieceObject>>);
+
+impl Pieces {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = PieceId> {
+        self.0.keys().copied()
+    }
+
+    pub(super) fn objects(&self) -> impl Iterator<Item = &PieceObject> {
+        self.0.values().flatten()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.objects().map(|it| it.bytes).sum()
+    }
+
+    /// The size of one copy, or 0 if there is none.
+    pub(crate) fn size_of(&self, id: &PieceId) -> u64 {
+        self.0.get(id).map_or(0, |copies| copies[0].bytes)
+    }
+
+    pub(crate) fn remove(&mut self, id: &PieceId) {
+        self.0.remove(id);
+    }
+}
 
 struct PieceReader<'a> {
     repository: &'a Repository,
@@ -33,66 +93,61 @@ impl Read for PieceReader<'_> {
 }
 
 impl Repository {
-    fn path_of(&self, id: &PieceId) -> PathBuf {
-        self.root.join(PIECES).join(hex(&id[..1])).join(hex(id))
+    pub(crate) fn pieces(&self) -> io::Result<Pieces> {
+        self.pieces_in(PIECES)
     }
 
-    /// Stores a piece unless it is there. Returns its id, and the number of bytes written.
-    pub(crate) fn add(&self, bytes: Vec<u8>) -> io::Result<(PieceId, u64)> {
-        let id = self.keys.hash(&bytes);
-        let path = self.path_of(&id);
-        if fs::exists(&path)? {
-            return Ok((id, 0));
+    fn pieces_in(&self, folder: &str) -> io::Result<Pieces> {
+        let mut pieces = Pieces::default();
+        for it in
+            self.store.list(folder)?.iter().filter_map(|it| PieceObject::parse(&it.key, it.bytes))
+        {
+            pieces.0.entry(it.id).or_insert_with(|| Vec::with_capacity(1)).push(it);
         }
-        let file = self.keys.seal(bytes)?;
-        disk::make_folder(path.parent().expect("a piece has a folder"))?;
-        disk::write(&self.root, &path, &file).map(|()| (id, file.len() as u64))
-    }
-
-    /// Makes the names of all pieces durable, also of those that an interrupted backup has left.
-    pub(super) fn sync_pieces(&self) -> io::Result<()> {
-        let folder = self.root.join(PIECES);
-        let mut names = disk::names(&folder)?.into_iter().chain([".".into()]);
-        names.try_for_each(|name| File::open(folder.join(name))?.sync_all())
+        Ok(pieces)
     }
 
     /// Reads and verifies a piece.
-    pub(crate) fn piece(&self, id: &PieceId) -> io::Result<Vec<u8>> {
-        disk::read(&self.path_of(id), &|file| {
+    pub fn piece(&self, id: &PieceId) -> io::Result<Vec<u8>> {
+        if self.format == Format::Directory {
+            return self.read_piece(id, &piece_key(id, None));
+        }
+        reached(self.read_seen_copy(id))?.or_else(|_| {
+            let listed = self.pieces_in(&folder_of(id))?;
+            lock(&self.seen).0.extend(listed.0);
+            self.read_seen_copy(id)
+        })
+    }
+
+    fn read_seen_copy(&self, id: &PieceId) -> io::Result<Vec<u8>> {
+        let copies = lock(&self.seen).0.get(id).cloned().unwrap_or_default();
+        let mut error = named(&*self.store, &piece_key(id, None), ErrorKind::NotFound.into());
+        for copy in copies {
+            match reached(self.read_piece(id, &copy.key()))? {
+                Ok(bytes) => return Ok(bytes),
+                Err(other) => error = other,
+            }
+        }
+        Err(error)
+    }
+
+    fn read_piece(&self, id: &PieceId, key: &str) -> io::Result<Vec<u8>> {
+        read(&*self.store, key, &|file| {
             Some(self.keys.unseal(file)?).filter(|it| self.keys.hash(it) == *id).ok_or_else(damaged)
         })
     }
 
     /// Reads pieces in turn, and keeps only the current one.
-    pub(crate) fn reader<'a>(&'a self, ids: &'a [PieceId]) -> impl Read + 'a {
+    pub fn reader<'a>(&'a self, ids: &'a [PieceId]) -> impl Read + 'a {
         PieceReader { repository: self, current: Cursor::default(), rest: ids }
     }
 
     /// Reads pieces, and joins them.
-    pub(crate) fn joined(&self, ids: &[PieceId]) -> io::Result<Vec<u8>> {
+    pub fn joined(&self, ids: &[PieceId]) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         for id in ids {
             bytes.extend(self.piece(id)?);
         }
         Ok(bytes)
-    }
-
-    pub(crate) fn piece_ids(&self) -> io::Result<BTreeSet<PieceId>> {
-        let (folder, mut ids) = (self.root.join(PIECES), BTreeSet::new());
-        for name in disk::names(&folder)? {
-            let names = disk::names(&folder.join(name))?.into_iter();
-            ids.extend(names.filter_map(|it| blake3::Hash::from_hex(it).ok()).map(PieceId::from));
-        }
-        Ok(ids)
-    }
-
-    /// The size of a piece's file, or 0 if it is missing.
-    pub(crate) fn size_of(&self, id: &PieceId) -> u64 {
-        fs::metadata(self.path_of(id)).map_or(0, |it| it.len())
-    }
-
-    /// This needs [`Access::Prune`](super::Access::Prune).
-    pub(crate) fn remove_piece(&self, id: &PieceId) -> io::Result<()> {
-        fs::remove_file(self.path_of(id))
     }
 }

@@ -6,13 +6,42 @@ use std::num::NonZero;
 use quorate_contracts::{WireFormat, wire_format};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::pbkdf2;
-use ring::rand::{SecureRandom, SystemRandom};
+
+use crate::shell::random;
+use crate::{Access, Shell, StoreKind};
 
 const MAGIC: &[u8; 8] = b"QRTBREPO";
-const VERSION: u32 = 1;
-const ROUNDS: u32 = if cfg!(test) { 10 } else { 600_000 };
+const ROUNDS: u32 = 600_000;
 const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
+
+/// The layout of a repository, which follows from the store in which it was created.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Directory = 1,
+    Bucket = 2,
+}
+
+impl Format {
+    pub(super) fn of(store: StoreKind<'_>) -> Self {
+        match store {
+            StoreKind::Directory(_) => Self::Directory,
+            StoreKind::Bucket(_) => Self::Bucket,
+        }
+    }
+
+    /// Each format is safe to change only in its own kind of store.
+    pub(super) fn check(self, store: StoreKind<'_>, access: Access) -> io::Result<()> {
+        let origin = match self {
+            _ if access == Access::Read || self == Self::of(store) => return Ok(()),
+            Self::Directory => "a directory",
+            Self::Bucket => "a bucket",
+        };
+        Err(io::Error::other(format!(
+            "it is a copy of a repository in {origin}, so it can only be read"
+        )))
+    }
+}
 
 /// The repository's random key, encrypted with a key that is derived from the password.
 struct WrappedKey {
@@ -30,14 +59,6 @@ pub(super) fn damaged() -> io::Error {
     io::Error::other("it is damaged")
 }
 
-fn random<const N: usize>() -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| io::Error::other("there are no random numbers"))?;
-    Ok(bytes)
-}
-
 fn cipher(key: [u8; 32]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("the key has 256 bits"))
 }
@@ -48,8 +69,8 @@ fn stretch(password: &[u8], salt: &[u8], rounds: u32) -> LessSafeKey {
     cipher(key)
 }
 
-fn encrypt(key: &LessSafeKey, bytes: &mut Vec<u8>) -> io::Result<()> {
-    let nonce = random()?;
+fn encrypt(key: &LessSafeKey, bytes: &mut Vec<u8>, shell: &dyn Shell) -> io::Result<()> {
+    let nonce = random(shell)?;
     key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), bytes)
         .expect("a file is smaller than 64 GiB");
     bytes.extend(nonce);
@@ -74,10 +95,15 @@ fn strip_checksum(mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     if checksum == crc32c::crc32c(&bytes).to_be_bytes() { Ok(bytes) } else { Err(damaged()) }
 }
 
-pub(super) fn new_config(password: Option<&[u8]>) -> io::Result<Vec<u8>> {
+pub(super) fn new_config(
+    format: Format,
+    password: Option<&[u8]>,
+    shell: &dyn Shell,
+) -> io::Result<Vec<u8>> {
     let wrap = |password| {
-        let (salt, mut key) = (random()?, random::<32>()?.to_vec());
-        encrypt(&stretch(password, &salt, ROUNDS), &mut key)?;
+        let salt: [u8; 16] = random(shell)?;
+        let mut key = random::<32>(shell)?.to_vec();
+        encrypt(&stretch(password, &salt, ROUNDS), &mut key, shell)?;
         io::Result::Ok(WrappedKey {
             salt,
             rounds: ROUNDS,
@@ -85,16 +111,17 @@ pub(super) fn new_config(password: Option<&[u8]>) -> io::Result<Vec<u8>> {
         })
     };
     let key = password.map(wrap).transpose()?.encoded();
-    Ok(add_checksum([&MAGIC[..], &VERSION.to_be_bytes(), &key].concat()))
+    Ok(add_checksum([&MAGIC[..], &(format as u32).to_be_bytes(), &key].concat()))
 }
 
-/// Checks the configuration's checksum and version, and returns the rest.
-pub(super) fn check_config(file: Vec<u8>) -> io::Result<Vec<u8>> {
+/// Checks the configuration's checksum, and returns its format and the rest.
+pub(super) fn check_config(file: Vec<u8>) -> io::Result<(Format, Vec<u8>)> {
     let file = strip_checksum(file)?;
     let (version, rest) =
         file.strip_prefix(MAGIC).and_then(|it| it.split_first_chunk()).ok_or_else(damaged)?;
     match u32::from_be_bytes(*version) {
-        VERSION => Ok(rest.into()),
+        1 => Ok((Format::Directory, rest.into())),
+        2 => Ok((Format::Bucket, rest.into())),
         other => Err(io::Error::other(format!("it has format {other}; use a newer build"))),
     }
 }
@@ -130,7 +157,7 @@ impl Keys {
         }
     }
 
-    pub(super) fn seal(&self, mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+    pub(super) fn seal(&self, mut bytes: Vec<u8>, shell: &dyn Shell) -> io::Result<Vec<u8>> {
         let compressed = lz4_flex::block::compress_prepend_size(&bytes);
         if compressed.len() < bytes.len() {
             bytes = compressed;
@@ -138,7 +165,7 @@ impl Keys {
         } else {
             bytes.push(PLAIN);
         }
-        self.0.iter().try_for_each(|(key, _)| encrypt(key, &mut bytes))?;
+        self.0.iter().try_for_each(|(key, _)| encrypt(key, &mut bytes, shell))?;
         Ok(add_checksum(bytes))
     }
 

@@ -52,7 +52,7 @@ pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
     let routes = Router::new()
         .route("/backup", get(give))
         .route("/backup/services/{name}", get(give_service))
-        .route("/backup/records", post(give_records))
+        .route("/backup/records", get(read_records).post(give_records))
         .route("/backup/finished", post(finish));
     refuse_unless(may_back_up, routes)
 }
@@ -87,6 +87,11 @@ pub fn send(file: io::Result<Option<File>>) -> Response {
 async fn give_records(State(admin): State<AdminHandle>) -> Result<Response, Response> {
     record_time(&admin, BEGUN).await?;
     Ok(send(for_backup(&admin.records().current())))
+}
+
+/// Sends the users and settings for a single file, which the metrics do not count as a backup.
+async fn read_records(State(admin): State<AdminHandle>) -> Response {
+    send(for_backup(&admin.records().current()))
 }
 
 async fn finish(State(admin): State<AdminHandle>) -> Result<(), Response> {

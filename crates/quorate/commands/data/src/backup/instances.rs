@@ -1,8 +1,9 @@
-//! Saves and restores the named Redis instances.
+//! Restores the named Redis instances.
 //!
 //! The part `redis/NAME` describes an instance in JSON, and `redis/NAME/SHARD` is the snapshot of
 //! one of its shards. A backup has all parts of an instance, or none.
 
+use quorate_backup::INSTANCE_PREFIX as PREFIX;
 use quorate_cli::failure::{Failure, Kind, say};
 use quorate_redis::Store;
 use serde_json::json;
@@ -10,59 +11,12 @@ use serde_json::json;
 use super::nodes::Miss;
 use super::options::unreadable;
 use super::restore::{Report, Restoring, not_in_backup};
-use super::save::Saving;
 use super::saved::state_of;
 use crate::instance::{DEFAULT, Input, Listed, Load, Loaded, Origin, Size, Visitor, instance_name};
-use crate::repository::{Manifest, Part};
-
-const PREFIX: &str = "redis/";
+use crate::repository::Part;
 
 pub(super) fn is_of_instance(part: &Part) -> bool {
     part.name.starts_with(PREFIX)
-}
-
-impl Saving {
-    pub(super) fn save_instances(&self, manifest: &mut Manifest) -> Result<(), Miss> {
-        for instance in self.cluster.instances()? {
-            let name = format!("{PREFIX}{}", instance.name);
-            if instance.is_loading() {
-                say(&format!("{name}: left out, because its import or restore is unfinished"));
-                continue;
-            }
-            let earlier_parts = manifest.parts.len();
-            let Err(miss) = self.save_instance(&name, &instance, manifest) else { continue };
-            manifest.parts.truncate(earlier_parts);
-            let was_deleted = || {
-                self.cluster
-                    .instances()
-                    .is_ok_and(|all| all.iter().all(|it| it.name != instance.name))
-            };
-            match miss {
-                Miss::Local(_) => return Err(miss),
-                _ if was_deleted() => {}
-                Miss::Refused(_, cause) | Miss::Transient(cause) => {
-                    manifest.omitted.push(format!("{name}: {cause}"))
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn save_instance(
-        &self,
-        name: &str,
-        instance: &Listed,
-        manifest: &mut Manifest,
-    ) -> Result<(), Miss> {
-        manifest.parts.push(self.store_part(name, &mut instance.json().to_string().as_bytes())?);
-        (0..instance.shards).try_for_each(|shard| {
-            self.download(
-                &format!("{name}/{shard}"),
-                &format!("GET /backup/{name}/{shard}"),
-                manifest,
-            )
-        })
-    }
 }
 
 impl Restoring {

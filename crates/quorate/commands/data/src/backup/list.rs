@@ -1,6 +1,7 @@
 //! `quorate backup list`.
 
-use quorate_cli::failure::{Done, Failure, print};
+use quorate_backup::{BACKUPS, Survey};
+use quorate_cli::failure::{Done, Failure, print, say};
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, colours, left, right, second};
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::repository::{Access, Manifest};
 pub(super) fn run(location: &Location) -> Result<Done, Failure> {
     let all = location.open(Access::Read)?.summarize(|it| (json(&it), row(&it)));
     let all = all.map_err(unreadable)?;
-    all.warn();
+    warn(&all);
     let (values, rows): (Vec<_>, Vec<_>) = all.readable.into_iter().unzip();
     let mut table = Table::new([
         left("backup"),
@@ -23,6 +24,14 @@ pub(super) fn run(location: &Location) -> Result<Done, Failure> {
     rows.into_iter().for_each(|row| table.row(row));
     print(location.json, &values.into(), table.text(colours()).trim_end());
     Ok(if all.damaged.is_empty() { Done::Yes } else { Done::No })
+}
+
+/// Names the folders that are left out.
+pub(super) fn warn<T>(survey: &Survey<T>) {
+    for id in &survey.empty {
+        say(&format!("{BACKUPS}/{id:016x} holds no backup; `quorate backup prune` removes it"));
+    }
+    survey.damaged.iter().for_each(|error| say(&format!("a backup cannot be read: {error}")));
 }
 
 fn row(it: &Manifest) -> [Cell; 6] {

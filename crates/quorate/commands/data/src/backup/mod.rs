@@ -3,28 +3,31 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | here, `restore`, `options` | the commands and their options |
-//! | `single_file` | a backup of znodes and keys in one file |
-//! | `save`, `save_files` | adds a backup to a repository |
-//! | `list`, `verify`, `prune` | maintains a repository |
+//! | `single_file`, `file_writer` | a backup of znodes and keys in one file |
+//! | `save` | adds a backup to a repository |
+//! | `live` | the requests of the collector in `quorate_backup` |
+//! | `list`, `paths`, `verify`, `prune` | maintains a repository |
 //! | `saved` | reads one of its backups |
 //! | `new_cluster` | writes data directories |
 //! | `restore_files`, `restore_keys` | writes to a running cluster |
-//! | `instances` | saves and restores the named Redis instances |
+//! | `instances` | restores the named Redis instances |
 //! | `paused` | reports the lifecycle rules that a restore has paused |
 //! | `nodes` | requests that move on to another node |
 
+mod file_writer;
 mod instances;
 mod list;
+mod live;
 mod new_cluster;
 mod nodes;
 mod options;
+mod paths;
 mod paused;
 mod prune;
 mod restore;
 mod restore_files;
 mod restore_keys;
 mod save;
-mod save_files;
 mod saved;
 mod single_file;
 mod verify;
@@ -32,6 +35,7 @@ mod verify;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use quorate_backup::FILES;
 use quorate_cli::failure::{Done, Failure};
 use quorate_cli::terminal::parse_size;
 
@@ -44,18 +48,17 @@ pub(crate) use single_file::Contents;
 
 /// The name of the part with the users and settings.
 const RECORDS: &str = "records";
-/// The service whose snapshot refers to chunks.
-const FILES: &str = "files";
-const THREADS: u8 = 4;
 
 /// Save a running cluster, or maintain its backups
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(after_help = "Examples:
   quorate backup --repository /backups --password-file secret     everything; stores only what is new
+  quorate backup --repository s3://backups/site --password-file secret
   quorate backup list --repository /backups --password-file secret
   quorate backup --to quorate.backup                              no files, jobs, guests or named Redis instances
 
+s3:// takes its server and key from AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_CA_BUNDLE.
 The cluster keeps accepting writes during a backup. An interrupted backup resumes when you repeat the command.
 A backup bypasses all ACLs, so it needs the grant `backup`, the admin role, or the node's own Unix user.
 It includes neither the nodes' configuration files nor certificates.")]
@@ -67,7 +70,7 @@ pub struct Backup {
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
 
-    /// Directory to add a backup of the whole cluster to. It is created if necessary
+    /// Directory or s3://BUCKET/PREFIX to add a backup of the whole cluster to. The repository is created if necessary
     #[arg(long, value_name = "DIR", required_unless_present = "to")]
     repository: Option<PathBuf>,
 
@@ -95,6 +98,8 @@ pub struct Backup {
 enum Action {
     /// List the backups in a repository
     List(Location),
+    /// List the files and directories in a backup
+    Ls(paths::Paths),
     /// Read a whole repository, and name the backups and paths that any damage affects
     Verify(Location),
     /// Remove old backups, and the data that only they need
@@ -106,6 +111,7 @@ impl Backup {
     pub fn run(self) -> Result<Done, Failure> {
         match (&self.action, &self.repository, &self.to) {
             (Some(Action::List(location)), ..) => list::run(location),
+            (Some(Action::Ls(paths)), ..) => paths.run(),
             (Some(Action::Verify(location)), ..) => verify::run(location),
             (Some(Action::Prune(prune)), ..) => prune.run(),
             (None, Some(repository), _) => save::run(&self, repository),

@@ -62,7 +62,7 @@ pub struct FirstStates {
 impl Source {
     /// Opens a file, or a backup in a repository.
     pub fn open(path: &Path, password: &Password, id: Option<&str>) -> Result<Self, Failure> {
-        if path.is_dir() || password.is_set() || id.is_some() {
+        if path.is_dir() || crate::repository::is_url(path) || password.is_set() || id.is_some() {
             return Self::in_repository(path, password, id);
         }
         Ok(Self(Opened::File(path.into(), Contents::open(path)?)))

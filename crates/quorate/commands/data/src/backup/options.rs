@@ -4,14 +4,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_backup::{Fault, StoreError};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_runtime::catalog::RevisionGap;
 
-use crate::repository::{Access, Repository};
+use super::nodes::Miss;
+use crate::repository::{self, Access, Repository};
 
 #[derive(Args)]
 pub(super) struct Location {
-    /// Directory of the backups
+    /// Directory of the backups, or s3://BUCKET/PREFIX
     #[arg(long, value_name = "DIR")]
     repository: PathBuf,
 
@@ -62,14 +64,9 @@ impl Password {
             )
         };
         let password = self.password_file.as_ref().map(read).transpose()?;
-        Repository::open(root, password.as_deref().map(str::as_bytes), access).map_err(|error| {
+        repository::open(root, password.as_deref().map(str::as_bytes), access).map_err(|error| {
             let what = format!("open the repository {}", root.display());
-            Failure::new(
-                Kind::Data,
-                what,
-                error,
-                "check the directory and --password-file; nothing was changed",
-            )
+            failure(&what, error, "check the repository and --password-file; nothing was changed")
         })
     }
 }
@@ -100,14 +97,40 @@ impl RevisionOptions {
     }
 }
 
-pub(super) fn unreadable(error: io::Error) -> Failure {
-    let help = "`quorate backup verify` says which backups are whole";
-    Failure::new(Kind::Data, "read the repository", error, help)
+/// An error of the store as a whole brings its own help.
+fn failure(what: &str, error: io::Error, help: &str) -> Failure {
+    match StoreError::of(&error) {
+        Some(it) if it.is_transient => Failure::new(Kind::Unreachable, what, it, &it.help),
+        Some(it) => Failure::new(Kind::Config, what, it, &it.help),
+        None => Failure::new(Kind::Data, what, error, help),
+    }
 }
 
-pub(super) fn unwritable(error: io::Error) -> Failure {
-    let help = "is there free space? earlier backups are whole, and the command can be repeated";
-    Failure::new(Kind::Data, "write to the repository", error, help)
+pub(super) fn unreadable(error: io::Error) -> Failure {
+    failure("read the repository", error, "`quorate backup verify` says which backups are whole")
+}
+
+/// `what` is the action that has failed, unless the fault names a more exact one.
+pub(super) fn explain(what: &str, fault: Fault) -> Failure {
+    match fault {
+        Fault::Unavailable(cause) => Miss::Transient(cause).into_failure(what),
+        Fault::Refused(status, cause) => Miss::Refused(status, cause).into_failure(what),
+        Fault::Unreadable(error) => unreadable(error),
+        Fault::Unwritable(error) => {
+            let help =
+                "is there free space? earlier backups are whole, and the command can be repeated";
+            failure("write to the repository", error, help)
+        }
+        Fault::DamagedManifest(error) => {
+            let help = "nothing was removed, since that backup may need any data; repair or delete its folder";
+            Failure::new(Kind::Data, "read a backup", error, help)
+        }
+        Fault::Scratch(error) => {
+            let help = "set TMPDIR to a directory on a disk with room for the namespace";
+            Failure::new(Kind::Data, "load the namespace", error, help)
+        }
+        Fault::Overtaken => Failure::new(Kind::Refused, what, fault, "repeat the command"),
+    }
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use super::saved::select;
 use super::single_file::has_users;
 use crate::import::explain_found;
 use crate::instance::{Loaded, Size, instance_name};
-use crate::repository::{Access, Manifest, Part, Repository};
+use crate::repository::{Access, Manifest, Part, Repository, is_url};
 
 /// Create a cluster from a backup, or bring a part of it back into a running cluster
 #[derive(Args)]
@@ -42,7 +42,7 @@ Lifecycle rules that could delete restored objects are disabled; the command say
 In a new cluster, zxids and revisions jump ahead, so they exceed those that clients have seen.
 `quorate init --from` restores a cluster that has users.")]
 pub struct Restore {
-    /// Directory written by `quorate backup --repository`
+    /// Directory or s3://BUCKET/PREFIX written by `quorate backup --repository`
     #[arg(long, value_name = "DIR", required_unless_present = "from")]
     repository: Option<PathBuf>,
 
@@ -114,7 +114,7 @@ pub struct Restore {
 }
 
 /// Returns a path without its final slash, so the root is empty.
-fn absolute(path: &str) -> Result<String, &'static str> {
+pub(super) fn absolute(path: &str) -> Result<String, &'static str> {
     let is_absolute = path.starts_with('/');
     is_absolute.then(|| path.trim_end_matches('/').into()).ok_or("a path must start with /")
 }
@@ -150,7 +150,7 @@ impl Restore {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         self.size.require_instance(self.instance.as_deref())?;
-        let directory = self.from.as_ref().filter(|from| from.is_dir());
+        let directory = self.from.as_ref().filter(|from| from.is_dir() || is_url(from));
         match (self.repository.as_ref().or(directory), &self.from) {
             (Some(root), _) if self.is_local() => self.restore_directories(root),
             (Some(root), _) => self.restore_online(root),

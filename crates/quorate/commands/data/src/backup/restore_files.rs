@@ -1,11 +1,12 @@
 //! Sends the contents of files from a repository to a running cluster. Each pass compares the backup
 //! with the cluster's namespace and sends what is missing, so a restore resumes anywhere.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufReader};
 use std::sync::Mutex;
 
+use quorate_backup::{StoreError, files_lacking, joined};
 use quorate_cli::admin;
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Failure, Kind, say};
@@ -21,11 +22,11 @@ use quorate_runtime::sync::lock;
 use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 
 use super::nodes::{Miss, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
+use super::options::unreadable;
 use super::restore::{Report, Restoring, not_in_backup};
-use super::save_files::joined;
-use super::saved::{files_lacking, namespace_of, not_loaded};
-use super::{FILES, THREADS, paused};
-use crate::repository::{Index, PieceId, Stored};
+use super::saved::{namespace_of, not_loaded};
+use super::{FILES, paused};
+use crate::repository::{Index, PieceId, Stored, THREADS};
 
 /// The most extents that one edit moves, unless files share them.
 const EXTENTS_PER_EDIT: usize = 4_096;
@@ -288,23 +289,31 @@ impl Restoring {
 
     fn send(&self, writes: &[Write], damaged: &Damaged, progress: &Progress) -> Result<(), Miss> {
         let length = writes.iter().map(|write| write.head().len() as u64 + write.length()).sum();
-        let is_damaged = Cell::new(false);
+        let is_unread = Cell::new(false);
+        let store_error = OnceCell::new();
         let read = |id: &PieceId| {
             self.repository.piece(id).inspect_err(|error| {
-                is_damaged.set(true);
-                lock(damaged).insert(*id).then(|| say(&error.to_string()));
+                is_unread.set(true);
+                match StoreError::of(error) {
+                    Some(error) => _ = store_error.set(error.clone()),
+                    None => _ = lock(damaged).insert(*id).then(|| say(&error.to_string())),
+                }
             })
         };
         let exchange = |mut connection: Connection, head: Head| {
             let sent = connection.send(&head.encode_with_body(Some(length)));
             match sent.and_then(|()| stream(writes, &read, &mut connection, progress)) {
-                Err(error) if is_damaged.get() => Err(error),
+                Err(error) if is_unread.get() => Err(error),
                 sent => connection.receive(sent),
             }
         };
         self.cluster.gateways.retry(|node| {
             let response = admin::send_with(node, "POST /backup/files/write", TIMEOUT, &exchange);
-            if is_damaged.get() { Ok(()) } else { successful(response).map(drop) }
+            match store_error.get() {
+                Some(error) => Err(unreadable(error.clone().into()).into()),
+                None if is_unread.get() => Ok(()),
+                None => successful(response).map(drop),
+            }
         })
     }
 }

@@ -1,38 +1,22 @@
 //! Adds a backup of every service to a repository.
 
-use std::io::Read;
 use std::path::Path;
-use std::sync::Mutex;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use quorate_cli::admin;
+use quorate_backup::Step;
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::terminal::{bytes, duration};
 use quorate_contracts::NodeId;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
-use quorate_runtime::sync::lock;
 use quorate_server::CATALOG;
 
-use super::nodes::{Cluster, Miss, SNAPSHOT_TIMEOUT, successful};
-use super::options::unwritable;
+use super::nodes::{Cluster, Miss};
+use super::options::explain;
 use super::single_file::has_users;
 use super::{Backup, FILES, RECORDS, list};
-use crate::repository::{Access, Manifest, PIECE_BYTES, Part, PieceId, Repository};
-
-/// A backup that is being taken.
-pub(super) struct Saving {
-    pub(super) cluster: Cluster,
-    pub(super) repository: Repository,
-    rate: Option<u64>,
-    /// When the rate limit allows the bytes that were read so far.
-    allowed_at: Mutex<Instant>,
-    read: AtomicU64,
-    added: AtomicU64,
-}
+use crate::repository::{Access, Manifest};
 
 pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let begun = Instant::now();
@@ -48,37 +32,28 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
         ..Manifest::default()
     };
     let records = fetch_records(&cluster, options)?;
-    let saving = Saving {
-        cluster,
-        repository: options.password.open(root, Access::Add)?,
-        rate: options.limit_rate,
-        allowed_at: Mutex::new(begun),
-        read: 0.into(),
-        added: 0.into(),
-    };
-    if let Some(records) = records {
-        let part = saving.store_part(RECORDS, &mut &records[..]);
-        manifest.parts.push(part.map_err(|miss| miss.into_failure("save the users"))?);
+    let repository = options.password.open(root, Access::Add)?;
+    let backup = repository.begin(manifest.id, options.limit_rate);
+    let backup = backup.map_err(|fault| explain("begin the backup", fault))?;
+    let taken = backup.take(&cluster, &steps(records.as_deref()), &mut manifest);
+    let read = backup.read_bytes();
+    backup.end();
+    taken.map_err(|failure| explain(&failure.what, failure.fault))?;
+    report(&manifest, read, begun.elapsed(), options.json);
+    Ok(conclude(&cluster, &manifest))
+}
+
+/// Everything but the files.
+fn steps(records: Option<&[u8]>) -> Vec<Step<'_>> {
+    let mut steps = Vec::from_iter(records.map(|bytes| Step::Bytes(RECORDS, bytes)));
+    steps.push(Step::Instances);
+    for service in CATALOG.services().filter(|service| service.name != FILES) {
+        steps.push(match service.backup {
+            Method::Items => Step::Items(service.name),
+            Method::Group(..) | Method::Chain(..) => Step::Snapshot(service.name),
+        });
     }
-    saving
-        .save_instances(&mut manifest)
-        .map_err(|miss| miss.into_failure("back up the Redis instances"))?;
-    // Files come last, because the other services' data may refer to them.
-    let mut services = Vec::from_iter(CATALOG.services());
-    services.sort_by_key(|service| service.name == FILES);
-    for service in services {
-        let saved = match service.backup {
-            Method::Items => saving.save_items(service.name, &mut manifest),
-            _ if service.name == FILES => saving.save_files(&mut manifest),
-            Method::Group(..) | Method::Chain(..) => {
-                saving.save_snapshot(service.name, &mut manifest)
-            }
-        };
-        saved.map_err(|miss| miss.into_failure(&format!("back up {}", service.name)))?;
-    }
-    manifest.added = saving.added.load(Relaxed);
-    saving.repository.commit(&manifest).map_err(unwritable)?;
-    Ok(saving.report(&manifest, begun.elapsed(), options.json))
+    steps
 }
 
 fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>, Failure> {
@@ -96,90 +71,25 @@ fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>,
     Ok(file)
 }
 
-impl Saving {
-    /// Stores bytes that were read from the cluster, and waits as the rate limit demands.
-    pub(super) fn store(&self, piece: Vec<u8>) -> Result<PieceId, Failure> {
-        let length = piece.len() as u64;
-        let (id, added) = self.repository.add(piece).map_err(unwritable)?;
-        self.read.fetch_add(length, Relaxed);
-        self.added.fetch_add(added, Relaxed);
-        if let Some(rate) = self.rate {
-            let (mut allowed_at, now) = (lock(&self.allowed_at), Instant::now());
-            *allowed_at =
-                now.max(*allowed_at + Duration::from_secs_f64(length as f64 / rate as f64));
-            std::thread::sleep(*allowed_at - now);
-        }
-        Ok(id)
-    }
+fn report(manifest: &Manifest, read: u64, took: Duration, as_json: bool) {
+    let mut json = list::json(manifest);
+    json["read_bytes"] = read.into();
+    let [size, read, added] = [manifest.bytes(), read, manifest.added].map(bytes);
+    let name = manifest.name();
+    let took = duration(took.as_millis() as u64);
+    let text = format!("backup {name} holds {size}; read {read} and stored {added} in {took}");
+    print(as_json, &json, &text);
+}
 
-    pub(super) fn store_part(&self, name: &str, body: &mut dyn Read) -> Result<Part, Miss> {
-        let mut part = Part { name: name.into(), ..Part::default() };
-        loop {
-            let mut piece = Vec::new();
-            match body.take(PIECE_BYTES.into()).read_to_end(&mut piece)? {
-                0 => return Ok(part),
-                length => part.bytes += length as u64,
-            }
-            part.pieces.push(self.store(piece)?);
-        }
+/// Only a complete backup counts in the cluster's metrics.
+fn conclude(cluster: &Cluster, manifest: &Manifest) -> Done {
+    if !manifest.omitted.is_empty() {
+        manifest.omitted.iter().for_each(|it| say(&format!("not saved: {it}")));
+        return Done::No;
     }
-
-    pub(super) fn download(
-        &self,
-        name: &str,
-        request: &str,
-        manifest: &mut Manifest,
-    ) -> Result<(), Miss> {
-        self.cluster.members.retry(|node| {
-            let mut response = successful(admin::request(node, request, SNAPSHOT_TIMEOUT))?;
-            if response.status != 204 {
-                manifest.parts.push(self.store_part(name, &mut response)?);
-            }
-            if let Some(text) = response.header("quorate-omitted") {
-                say(&format!("{name}: {text}"));
-            }
-            Ok(())
-        })
+    if let Err(miss) = cluster.members.call("POST /backup/finished", &[]) {
+        let failure = miss.into_failure("");
+        say(&format!("the cluster's metrics do not show this backup: {}", failure.cause()));
     }
-
-    pub(super) fn save_snapshot(&self, service: &str, manifest: &mut Manifest) -> Result<(), Miss> {
-        self.download(service, &format!("GET /backup/services/{service}"), manifest)
-    }
-
-    fn save_items(&self, service: &str, manifest: &mut Manifest) -> Result<(), Miss> {
-        for name in self.cluster.items(service)?.iter().map(|item| format!("{service}/{item}")) {
-            match self.download(&name, &format!("GET /backup/{name}"), manifest) {
-                // The item may have been deleted since it was listed.
-                Ok(()) | Err(Miss::Refused(404, _)) => {}
-                Err(Miss::Refused(_, cause) | Miss::Transient(cause)) => {
-                    manifest.omitted.push(format!("{name}: {cause}"))
-                }
-                Err(local) => return Err(local),
-            }
-        }
-        Ok(())
-    }
-
-    fn report(&self, manifest: &Manifest, took: Duration, as_json: bool) -> Done {
-        let (mut json, read) = (list::json(manifest), self.read.load(Relaxed));
-        json["read_bytes"] = read.into();
-        let [size, read, added] = [manifest.bytes(), read, manifest.added].map(bytes);
-        let (name, took) = (manifest.name(), duration(took.as_millis() as u64));
-        print(
-            as_json,
-            &json,
-            &format!("backup {name} holds {size}; read {read} and stored {added} in {took}"),
-        );
-        if !manifest.omitted.is_empty() {
-            manifest.omitted.iter().for_each(|it| say(&format!("not saved: {it}")));
-            return Done::No;
-        }
-        if let Err(miss) = self.cluster.members.call("POST /backup/finished", &[]) {
-            say(&format!(
-                "the cluster's metrics do not show this backup: {}",
-                miss.into_failure("").cause()
-            ));
-        }
-        Done::Yes
-    }
+    Done::Yes
 }

@@ -1,14 +1,15 @@
 //! Reads one backup of a repository.
 
+use quorate_backup::Fault;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_contracts::StateMachine;
-use quorate_files_service::{LoadError, load_snapshot};
+use quorate_files_service::LoadError;
 use quorate_namespace::Namespace;
 use quorate_runtime::restore::read_snapshot;
 
-use super::FILES;
-use super::options::unreadable;
-use crate::repository::{Index, Manifest, Repository};
+use super::list;
+use super::options::{explain, unreadable};
+use crate::repository::{Manifest, Repository};
 
 /// The backup whose id starts with `prefix`, or else the latest one.
 pub(super) fn select(repository: &Repository, prefix: Option<&str>) -> Result<Manifest, Failure> {
@@ -24,7 +25,7 @@ pub(super) fn select(repository: &Repository, prefix: Option<&str>) -> Result<Ma
                 let help = "it may be the latest; give --backup an id from `quorate backup list`";
                 return Err(Failure::new(Kind::Data, "read a backup", error, help));
             }
-            all.warn();
+            list::warn(&all);
             let latest = std::collections::BTreeMap::from_iter(all.readable);
             (latest.into_values().collect(), "it has backups of several clusters")
         }
@@ -34,7 +35,7 @@ pub(super) fn select(repository: &Repository, prefix: Option<&str>) -> Result<Ma
         [] => "there is no such backup",
         _ => if_several,
     };
-    let what = format!("choose a backup in {}", repository.root.display());
+    let what = format!("choose a backup in {}", repository.address());
     Err(Failure::new(Kind::BadInput, what, cause, "give --backup an id from `quorate backup list`"))
 }
 
@@ -52,25 +53,12 @@ pub(super) fn namespace_of(
     repository: &Repository,
     manifest: &Manifest,
 ) -> Result<Namespace, Failure> {
-    let Some(part) = manifest.part(FILES) else { return Ok(Namespace::default()) };
-    let state = load_snapshot(&mut repository.reader(&part.pieces)).map_err(not_loaded)?;
-    Ok(state.namespace().clone())
+    repository.namespace_of(manifest).map_err(|fault| explain("load the namespace", fault))
 }
 
 pub(super) fn not_loaded(error: LoadError) -> Failure {
     match error {
         LoadError::Snapshot(error) => unreadable(error),
-        LoadError::Scratch(error) => {
-            let help = "set TMPDIR to a directory on a disk with room for the namespace";
-            Failure::new(Kind::Data, "load the namespace", error, help)
-        }
+        LoadError::Scratch(error) => explain("load the namespace", Fault::Scratch(error)),
     }
-}
-
-/// The paths of the files with bytes that are not in the index.
-pub(super) fn files_lacking(names: &Namespace, index: &Index<'_>) -> impl Iterator<Item = String> {
-    names.everything().filter_map(|(path, inode)| {
-        let file = inode.file()?;
-        names.extents(file, 0..file.length).any(|it| !index.covers(it)).then_some(path)
-    })
 }

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use super::new_cluster::{FirstStates, service};
 use super::nodes::{Cluster, SNAPSHOT_TIMEOUT};
-use super::{Backup, Restore};
+use super::{Backup, Restore, file_writer};
 use crate::import::{Founded, count_keys};
 
 impl Backup {
@@ -81,9 +81,22 @@ pub(super) fn has_users(records: &Records) -> bool {
     records.list(Section::USERS).next().is_some()
 }
 
-/// Downloads a backup and syncs it to disk. Only the owner can read the file, because access
-/// control lists do not protect the data in a backup.
-fn fetch(admin: Address, path: &Path) -> io::Result<()> {
+/// Writes a backup and syncs it to disk.
+fn fetch(admin: &str, path: &Path) -> Result<(), Failure> {
+    if let Ok(cluster) = Cluster::find(Some(admin))
+        && let Ok(records) = cluster.members.call("GET /backup/records", &[])
+    {
+        return file_writer::collect(&cluster, records.as_deref(), path);
+    }
+    fetch_whole(Address::resolve(admin)?, path).map_err(|error| {
+        let help =
+            "is the node running? `quorate status` shows admin addresses; nothing was written";
+        Failure::new(Kind::Unreachable, format!("back up {admin}"), error, help)
+    })
+}
+
+/// A node of an older build sends only the whole file. Any other node says here why it refuses.
+fn fetch_whole(admin: Address, path: &Path) -> io::Result<()> {
     let mut answer = admin::request(admin, "GET /backup", SNAPSHOT_TIMEOUT)?;
     if !answer.is_success() {
         return Err(io::Error::other(admin::text_of(&answer.text()?, "error")));
@@ -112,11 +125,7 @@ impl Contents {
     /// Downloads a backup from a node to `path` and reads it. If this fails, no file is left
     /// behind.
     pub(crate) fn download(admin: &str, path: &Path) -> Result<Self, Failure> {
-        let fetched = fetch(Address::resolve(admin)?, path).map_err(|error| {
-            let help =
-                "is the node running? `quorate status` shows admin addresses; nothing was written";
-            Failure::new(Kind::Unreachable, format!("back up {admin}"), error, help)
-        });
+        let fetched = fetch(admin, path);
         fetched.and_then(|()| Self::read(path)).inspect_err(|_| drop(std::fs::remove_file(path)))
     }
 

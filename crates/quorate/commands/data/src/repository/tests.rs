@@ -1,8 +1,11 @@
-//! Tests of damage, passwords and the index.
+//! Tests of damage and passwords, in a directory.
 
-use quorate_contracts::Random;
-use quorate_namespace::{ChunkId, Extent};
+use std::fs;
+use std::path::PathBuf;
 
+use quorate_backup::{BACKUPS, COPIES, PartWriter, verify};
+
+use super::directory::{LOCK, names};
 use super::*;
 
 struct Scratch(PathBuf);
@@ -20,21 +23,29 @@ impl Drop for Scratch {
 }
 
 fn files_below(path: &Path) -> Vec<PathBuf> {
-    let below = disk::names(path).unwrap().into_iter().flat_map(|it| files_below(&path.join(it)));
+    let below = names(path).unwrap().into_iter().flat_map(|it| files_below(&path.join(it)));
     below.chain(path.is_file().then(|| path.to_owned())).collect()
+}
+
+/// Adds a backup with one part for each text. Those with higher ids are older.
+fn add(repository: &Repository, id: u64, texts: &[&str]) -> Manifest {
+    let backup = repository.begin(id, None).unwrap();
+    let parts = texts.iter().map(|it| backup.write_part("part", &mut it.as_bytes()).unwrap());
+    let mut manifest =
+        Manifest { id, begun_ms: 10 - id, parts: parts.collect(), ..Manifest::default() };
+    backup.commit(&mut manifest).unwrap();
+    manifest
 }
 
 #[test]
 fn every_flipped_bit_and_every_missing_file_is_noticed() {
     for password in [None, Some(&b"sesame"[..])] {
         let scratch = Scratch::new("bits");
-        let repository = Repository::open(&scratch.0, password, Access::Add).unwrap();
-        let pieces = ["secret".to_owned(), "secret".repeat(50)]
-            .map(|it| repository.add(it.into()).unwrap().0);
-        let manifest = Manifest { id: 7, ..Manifest::default() };
-        repository.commit(&manifest).unwrap();
+        let repository = open(&scratch.0, password, Access::Add).unwrap();
+        let manifest = add(&repository, 7, &["secret", &"secret".repeat(50)]);
         let is_sound = || {
-            repository.damaged_copies().unwrap().is_empty() && repository.joined(&pieces).is_ok()
+            let found = verify(&repository).unwrap();
+            found.bad_copies.is_empty() && found.bad_pieces.is_empty()
         };
         for path in files_below(&scratch.0).iter().filter(|path| !path.ends_with(LOCK)) {
             let whole = fs::read(path).unwrap();
@@ -47,7 +58,7 @@ fn every_flipped_bit_and_every_missing_file_is_noticed() {
             }
             fs::remove_file(path).unwrap();
             assert!(!is_sound(), "{path:?}");
-            let reopened = Repository::open(&scratch.0, password, Access::Read).unwrap();
+            let reopened = open(&scratch.0, password, Access::Read).unwrap();
             assert_eq!(reopened.manifest(7).unwrap(), manifest, "the other copy serves");
             fs::write(path, whole).unwrap();
             assert!(is_sound());
@@ -58,13 +69,14 @@ fn every_flipped_bit_and_every_missing_file_is_noticed() {
 #[test]
 fn an_empty_folder_or_a_damaged_manifest_hides_no_other_backup() {
     let scratch = Scratch::new("survey");
-    let repository = Repository::open(&scratch.0, None, Access::Add).unwrap();
+    let repository = open(&scratch.0, None, Access::Add).unwrap();
     for id in 1..=4 {
-        repository.commit(&Manifest { id, begun_ms: 10 - id, ..Manifest::default() }).unwrap();
+        add(&repository, id, &[]);
     }
+    let folder_of = |id: u64| scratch.0.join(BACKUPS).join(format!("{id:016x}"));
     for copy in COPIES {
-        fs::remove_file(repository.folder_of(2).join(copy)).unwrap();
-        fs::write(repository.folder_of(3).join(copy), "garbled").unwrap();
+        fs::remove_file(folder_of(2).join(copy)).unwrap();
+        fs::write(folder_of(3).join(copy), "garbled").unwrap();
     }
     fs::create_dir(scratch.0.join(BACKUPS).join("00000000000000AB")).unwrap();
     let survey = repository.summarize(|it| it.id).unwrap();
@@ -79,44 +91,19 @@ fn a_password_that_does_not_fit_is_refused() {
         (None, Some("a"), "it is not encrypted"),
     ] {
         let scratch = Scratch::new("password");
-        let open = |it: Option<&str>| {
-            Repository::open(&scratch.0, it.map(str::as_bytes), Access::Add).map(drop)
-        };
-        open(first).unwrap();
-        assert!(open(second).unwrap_err().to_string().starts_with(cause));
-    }
-}
-
-#[test]
-fn the_index_finds_what_a_table_of_single_bytes_finds() {
-    for seed in 0..500 {
-        let mut random = Random::new(seed);
-        let mut range = || {
-            let [chunk, offset, length] = [2, 30, 15].map(|end| random.next_u64() % end);
-            Extent { chunk: ChunkId(chunk), offset: offset as u32, length: length as u32 }
-        };
-        let all =
-            [1, 2, 3, 4, 5, 6].map(|it| Stored { range: range(), piece: [it; 32], offset: 100 });
-        let (index, wanted) = (Index::from_iter(&all), range());
-        let expected = (wanted.offset..wanted.end()).map(|at| {
-            let has = |it: Extent| it.chunk == wanted.chunk && (it.offset..it.end()).contains(&at);
-            let first = all.iter().filter(|it| has(it.range)).min_by_key(|it| it.range.offset);
-            first.map(|it| (it.piece, 100 + at - it.range.offset))
-        });
-        let found = index.find(wanted).flat_map(|part| {
-            let length = part.map_or_else(|gap| gap.length, |it| it.range.length);
-            (0..length).map(move |at| part.ok().map(|it| (it.piece, it.offset + at)))
-        });
-        assert!(found.eq(expected), "seed {seed}");
+        let open_with =
+            |it: Option<&str>| open(&scratch.0, it.map(str::as_bytes), Access::Add).map(drop);
+        open_with(first).unwrap();
+        assert!(open_with(second).unwrap_err().to_string().starts_with(cause));
     }
 }
 
 #[test]
 fn a_reader_joins_pieces_and_fails_at_a_missing_one() {
     let scratch = Scratch::new("reader");
-    let repository = Repository::open(&scratch.0, None, Access::Add).unwrap();
-    let pieces = ["one", "", "two"].map(|it| repository.add(it.into()).unwrap().0);
+    let repository = open(&scratch.0, None, Access::Add).unwrap();
+    let pieces = Vec::from_iter(add(&repository, 1, &["one", "", "two"]).pieces());
     assert_eq!(io::read_to_string(repository.reader(&pieces)).unwrap(), "onetwo");
-    repository.remove_piece(&pieces[2]).unwrap();
+    fs::remove_file(&files_below(&scratch.0.join("pieces"))[0]).unwrap();
     assert!(io::read_to_string(repository.reader(&pieces)).is_err());
 }

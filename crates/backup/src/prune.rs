@@ -1,0 +1,62 @@
+//! Removes old backups, and the pieces that only they need. `repository/sharing.rs` says why that
+//! is safe in a bucket.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use crate::Fault::{Unreadable, Unwritable};
+use crate::repository::{Pieces, Repository};
+use crate::{Fault, Manifest, Retention};
+
+/// What a prune has done, or would do.
+#[derive(Debug)]
+pub struct Pruned {
+    /// The backups that stay, from the oldest to the newest.
+    pub kept: Vec<u64>,
+    /// The other backups.
+    pub removed: Vec<u64>,
+    /// The folders that held no backup.
+    pub empty: Vec<u64>,
+    /// The size of the removed pieces.
+    pub freed_bytes: u64,
+    /// Whether pieces were left for the next prune, because a backup seems to be running.
+    pub is_postponed: bool,
+}
+
+/// Unless this is a dry run, the repository must be open for [`crate::Access::Prune`].
+pub fn prune(repository: &Repository, rules: Retention, is_dry_run: bool) -> Result<Pruned, Fault> {
+    let mut pruned = choose(repository, rules)?;
+    let forgotten = [&pruned.removed[..], &pruned.empty].concat();
+    let unused = unused_pieces(repository, &pruned.kept).map_err(Unreadable)?;
+    let freed = if is_dry_run {
+        let is_running = repository.is_backup_running().map_err(Unreadable)?;
+        (!is_running).then(|| unused.bytes())
+    } else {
+        repository.forget(&forgotten).map_err(Unwritable)?;
+        repository.sweep(unused)?
+    };
+    pruned.freed_bytes = freed.unwrap_or(0);
+    pruned.is_postponed = freed.is_none();
+    Ok(pruned)
+}
+
+fn choose(repository: &Repository, rules: Retention) -> Result<Pruned, Fault> {
+    let survey = repository.summarize(|it| Manifest { chunks: Vec::new(), ..it });
+    let survey = survey.map_err(Unreadable)?;
+    if let Some(error) = survey.damaged.into_iter().next() {
+        return Err(Fault::DamagedManifest(error));
+    }
+    let settled = repository.settled_backups().map_err(Unreadable)?;
+    let ids = rules.keep(&survey.readable, &|it| settled.contains(&it.id));
+    let (kept, removed) = survey.readable.iter().map(|it| it.id).partition(|id| ids.contains(id));
+    Ok(Pruned { kept, removed, empty: survey.empty, freed_bytes: 0, is_postponed: false })
+}
+
+/// The pieces that neither these backups nor an interrupted one need.
+fn unused_pieces(repository: &Repository, kept: &[u64]) -> io::Result<Pieces> {
+    let mut unused = repository.pieces()?;
+    repository.spare_pieces_of(kept, &mut unused)?;
+    let unfinished = repository.journals()?.into_iter().flat_map(|it| it.chunks);
+    BTreeSet::from_iter(unfinished.map(|it| it.piece)).iter().for_each(|id| unused.remove(id));
+    Ok(unused)
+}

@@ -1,0 +1,192 @@
+//! Adds a backup to a repository.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use quorate_contracts::WireFormat;
+
+use super::listing::{complete_key, manifest_keys};
+use super::pieces::piece_key;
+use super::sealing::Format;
+use super::sharing::RUNNING;
+use super::{BACKUPS, JOURNALS, Journal, Manifest, PIECE_BYTES, Part, PieceId, Repository, key_of};
+use crate::Fault::{Unreadable, Unwritable};
+use crate::{Fault, PartWriter, StoreKind, lock};
+
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(60);
+
+/// A backup that is being added.
+pub struct NewBackup<'a> {
+    pub(crate) repository: &'a Repository,
+    id: u64,
+    /// The pieces that need not be written.
+    present: Mutex<BTreeSet<PieceId>>,
+    announced_at: Mutex<Duration>,
+    rate: Option<u64>,
+    /// When the rate limit allows the bytes that were read so far.
+    allowed_at: Mutex<Duration>,
+    read: AtomicU64,
+    added: AtomicU64,
+}
+
+impl Repository {
+    /// Begins a backup that takes at most `rate` bytes a second. This needs [`super::Access::Add`].
+    pub fn begin(&self, id: u64, rate: Option<u64>) -> Result<NewBackup<'_>, Fault> {
+        let now = self.shell.now();
+        self.announce(id).map_err(Unwritable)?;
+        Ok(NewBackup {
+            repository: self,
+            id,
+            present: self.usable_pieces(&self.condemned().map_err(Unreadable)?)?.into(),
+            announced_at: now.into(),
+            rate,
+            allowed_at: now.into(),
+            read: 0.into(),
+            added: 0.into(),
+        })
+    }
+
+    fn announce(&self, id: u64) -> io::Result<()> {
+        match self.format {
+            Format::Directory => Ok(()),
+            Format::Bucket => self.store.put(&key_of(RUNNING, id), &[]),
+        }
+    }
+
+    /// The pieces with an object that is not among these.
+    fn usable_pieces(&self, condemned: &BTreeSet<String>) -> Result<BTreeSet<PieceId>, Fault> {
+        let pieces = self.pieces().map_err(Unreadable)?;
+        Ok(pieces.objects().filter(|it| !condemned.contains(&it.key())).map(|it| it.id).collect())
+    }
+}
+
+impl NewBackup<'_> {
+    /// The bytes that were taken from the cluster.
+    pub fn read_bytes(&self) -> u64 {
+        self.read.load(Relaxed)
+    }
+
+    pub(crate) fn has(&self, piece: &PieceId) -> bool {
+        lock(&self.present).contains(piece)
+    }
+
+    /// Stores a piece unless it is there, and waits as the rate limit demands.
+    pub(crate) fn add(&self, bytes: Vec<u8>) -> Result<PieceId, Fault> {
+        let id = self.repository.keys.hash(&bytes);
+        let length = bytes.len() as u64;
+        self.keep_announced().map_err(Unwritable)?;
+        if !self.has(&id) {
+            self.write_piece(id, bytes).map_err(Unwritable)?;
+        }
+        self.read.fetch_add(length, Relaxed);
+        self.pace(length);
+        Ok(id)
+    }
+
+    fn write_piece(&self, id: PieceId, bytes: Vec<u8>) -> io::Result<()> {
+        let writer = (self.repository.format == Format::Bucket).then_some(self.id);
+        let file = self.repository.seal(bytes)?;
+        self.repository.store.put(&piece_key(&id, writer), &file)?;
+        if lock(&self.present).insert(id) {
+            self.added.fetch_add(file.len() as u64, Relaxed);
+        }
+        Ok(())
+    }
+
+    fn keep_announced(&self) -> io::Result<()> {
+        let now = self.repository.shell.now();
+        if now < *lock(&self.announced_at) + ANNOUNCE_EVERY {
+            return Ok(());
+        }
+        *lock(&self.announced_at) = now;
+        self.repository.announce(self.id)
+    }
+
+    fn pace(&self, length: u64) {
+        let Some(rate) = self.rate else { return };
+        let mut allowed_at = lock(&self.allowed_at);
+        let now = self.repository.shell.now();
+        *allowed_at = now.max(*allowed_at + Duration::from_secs_f64(length as f64 / rate as f64));
+        self.repository.shell.sleep(*allowed_at - now);
+    }
+
+    /// Each journal costs later commands a request, which is slow in a bucket.
+    pub(crate) fn journal_period(&self) -> Duration {
+        Duration::from_secs(if self.repository.format == Format::Bucket { 5 } else { 1 })
+    }
+
+    pub(crate) fn add_journal(&self, journal: &Journal) -> io::Result<()> {
+        let key = self.repository.new_key(JOURNALS)?;
+        self.repository.store.put(&key, &self.repository.seal(journal.encoded())?)
+    }
+
+    /// Lists the backup.
+    pub fn commit(&self, manifest: &mut Manifest) -> Result<(), Fault> {
+        manifest.added = self.added.load(Relaxed);
+        let file = self.repository.seal(manifest.encoded()).map_err(Unwritable)?;
+        match self.repository.store.kind() {
+            StoreKind::Directory(directory) => {
+                directory.sync_pieces().map_err(Unwritable)?;
+                directory.put_twice(&key_of(BACKUPS, self.id), &file).map_err(Unwritable)?;
+            }
+            StoreKind::Bucket(_) => self.commit_in_bucket(manifest, &file)?,
+        }
+        _ = self.remove_journals();
+        Ok(())
+    }
+
+    fn commit_in_bucket(&self, manifest: &Manifest, file: &[u8]) -> Result<(), Fault> {
+        let store = &self.repository.store;
+        self.keep_announced().map_err(Unwritable)?;
+        manifest_keys(self.id)
+            .iter()
+            .try_for_each(|key| store.put(key, file))
+            .map_err(Unwritable)?;
+        self.check_whole(manifest)?;
+        store.put(&complete_key(self.id), &[]).map_err(Unwritable)?;
+        let settled = self.repository.settled_backups().map_err(Unreadable)?;
+        if settled.contains(&self.id) { Ok(()) } else { Err(Fault::Overtaken) }
+    }
+
+    /// Checks that no prune that has missed the manifest has removed anything of it, or still may.
+    fn check_whole(&self, manifest: &Manifest) -> Result<(), Fault> {
+        let condemned = self.repository.condemned().map_err(Unreadable)?;
+        let usable = self.repository.usable_pieces(&condemned)?;
+        let folders = self.repository.folders().map_err(Unreadable)?;
+        let is_whole = manifest.pieces().all(|piece| usable.contains(&piece))
+            && manifest_keys(self.id).iter().all(|key| !condemned.contains(key))
+            && folders.get(&self.id).is_some_and(|it| it.copies == super::COPIES.len());
+        if is_whole { Ok(()) } else { Err(Fault::Overtaken) }
+    }
+
+    /// Journals only save time, so it does no harm to remove another backup's.
+    fn remove_journals(&self) -> io::Result<()> {
+        let store = &self.repository.store;
+        store.list(JOURNALS)?.iter().try_for_each(|it| store.delete(&it.key))
+    }
+
+    /// Tells prunes that the backup has ended, whether it has succeeded or not.
+    pub fn end(self) {
+        if self.repository.format == Format::Bucket {
+            _ = self.repository.store.delete(&key_of(RUNNING, self.id)); // otherwise it expires
+        }
+    }
+}
+
+impl PartWriter for NewBackup<'_> {
+    fn write_part(&self, name: &str, body: &mut dyn Read) -> Result<Part, Fault> {
+        let mut part = Part { name: name.into(), ..Part::default() };
+        loop {
+            let mut piece = Vec::new();
+            match body.take(PIECE_BYTES.into()).read_to_end(&mut piece).map_err(Fault::of_reply)? {
+                0 => return Ok(part),
+                length => part.bytes += length as u64,
+            }
+            part.pieces.push(self.add(piece)?);
+        }
+    }
+}

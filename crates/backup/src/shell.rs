@@ -1,0 +1,45 @@
+//! What the library needs from the host on which a command runs.
+
+use std::io::{self, Read};
+use std::time::Duration;
+
+use quorate_namespace::Namespace;
+
+use crate::Fault;
+
+/// Handles the item with this index.
+pub type Work<'a> = &'a (dyn Fn(usize) -> Result<(), Fault> + Sync);
+
+/// Time, randomness, threads and messages.
+pub trait Shell: Send + Sync {
+    /// A monotonic clock.
+    fn now(&self) -> Duration;
+
+    /// Waits.
+    fn sleep(&self, time: Duration);
+
+    /// Fills a buffer with random bytes that are fit for keys.
+    fn fill_random(&self, bytes: &mut [u8]) -> io::Result<()>;
+
+    /// Shows a message to the operator.
+    fn say(&self, text: &str);
+
+    /// Works on pieces of these sizes, in any order and maybe at once. An error stops the rest.
+    fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault>;
+
+    /// Calls `tick` once in each period for as long as `work` runs.
+    fn with_timer(
+        &self,
+        period: Duration,
+        tick: &(dyn Fn() + Sync),
+        work: &mut dyn FnMut() -> Result<(), Fault>,
+    ) -> Result<(), Fault>;
+
+    /// Loads a snapshot of the files service, which may not fit in memory.
+    fn load_namespace(&self, snapshot: &mut dyn Read) -> Result<Namespace, Fault>;
+}
+
+pub(crate) fn random<const N: usize>(shell: &dyn Shell) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    shell.fill_random(&mut bytes).map(|()| bytes)
+}
