@@ -1,16 +1,20 @@
 """Times the first backup of random files against restic, which reads a local copy. Both encrypt.
 
     backups.py --quorate target/release/quorate --restic PATH [--gigabytes 1] [--rounds 3]
+    backups.py --quorate target/release/quorate --latency      etcd's p99 during scheduled first backups, against that without
 """
 
 import argparse
+import json
 import os
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "interop" / "harness"))
 from cluster import QuorateCluster
@@ -27,6 +31,30 @@ def measure(name: str, *command: str | Path) -> None:
     print(f"| {name} | {time.monotonic() - began:.1f} | {int(peak.split()[0]) >> 10} |", flush=True)
 
 
+def compare_latency(quorate: list[str], place: Path, password: Path, rounds: int) -> None:
+    """Only the samples count during which the run was under way from start to end."""
+    def ask(*words: str | Path) -> Any:
+        return json.loads(subprocess.check_output([*quorate, *words, "--json"], timeout=300))
+
+    def p99_ms() -> float:
+        return float(ask("bench", "kv", "--clients", "10", "--rate", "1000", "--seconds", "2", "--warmup", "1")["p99_ms"])
+
+    print("| round | p99 without, ms | p99 during a run, ms | samples |\n| --: | --: | --: | --: |")
+    for number in range(1, rounds + 1):
+        os.sync()
+        without = [p99_ms() for _ in range(3)]
+        repository, during = place / f"scheduled-{number}", []
+        ask("backup", "schedule", "set", "--repository", repository, "--password-file", password)
+        while True:
+            sample, runs = p99_ms(), ask("backup", "schedule", "show")["runs"]
+            if runs:
+                break
+            during.append(sample)
+        assert during and not runs[0]["error"], f"the run has failed, or needs more --gigabytes: {runs}"
+        print(f"| {number} | {statistics.median(without):.1f} | {statistics.median(during):.1f} | {len(during)} |", flush=True)
+        shutil.rmtree(repository)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
@@ -34,6 +62,7 @@ def main() -> None:
     parser.add_argument("--gigabytes", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--replication", default="3")
+    parser.add_argument("--latency", action="store_true")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as place:
         files, repository, password, config = (Path(place, name) for name in ("files", "repository", "password", "config.toml"))
@@ -46,6 +75,9 @@ def main() -> None:
         restic = [args.restic, "--quiet", "--no-cache", "--repo", *options[1:]]
         with QuorateCluster(args.quorate, config=str(config)) as cluster:
             subprocess.run([args.quorate, "--cluster", cluster.data, "fs", "put", files, "/files"], check=True, stdout=subprocess.DEVNULL)
+            if args.latency:
+                compare_latency([args.quorate, "--cluster", cluster.data], Path(place), password, args.rounds)
+                return
             print(f"| {args.gigabytes} GB | seconds | peak MiB |\n| --- | --: | --: |")
             for _ in range(args.rounds):
                 shutil.rmtree(repository, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""Jobs, a guest and the documented cron line work on a host with the package, under all restrictions of its systemd unit.
+"""Jobs, a guest and a scheduled backup work on a host with the package, under all restrictions of its systemd unit.
 
     packaged.py --quorate BINARY [--unit FILE] [--modules FOLDER]
 
@@ -7,7 +7,6 @@ Needs root, and changes nothing outside its namespaces. `debian.py` tests the pa
 
 import argparse
 import os
-import re
 import shutil
 import socket
 import subprocess
@@ -90,14 +89,10 @@ def runs_guest(modules: Path) -> None:
         assert connection.makefile("rb").readline() == b":1\r\n"
 
 
-def cron_takes_a_backup() -> None:
-    page = (ROOT / "docs/running/backup.md").read_text()
-    found = re.search(r"```sh\n([^`]*)```\n\n.*\n\n<!--.*-->\n```crontab\n(.*)\n```", page)
-    assert found, "backup.md has no commands before its cron line"
-    shell("head -c 24 /dev/urandom | base64 >password\n" + found[1].replace("sudo ", ""), cluster="")
-    line = found[2].split(None, 6)[6]
-    assert shell(f"cd /; {line} 2>&1", cluster="") == "", "cron would send mail"
-    assert shell("quorate backup verify --repository /var/lib/quorate-backups --password-file password", cluster="")
+def takes_a_scheduled_backup() -> None:
+    repository = f"--repository {HOME}/backups --password-file password"
+    shell(f"head -c 24 /dev/urandom | base64 >password; quorate backup schedule set {repository} --wait", cluster="")
+    assert "1 backup: no damage" in shell(f"quorate backup verify {repository}", cluster="")
 
 
 def reloads_and_stops(unit: Unit) -> None:
@@ -123,7 +118,7 @@ def main() -> int:
         record.case(f"a task runs {name}", runs_tool, name)
     record.case("a task cannot reach its node", the_node_is_out_of_reach, unit)
     record.case("a guest runs", runs_guest, args.modules.resolve())
-    record.case("the cron line takes a backup", cron_takes_a_backup)
+    record.case("the node takes a scheduled backup", takes_a_scheduled_backup)
     record.case("the node reloads and stops", reloads_and_stops, unit)
     if record.failed:
         print(unit.journal.read_text()[-4000:])

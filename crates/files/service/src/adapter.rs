@@ -185,6 +185,8 @@ impl Inspect<Master> for MasterAdapter {
         } else if machine.is_used() {
             let health = replica.service().health(self.now.get(), machine);
             status.count(node.id, machine.namespace().usage(), &health);
+            let origin = (status.missing > 0).then(|| machine.namespace().origin()).flatten();
+            status.restored_from = origin.map(|(backup, _)| format!("{backup:016x}"));
             if replica.service().is_passive() {
                 status.count_own(&self.shared.activity());
             }

@@ -43,6 +43,9 @@ pub struct Status {
     pub under_replicated: u64,
     /// The number of chunks that have no intact replica.
     pub missing: u64,
+    /// While chunks are missing: the backup that the cluster was restored from, which may hold them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_from: Option<String>,
     /// The number of bytes that must still be copied to repair chunks.
     pub repair_bytes: u64,
     /// The number of known chunkservers.

@@ -114,6 +114,15 @@ fn only_its_secret_opens_a_backups_authority_and_only_with_the_backups_users() {
 }
 
 #[test]
+fn a_sealed_authority_of_level_13_opens() {
+    let mut file = &include_bytes!("../../tests/formats/sealed-authority/records")[..];
+    let secret = include_str!("../../tests/formats/sealed-authority/recovery-secret");
+    let backup = from_backup(&mut file).unwrap().unwrap();
+    let authority = RecoveryKey::of_secret(secret).unwrap().unseal(&backup, HOUR).unwrap();
+    assert_eq!(authority.trust.clients, include_str!("../../tests/formats/sealed-authority/ca.pem"));
+}
+
+#[test]
 fn an_operators_ca_is_checked_and_can_take_over() {
     let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut params = rcgen::CertificateParams::default();

@@ -54,7 +54,10 @@ pub(super) fn remarks(rows: &[Row]) -> impl Iterator<Item = String> {
     let chunks = newest(rows).and_then(|files| match (files.missing, files.under_replicated) {
         (0, 0) => None,
         (0, count) => Some(format!("{count} chunks lack replicas: `quorate fs health` shows the repair")),
-        (count, _) => Some(format!("{count} chunks cannot be read: start their chunkservers. `quorate fs fsck` lists the files")),
+        (count, _) => Some(match &files.restored_from {
+            Some(backup) => format!("{count} chunks cannot be read: finish the restore with `quorate restore --backup {backup} --finish`, or start their chunkservers"),
+            None => format!("{count} chunks cannot be read: start their chunkservers. `quorate fs fsck` lists the files"),
+        }),
     });
     chunks.into_iter().chain(members(rows).filter_map(trouble))
 }
