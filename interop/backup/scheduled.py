@@ -31,7 +31,7 @@ PATIENCE_S = 300
 
 
 class Hosts(Clients):
-    """Nodes from `init` and `join`. Host `i` has the usual ports plus `100 * i`."""
+    """Nodes from `init` and `join`. Host `i` has the usual ports plus `10 * i`."""
 
     def __init__(self, binary: str, target: Target) -> None:
         super().__init__(binary)
@@ -48,7 +48,7 @@ class Hosts(Clients):
         shutil.rmtree(self.dir)
 
     def place(self, host: int, name: str) -> str:
-        return f"--dir {name} --advertise {HOST} --port-offset {100 * host} --no-start"
+        return f"--dir {name} --advertise {HOST} --port-offset {10 * host} --no-start"
 
     def bare(self, command: str) -> subprocess.CompletedProcess[str]:
         """Runs a command that has the repository's key, but no user's folder."""
@@ -73,13 +73,13 @@ class Hosts(Clients):
     def wait_for(self, host: int) -> None:
         def votes() -> bool:
             with contextlib.suppress(OSError):
-                is_ready = self.request(Proof(), ADMIN + 100 * host, "GET", "/health")[0] == 200
+                is_ready = self.request(Proof(), ADMIN + 10 * host, "GET", "/health")[0] == 200
                 return is_ready and self.get(host, "/status").get("node_role") == "voter"
             return False
         wait_until(f"the voter on host {host}", votes, PATIENCE_S, 0.3)
 
     def get(self, host: int, path: str) -> Any:
-        return json.loads(self.request(Proof.of(self.admin), ADMIN + 100 * host, "GET", path)[1] or "{}")
+        return json.loads(self.request(Proof.of(self.admin), ADMIN + 10 * host, "GET", path)[1] or "{}")
 
     def wait_for_schedule(self, what: str, is_met: Callable[[Any], object]) -> Any:
         def look() -> Any:
@@ -104,7 +104,7 @@ def set_up(hosts: Hosts) -> Path:
 
 
 def redis_cli(words: str) -> str:
-    return f'redis-cli --tls --cacert "$QUORATE_CLUSTER/ca.pem" -h {HOST} -p {REDIS + 100} {words}'
+    return f'redis-cli --tls --cacert "$QUORATE_CLUSTER/ca.pem" -h {HOST} -p {REDIS + 10} {words}'
 
 
 def the_grant_backup_changes_nothing(hosts: Hosts) -> None:
@@ -129,12 +129,12 @@ def a_killed_runner_is_replaced(hosts: Hosts) -> None:
     token = Proof((hosts.dir / f"n{runner}/data/backup-run/token").read_text())
     assert not any(secret in words for secret in (PASSWORD, token.token, hosts.target.variables["AWS_SECRET_ACCESS_KEY"])), words
     assert os.getpriority(os.PRIO_PROCESS, pid) > os.getpriority(os.PRIO_PROCESS, 0)
-    assert [hosts.request(token, ADMIN + 100 * runner, "GET", path)[0] for path in ("/backup/guests", "/users")] == [200, 403]
+    assert [hosts.request(token, ADMIN + 10 * runner, "GET", path)[0] for path in ("/backup/guests", "/users")] == [200, 403]
     hosts.kill(runner)
     wait_until("the end of its process", lambda: not alive(pid))
     runs = hosts.wait_for_schedule("a backup by another node", lambda it: it["last_success_unix_ms"])["runs"]
     assert runs[-1]["error"] == f"n{runner} stopped answering during the run" and runs[0]["node"] != runner, runs
-    assert hosts.request(token, ADMIN + 100 * runs[0]["node"], "GET", "/backup/guests")[0] == 401
+    assert hosts.request(token, ADMIN + 10 * runs[0]["node"], "GET", "/backup/guests")[0] == 401
     hosts.start(runner, f"n{runner}")
     hosts.wait_for(runner)
 
@@ -152,7 +152,7 @@ def the_last_backups_stay(hosts: Hosts) -> None:
     runs = json.loads(hosts.quorate("backup", "schedule", "run", "--wait", "--json"))["runs"]
     listed = json.loads(hosts.bare(f"quorate backup list {REPOSITORY} --json").stdout)
     assert [it["id"] for it in reversed(listed)] == [run["backup"] for run in runs if run["backup"]][:2], (listed, runs)
-    metrics = hosts.request(Proof.of(hosts.admin), ADMIN + 100, "GET", "/metrics")[1].decode()
+    metrics = hosts.request(Proof.of(hosts.admin), ADMIN + 10, "GET", "/metrics")[1].decode()
     assert "\nquorate_backup_last_success_timestamp_seconds 1" in metrics
     wait_until("the removal of the runs' secrets", lambda: not list(hosts.dir.glob("n?/data/backup-run")))
     shown = [metrics, json.dumps([hosts.get(1, "/cluster"), hosts.get(1, "/backup/schedule")])]

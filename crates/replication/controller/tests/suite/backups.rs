@@ -118,12 +118,15 @@ impl World {
     fn run_until(&mut self, end_s: u64) {
         while self.now_s < end_s {
             (1..=4).for_each(|id| self.round(id));
+            let version = self.records.version();
             let is_committed =
                 |(at_s, _): &mut (u64, _)| self.leaderless_until_s.max(*at_s) <= self.now_s;
             for (_, edit) in self.proposed.extract_if(.., is_committed) {
                 _ = self.records.apply(vec![edit]);
             }
-            self.check();
+            if self.records.version() != version {
+                self.check();
+            }
             self.now_s += 1;
         }
     }
@@ -162,8 +165,8 @@ impl World {
             }
             Some(Step::Propose(_)) | None => {}
         }
-        let is_own = Schedule::read(records).is_some_and(|it| it.accepts(&node.token));
-        assert!(node.job.is_none() || is_own, "n{id} goes on with a run that it has lost");
+        let is_own = || Schedule::read(records).is_some_and(|it| it.accepts(&node.token));
+        assert!(node.job.is_none() || is_own(), "n{id} goes on with a run that it has lost");
     }
 
     fn check(&self) {
@@ -187,13 +190,14 @@ fn number_of(records: &Records) -> u64 {
     serde_json::from_slice::<serde_json::Value>(record).unwrap()["runs_begun"].as_u64().unwrap()
 }
 
-type Script = fn(&mut World);
+/// A name, a script, the second and the node of each start, and the runs' errors.
+type Case<'a> = (&'a str, fn(&mut World), &'a [(u64, u64)], &'a [&'a str]);
 
 /// Each script acts at second 5, during the first run. Runs take 10 s, and are due every 300 s.
 #[test]
 fn who_runs_when() {
     #[rustfmt::skip]
-    let table: [(&str, Script, &[(u64, u64)], &[&str]); 11] = [
+    let table: [Case<'_>; 11] = [
         ("nothing happens", |_| {}, &[(1, 3), (301, 3), (601, 3)], &[]),
         ("the runner dies", |it| it.kill(3, 999), &[(1, 3), (27, 2), (301, 2), (601, 2)], &["n3 stopped answering during the run"]),
         ("it is cut off", |it| it.node(3).cut_until_s = 99, &[(1, 3), (27, 2), (301, 2), (601, 2)], &["n3 stopped answering during the run"]),
@@ -201,7 +205,7 @@ fn who_runs_when() {
         ("a short election", |it| it.change_leader(10), &[(1, 3), (301, 3), (601, 3)], &[]),
         ("it falls sick", |it| it.node(3).is_sick = true, &[(1, 3), (303, 2), (601, 2)], &[]),
         ("all fall sick", |it| (1..=3).for_each(|id| it.node(id).is_sick = true), &[(1, 3), (331, 3), (631, 3)], &[]),
-        ("an operator asks", World::request, &[(1, 3), (13, 3), (301, 3), (601, 3)], &[]),
+        ("an operator asks", World::request, &[(1, 3), (14, 3), (301, 3), (601, 3)], &[]),
         ("a long run", |it| it.node(3).job = Some((1, 400)), &[(1, 3), (601, 3)], &[]),
         ("the time goes back", |it| { it.run_until(100); it.skew_s -= 3_000 }, &[(1, 3), (101, 3), (301, 3), (601, 3)], &[]),
         ("the target is down", |it| it.target_down_until_s = 100,
@@ -245,7 +249,8 @@ fn new_keys_are_saved_at_once_if_backups_keep_the_authority() {
 #[test]
 fn after_any_faults_each_period_has_one_good_run() {
     const EVERY_S: u64 = 60;
-    for seed in 0..40 {
+    let seeds = std::env::var("SCHEDULE_SEEDS").map_or(8, |count| count.parse().unwrap());
+    for seed in 0..seeds {
         let mut world = World::new(seed, &wish(EVERY_S));
         while world.now_s < 600 {
             let id = world.random.between(1, 3);

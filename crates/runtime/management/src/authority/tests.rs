@@ -9,7 +9,6 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 
 use super::*;
-use crate::records::{for_backup, from_backup};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -60,9 +59,10 @@ fn backed_up(authority: &Authority, key: &RecoveryKey) -> Records {
     let mut cluster = Records::default();
     let user = vec![cluster.put(Section::USERS, "ann", "her record")];
     cluster.apply([authority.edits(&cluster), key.edits(&cluster), user].concat()).unwrap();
-    assert!(for_backup(&cluster.shared()).is_err(), "a worker would leave the authority out");
-    let file = for_backup(&cluster).unwrap().unwrap();
-    from_backup(&mut io::BufReader::new(file)).unwrap().unwrap()
+    let mut backup = cluster.filtered(|section| section == Section::USERS);
+    assert!(RecoveryKey::seal(&cluster.shared(), &mut backup).is_err(), "a worker has no keys");
+    RecoveryKey::seal(&cluster, &mut backup).unwrap();
+    backup
 }
 
 fn new_key() -> RecoveryKey {
@@ -94,7 +94,6 @@ fn a_restored_authority_accepts_the_old_users_but_not_the_old_nodes() {
 fn only_its_secret_opens_a_backups_authority_and_only_with_the_backups_users() {
     let key = new_key();
     let backup = backed_up(&Authority::create(None, HOUR).unwrap(), &key);
-    assert!(backup.list(Section::KEYS).chain(backup.list(Section::TRUST)).next().is_none());
     let discard = RecoveryKey::discard_sealed(&backup).unwrap();
     for (key, edits, expected) in [
         (&new_key(), vec![], "it needs the recovery secret"),
@@ -111,15 +110,6 @@ fn only_its_secret_opens_a_backups_authority_and_only_with_the_backups_users() {
     for text in ["", "sesame", "quorate-recovery-1-", "quorate-recovery-1-c2VzYW1l"] {
         assert!(RecoveryKey::of_secret(text).is_none(), "{text}");
     }
-}
-
-#[test]
-fn a_sealed_authority_of_level_13_opens() {
-    let mut file = &include_bytes!("../../tests/formats/sealed-authority/records")[..];
-    let secret = include_str!("../../tests/formats/sealed-authority/recovery-secret");
-    let backup = from_backup(&mut file).unwrap().unwrap();
-    let authority = RecoveryKey::of_secret(secret).unwrap().unseal(&backup, HOUR).unwrap();
-    assert_eq!(authority.trust.clients, include_str!("../../tests/formats/sealed-authority/ca.pem"));
 }
 
 #[test]

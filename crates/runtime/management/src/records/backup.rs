@@ -47,6 +47,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_sealed_authority_of_level_13_opens() {
+        let mut file = &include_bytes!("../../tests/formats/sealed-authority/records")[..];
+        let secret = include_str!("../../tests/formats/sealed-authority/recovery-secret");
+        let backup = from_backup(&mut file).unwrap().unwrap();
+        assert!(backup.list(Section::KEYS).next().is_none());
+        let authority = RecoveryKey::of_secret(secret)
+            .unwrap()
+            .unseal(&backup, std::time::Duration::from_secs(3_600))
+            .unwrap();
+        assert_eq!(
+            authority.trust.clients,
+            include_str!("../../tests/formats/sealed-authority/ca.pem")
+        );
+    }
+
+    #[test]
     fn a_backup_holds_users_and_settings_but_nothing_of_the_authority() {
         let (mut records, mut bytes) = (Records::default(), Vec::new());
         assert!(for_backup(&records).unwrap().is_none());

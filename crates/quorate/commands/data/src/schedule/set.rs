@@ -13,8 +13,9 @@ const DEFAULT_KEEP: Keep = Keep { last: 3, daily: 7, weekly: 8 };
 #[derive(Args)]
 #[command(after_help = "Without a --keep option, 3 latest, 7 daily and 8 weekly backups stay.
 
-An s3:// repository takes its server and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
-and from AWS_REGION and AWS_CA_BUNDLE if they are set. The voters store these and the password, and never show them.")]
+An s3:// repository takes its server and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID,
+AWS_SECRET_ACCESS_KEY, and optionally AWS_REGION and AWS_CA_BUNDLE.
+The voters store these and the password, and never show them.")]
 pub(super) struct Options {
     /// s3://BUCKET/PREFIX, or the absolute path of a directory that all voters share
     #[arg(long, value_name = "REPOSITORY")]
@@ -93,7 +94,8 @@ fn s3_access() -> Result<S3Access, Failure> {
         })
     };
     Ok(S3Access {
-        endpoint: required("AWS_ENDPOINT_URL")?,
+        endpoint: variable("AWS_ENDPOINT_URL_S3")
+            .map_or_else(|| required("AWS_ENDPOINT_URL"), Ok)?,
         region: variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")),
         access_key: required("AWS_ACCESS_KEY_ID")?,
         secret_key: required("AWS_SECRET_ACCESS_KEY")?,
