@@ -1,6 +1,6 @@
 //! Collects backups from a running cluster, and keeps them in a repository
 //! (docs/internals/backup-repository.md). All I/O is behind three traits: [`LiveCluster`],
-//! [`ObjectStore`] and [`Shell`]. `tests/simulation` checks these rules:
+//! [`RepositoryStore`] and [`Shell`]. `tests/simulation` checks these rules:
 //!
 //! 1. A listed backup is complete, whichever commands run beside it, stall or crash.
 //! 2. A backup holds the bytes that each file had at its snapshot, or names the file as omitted.
@@ -35,7 +35,9 @@ pub use repository::{
 };
 pub use retention::Retention;
 pub use shell::{Shell, Work};
-pub use store::{LockedDirectory, ObjectInfo, ObjectStore, SharedBucket, StoreError, StoreKind};
+pub use store::{
+    LockedDirectory, ObjectInfo, RepositoryStore, SharedBucket, StoreError, StoreKind,
+};
 pub use verify::{Verified, verify};
 
 /// A panic of another thread ends the command anyway.

@@ -16,7 +16,7 @@ pub struct ObjectInfo {
 }
 
 /// Objects by key. Each call must see the effect of all calls that have returned, in any process.
-pub trait ObjectStore: Send + Sync {
+pub trait RepositoryStore: Send + Sync {
     /// The path or URL, for messages.
     fn address(&self) -> String;
 

@@ -60,7 +60,10 @@ impl FileSaver<'_> {
         collector.download(FILES, &mut collected)?;
         manifest.parts.append(&mut collected.parts);
         self.cluster.mark(manifest.id)?;
-        self.backup.repository.namespace_of(manifest)
+        self.backup
+            .repository
+            .namespace_of(manifest)
+            .map_err(|it| self.backup.explain(it, manifest))
     }
 
     /// The ranges of the latest backup of this namespace.

@@ -41,7 +41,7 @@ impl Repository {
         Ok(NewBackup {
             repository: self,
             id,
-            present: self.usable_pieces(&self.condemned().map_err(Unreadable)?)?.into(),
+            present: self.usable_pieces(&self.endangered().map_err(Unreadable)?)?.into(),
             announced_at: now.into(),
             rate,
             allowed_at: now.into(),
@@ -122,6 +122,15 @@ impl NewBackup<'_> {
     pub(crate) fn add_journal(&self, journal: &Journal) -> io::Result<()> {
         let key = self.repository.new_key(JOURNALS)?;
         self.repository.store.put(&key, &self.repository.seal(journal.encoded())?)
+    }
+
+    /// A backup that cannot read its own pieces again may have lost them to a prune.
+    pub(crate) fn explain(&self, fault: Fault, manifest: &Manifest) -> Fault {
+        let is_missing = matches!(fault, Unreadable(_)) && self.repository.format == Format::Bucket;
+        let usable = || self.repository.usable_pieces(&self.repository.condemned().ok()?).ok();
+        let is_overtaken = is_missing
+            && usable().is_some_and(|all| manifest.pieces().any(|it| !all.contains(&it)));
+        if is_overtaken { Fault::Overtaken } else { fault }
     }
 
     /// Lists the backup.

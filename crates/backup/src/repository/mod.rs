@@ -37,7 +37,7 @@ use sealing::{Format, Keys};
 
 use crate::shell::random;
 use crate::store::reached;
-use crate::{ObjectStore, SharedBucket, Shell, StoreKind};
+use crate::{RepositoryStore, SharedBucket, Shell, StoreKind};
 
 const CONFIG: &str = "config";
 /// The folder that has one folder for each backup.
@@ -62,7 +62,7 @@ pub enum Access {
 
 /// An open repository.
 pub struct Repository {
-    store: Box<dyn ObjectStore>,
+    store: Box<dyn RepositoryStore>,
     shell: Box<dyn Shell>,
     format: Format,
     keys: Keys,
@@ -75,7 +75,7 @@ type Parse<'a, T> = &'a dyn Fn(Vec<u8>) -> io::Result<T>;
 impl Repository {
     /// A new repository is encrypted if there is a password.
     pub fn open(
-        store: Box<dyn ObjectStore>,
+        store: Box<dyn RepositoryStore>,
         shell: Box<dyn Shell>,
         password: Option<&[u8]>,
         access: Access,
@@ -130,11 +130,15 @@ impl Repository {
     }
 }
 
-fn exists(store: &dyn ObjectStore) -> io::Result<bool> {
+fn exists(store: &dyn RepositoryStore) -> io::Result<bool> {
     Ok(!store.list(CONFIG)?.is_empty())
 }
 
-fn create(store: &dyn ObjectStore, shell: &dyn Shell, password: Option<&[u8]>) -> io::Result<()> {
+fn create(
+    store: &dyn RepositoryStore,
+    shell: &dyn Shell,
+    password: Option<&[u8]>,
+) -> io::Result<()> {
     let config = sealing::new_config(Format::of(store.kind()), password, shell)?;
     let created = match (store.any_name()?, store.kind()) {
         (Some(name), _) => Err(io::Error::other(format!(
@@ -148,7 +152,7 @@ fn create(store: &dyn ObjectStore, shell: &dyn Shell, password: Option<&[u8]>) -
 }
 
 /// Of several backups that create a repository at once, the one that writes the first copy wins.
-fn copy_config(store: &dyn ObjectStore, bucket: &dyn SharedBucket) -> io::Result<()> {
+fn copy_config(store: &dyn RepositoryStore, bucket: &dyn SharedBucket) -> io::Result<()> {
     let [first, second] = copies_in(CONFIG);
     if store.list(CONFIG)?.iter().any(|it| it.key == second) {
         return Ok(());
@@ -169,18 +173,18 @@ fn copies_in(folder: &str) -> [String; 2] {
 }
 
 /// Reads an object. An error names it, and keeps its kind.
-fn read<T>(store: &dyn ObjectStore, key: &str, parse: Parse<'_, T>) -> io::Result<T> {
+fn read<T>(store: &dyn RepositoryStore, key: &str, parse: Parse<'_, T>) -> io::Result<T> {
     reached(store.get(key))?.and_then(parse).map_err(|error| named(store, key, error))
 }
 
-fn named(store: &dyn ObjectStore, key: &str, error: io::Error) -> io::Error {
+fn named(store: &dyn RepositoryStore, key: &str, error: io::Error) -> io::Error {
     let is_missing = error.kind() == ErrorKind::NotFound;
     let cause = if is_missing { "it is missing".into() } else { error.to_string() };
     io::Error::new(error.kind(), format!("{}/{key}: {cause}", store.address()))
 }
 
 /// Fails with `NotFound` only if both copies are missing.
-fn read_either<T>(store: &dyn ObjectStore, folder: &str, parse: Parse<'_, T>) -> io::Result<T> {
+fn read_either<T>(store: &dyn RepositoryStore, folder: &str, parse: Parse<'_, T>) -> io::Result<T> {
     let [first, second] = copies_in(folder);
     reached(read(store, &first, parse))?.or_else(|earlier| {
         let is_missing = |error: &io::Error| error.kind() == ErrorKind::NotFound;

@@ -11,8 +11,9 @@
 //! the id of the backup that wrote it, so a late deletion cannot hit a later copy. The manifest of a
 //! crashed backup is removed in the same way, with the object that lists it as the other's intent.
 //!
-//! Running backups also announce themselves, and a prune then leaves all pieces alone. That only
-//! keeps backups from failing, so a wrong guess that one has crashed damages nothing.
+//! Running backups also announce themselves, and avoid the keys in all notices. A notice counts for
+//! the rules above only once it is *final*, which it becomes if no backup is announced after it was
+//! written. That only keeps backups from failing, so a wrong guess that one has crashed damages nothing.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -27,6 +28,8 @@ use crate::{Fault, ObjectInfo, StoreKind};
 
 pub(super) const RUNNING: &str = "running";
 const NOTICES: &str = "notices";
+/// The suffix of the empty object that makes a notice final.
+const FINAL: &str = ".final";
 /// A backup may wait 10 minutes for a snapshot, and does not announce itself meanwhile.
 const RUNNING_FOR_MS: u64 = 30 * 60_000;
 /// Only a write that was stalled for as long could bring back a key that such a notice names.
@@ -49,13 +52,31 @@ impl Repository {
         Ok(self.objects_in(RUNNING)?.iter().any(|it| self.age_ms(it) < RUNNING_FOR_MS))
     }
 
-    /// The keys that some prune may delete.
+    /// The keys in final notices, which some prune may delete.
     pub(super) fn condemned(&self) -> io::Result<BTreeSet<String>> {
+        self.keys_in(self.objects_in(NOTICES)?.iter().filter_map(|it| it.key.strip_suffix(FINAL)))
+    }
+
+    /// The keys in all notices, which a new backup avoids.
+    pub(super) fn endangered(&self) -> io::Result<BTreeSet<String>> {
+        self.keys_in(self.notices()?.iter().map(|it| it.key.as_str()))
+    }
+
+    fn notices(&self) -> io::Result<Vec<ObjectInfo>> {
+        Ok(self.objects_in(NOTICES)?.into_iter().filter(|it| !it.key.ends_with(FINAL)).collect())
+    }
+
+    fn keys_in<'a>(&self, notices: impl Iterator<Item = &'a str>) -> io::Result<BTreeSet<String>> {
         let mut keys = BTreeSet::new();
-        for notice in self.objects_in(NOTICES)? {
-            keys.extend(self.notice(&notice.key)?);
+        for notice in notices {
+            keys.extend(self.notice(notice)?);
         }
         Ok(keys)
+    }
+
+    fn remove_notice(&self, notice: &str) -> io::Result<()> {
+        self.store.delete(&format!("{notice}{FINAL}"))?;
+        self.store.delete(notice)
     }
 
     fn notice(&self, key: &str) -> io::Result<Vec<String>> {
@@ -81,8 +102,9 @@ impl Repository {
         let notice = self.give_notice(&unlisted, &unused).map_err(Unwritable)?;
         // A backup that has announced itself since may have missed the notice.
         let is_running = self.is_backup_running().map_err(Unreadable)?;
-        let freed = (!is_running).then(|| self.carry_out(&unlisted, unused)).transpose()?;
-        self.store.delete(&notice).map_err(Unwritable)?;
+        let freed =
+            (!is_running).then(|| self.carry_out(&notice, &unlisted, unused)).transpose()?;
+        self.remove_notice(&notice).map_err(Unwritable)?;
         self.clear_remains().map_err(Unwritable)?;
         Ok(freed)
     }
@@ -100,7 +122,8 @@ impl Repository {
         Ok(notice)
     }
 
-    fn carry_out(&self, unlisted: &[u64], mut unused: Pieces) -> Result<u64, Fault> {
+    fn carry_out(&self, notice: &str, unlisted: &[u64], mut unused: Pieces) -> Result<u64, Fault> {
+        self.store.put(&format!("{notice}{FINAL}"), &[]).map_err(Unwritable)?;
         let still_unlisted = self.unlisted().map_err(Unreadable)?;
         let abandoned = unlisted.iter().filter(|id| still_unlisted.contains(id));
         let mut manifests = abandoned.flat_map(|id| manifest_keys(*id));
@@ -122,9 +145,9 @@ impl Repository {
         for it in self.objects_in(RUNNING)?.iter().filter(|it| self.age_ms(it) >= RUNNING_FOR_MS) {
             self.store.delete(&it.key)?;
         }
-        for notice in self.objects_in(NOTICES)? {
+        for notice in self.notices()? {
             if self.age_ms(&notice) >= NOTICE_KEPT_FOR_MS && self.is_carried_out(&notice.key)? {
-                self.store.delete(&notice.key)?;
+                self.remove_notice(&notice.key)?;
             }
         }
         Ok(())

@@ -53,6 +53,12 @@ impl Cluster {
         Ok(Self { survey, members: Nodes::new(members, 0), gateways })
     }
 
+    /// Sends each request once, to the member that was asked first.
+    pub(super) fn without_retries(mut self) -> Self {
+        self.members.retry_for = Duration::ZERO;
+        self
+    }
+
     /// The cluster's time when it was found, or this host's if the cluster has no common time.
     pub(crate) fn time_ms(&self) -> u64 {
         let clocks = self.survey.nodes().map(|node| node.clock);
@@ -133,12 +139,13 @@ pub(crate) struct Nodes {
     turn: AtomicUsize,
     /// 1 spreads the requests over all nodes, and 0 prefers the first.
     stride: usize,
+    retry_for: Duration,
 }
 
 impl Nodes {
     fn new(addresses: Vec<Address>, stride: usize) -> Self {
         let all = addresses.into_iter().map(|address| (address, Instant::now())).collect();
-        Self { all: Mutex::new(all), turn: AtomicUsize::new(0), stride }
+        Self { all: Mutex::new(all), turn: AtomicUsize::new(0), stride, retry_for: RETRY_FOR }
     }
 
     fn choose(&self) -> (usize, Address) {
@@ -161,8 +168,8 @@ impl Nodes {
                 result => return result,
             };
             let now = Instant::now();
-            lock(&self.all)[at].1 = now + RETRY_FOR;
-            if now > *deadline.get_or_insert(now + RETRY_FOR) {
+            lock(&self.all)[at].1 = now + self.retry_for;
+            if now >= *deadline.get_or_insert(now + self.retry_for) {
                 return Err(Miss::Transient(format!("{node}: {cause}")));
             }
             std::thread::sleep(PAUSE);

@@ -83,7 +83,7 @@ pub(super) fn has_users(records: &Records) -> bool {
 
 /// Writes a backup and syncs it to disk.
 fn fetch(admin: &str, path: &Path) -> Result<(), Failure> {
-    if let Ok(cluster) = Cluster::find(Some(admin))
+    if let Ok(cluster) = Cluster::find(Some(admin)).map(Cluster::without_retries)
         && let Ok(records) = cluster.members.call("GET /backup/records", &[])
     {
         return file_writer::collect(&cluster, records.as_deref(), path);

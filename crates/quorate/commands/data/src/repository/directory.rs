@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use quorate_backup::{
-    Access, BACKUPS, COPIES, JOURNALS, LockedDirectory, ObjectInfo, ObjectStore, PIECES, StoreKind,
+    Access, BACKUPS, COPIES, JOURNALS, LockedDirectory, ObjectInfo, PIECES, RepositoryStore,
+    StoreKind,
 };
 use quorate_cli::data_dir::{create_private, rename_durably, sync_parent};
 use quorate_cli::failure::say;
@@ -69,7 +70,7 @@ impl Directory {
     }
 }
 
-impl ObjectStore for Directory {
+impl RepositoryStore for Directory {
     fn address(&self) -> String {
         self.root.components().as_path().display().to_string()
     }

@@ -15,7 +15,7 @@ mod tests;
 use std::io;
 use std::path::Path;
 
-use quorate_backup::ObjectStore;
+use quorate_backup::RepositoryStore;
 pub(crate) use quorate_backup::{Access, Index, Manifest, Part, PieceId, Repository, Stored};
 
 pub(crate) use host::{Host, THREADS};
@@ -31,7 +31,7 @@ pub(crate) fn open(
     password: Option<&[u8]>,
     access: Access,
 ) -> io::Result<Repository> {
-    let store: Box<dyn ObjectStore> = if is_url(address) {
+    let store: Box<dyn RepositoryStore> = if is_url(address) {
         Box::new(s3::S3Store::new(&address.to_string_lossy(), &|name| std::env::var(name).ok())?)
     } else {
         Box::new(directory::Directory::new(address))

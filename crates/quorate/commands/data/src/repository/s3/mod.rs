@@ -17,7 +17,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
-use quorate_backup::{ObjectInfo, ObjectStore, SharedBucket, StoreKind};
+use quorate_backup::{ObjectInfo, RepositoryStore, SharedBucket, StoreKind};
 use rusty_s3::S3Action;
 use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 
@@ -93,7 +93,7 @@ impl S3Store {
     }
 }
 
-impl ObjectStore for S3Store {
+impl RepositoryStore for S3Store {
     fn address(&self) -> String {
         let address = format!("s3://{}/{}", self.target.bucket.name(), self.target.prefix);
         address.trim_end_matches('/').into()
