@@ -1,7 +1,7 @@
 """Scheduled backups go to S3 while their node is killed and their target goes away. Then every host is lost, and an application goes on
 with its old folder. The restore's transcript is printed.
 
-    scheduled.py --quorate BINARY [second_quorate] [minio] [directory]
+    scheduled.py --quorate BINARY [second_quorate] [minio] [directory] [rotation]
 """
 
 import argparse
@@ -22,7 +22,7 @@ from s3_targets import BUCKET, Target, minio, second_quorate
 # isort: split
 import namespaces
 from cluster import alive
-from secure_cluster import ADMIN, HOST, REDIS, Clients, Proof
+from secure_cluster import ADMIN, HOST, REDIS, Clients, Proof, SecureCluster
 
 PASSWORD = "the password of the repository"
 REPOSITORY = f"--repository s3://{BUCKET}/site --password-file password"
@@ -235,15 +235,34 @@ def directory(binary: str) -> None:
         assert len(repository.run("backup", "list")) >= 2 and cluster.quorate("backup", "schedule", "show", "--json") == "null\n"
 
 
+def rotation(binary: str) -> None:
+    """Workers accept a run's token, and a rotation of the authority is saved without a request."""
+    with SecureCluster(binary, "--nodes", "1", "--workers", "2") as cluster:
+        (cluster.dir / "password").write_text(PASSWORD)
+        (cluster.dir / "file").write_bytes(os.urandom(9 * MIB))
+        cluster.shell(cluster.admin, """quorate fs put file /file; quorate backup authority keep --recovery-secret-file secret
+            quorate backup schedule set --repository "$PWD/backups" --password-file password --wait; quorate authority rotate""")
+
+        def backups() -> int:
+            return sum(not run["error"] for run in json.loads(cluster.quorate("backup", "schedule", "show", "--json"))["runs"])
+
+        wait_until("a second backup", lambda: backups() == 2, PATIENCE_S, 1)
+        cluster.shell(cluster.admin, f"""quorate init --from backups --password-file password --recovery-secret-file secret \\
+            --dir new --advertise {HOST} --port-offset 50 --no-start""")
+        trusted = cluster.quorate("authority", "show")
+        assert trusted.count("BEGIN") == 2 and (cluster.dir / "new/admin/ca.pem").read_text() == trusted
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
-    parser.add_argument("cases", nargs="*", default=["directory", "second_quorate", "minio"])
+    parser.add_argument("cases", nargs="*", default=["directory", "rotation", "second_quorate", "minio"])
     args, record = parser.parse_args(), Record()
     namespaces.enter()
     binary = str(Path(args.quorate).resolve())
-    if "directory" in args.cases:
-        record.case("scheduled backups to a directory", directory, binary)
+    for case in (directory, rotation):
+        if case.__name__ in args.cases:
+            record.case(f"scheduled backups: {case.__name__}", case, binary)
     for target in (second_quorate, minio):
         if target.__name__ in args.cases:
             record.case(f"scheduled backups and the loss of every host: {target.__name__}", loss_of_every_host, binary, target)
