@@ -4,6 +4,7 @@
 //! These calls are used for operations that do not go through the log, such as fetching a member's
 //! status or dashboard data and transferring leadership.
 
+mod backups;
 mod client;
 mod everyone;
 mod expiries;
@@ -35,6 +36,7 @@ use quorate_runtime::users::AuditSearch;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
+pub use backups::schedule_status;
 pub use client::{ClusterStatus, MemberClient, MemberListed};
 pub use everyone::{AuditPage, ClusterHistory};
 pub use history::{POINTS_MAX, Range};

@@ -1,5 +1,6 @@
 //! The records at the start of a backup: a magic, a length of 4 bytes, and the stored form. The
-//! authority and the nodes are left out, so a backup cannot be used to issue certificates.
+//! nodes and the schedule are left out, and the authority is left out or sealed, so a backup alone
+//! cannot be used to issue certificates.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read, Seek, Write};
@@ -9,6 +10,7 @@ use quorate_runtime::records::{Records, Section};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::stored::{decode, encode};
+use crate::authority::RecoveryKey;
 
 const MAGIC: &[u8; 8] = b"QRTRECS1";
 
@@ -20,7 +22,9 @@ pub fn for_backup(records: &Records) -> io::Result<Option<File>> {
     if kept.iter().all(|section| records.list(*section).next().is_none()) {
         return Ok(None);
     }
-    let body = encode(&records.filtered(|section| kept.contains(&section)));
+    let mut saved = records.filtered(|section| kept.contains(&section));
+    RecoveryKey::seal(records, &mut saved)?;
+    let body = encode(&saved);
     let mut file = File::from(memfd_create("records", MemfdFlags::CLOEXEC)?);
     file.write_all(&[&MAGIC[..], &(body.len() as u32).to_be_bytes(), &body].concat())?;
     file.rewind().map(|()| Some(file))
@@ -41,6 +45,22 @@ pub fn from_backup(file: &mut impl BufRead) -> io::Result<Option<Records>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sealed_authority_of_level_13_opens() {
+        let mut file = &include_bytes!("../../tests/formats/sealed-authority/records")[..];
+        let secret = include_str!("../../tests/formats/sealed-authority/recovery-secret");
+        let backup = from_backup(&mut file).unwrap().unwrap();
+        assert!(backup.list(Section::KEYS).next().is_none());
+        let authority = RecoveryKey::of_secret(secret)
+            .unwrap()
+            .unseal(&backup, std::time::Duration::from_secs(3_600))
+            .unwrap();
+        assert_eq!(
+            authority.trust.clients,
+            include_str!("../../tests/formats/sealed-authority/ca.pem")
+        );
+    }
 
     #[test]
     fn a_backup_holds_users_and_settings_but_nothing_of_the_authority() {
