@@ -17,6 +17,7 @@
 //! | `/findings` | JSON: the cluster's health |
 //! | `/metrics` | Prometheus text |
 //! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
+//! | `/backup/schedule`, `/backup/authority` | scheduled backups, and the authority in backups (`backup_schedule`) |
 //! | `/users` | the cluster's users (`users`) |
 //! | others | routes added by services ([`Web`]) |
 //!
@@ -27,6 +28,7 @@
 mod access;
 mod audit;
 mod backup;
+mod backup_schedule;
 mod bodies;
 mod catch_up;
 mod clock;
@@ -87,6 +89,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Web {
     /// The service's page on the dashboard.
     pub page: Page,
+    /// Its further pages, each with a card on the overview.
+    pub other_pages: &'static [Page],
+    /// The modules that the pages' scripts import: each one's file name and text.
+    pub modules: &'static [(&'static str, &'static str)],
     /// Returns the routes that serve the data for the page.
     pub dashboard_routes: fn() -> Router<Dashboard>,
     /// Returns further routes. `may_back_up` says whether admins can download all data.
@@ -105,12 +111,19 @@ impl Web {
     pub const fn new(page: Page) -> Self {
         Self {
             page,
+            other_pages: &[],
+            modules: &[],
             dashboard_routes: Router::new,
             admin_routes: |_| Router::new(),
             admin_only_paths: &[],
             rules: &[],
             grants: &[],
         }
+    }
+
+    /// All pages of the service.
+    pub fn pages(&self) -> impl Iterator<Item = &Page> {
+        std::iter::once(&self.page).chain(self.other_pages)
     }
 }
 
@@ -129,7 +142,8 @@ pub fn open(
     };
     let (tls, metrics_tls) =
         (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
-    let access = Access::new(&config, config.managed.then(|| node.users.clone()))?;
+    let access =
+        Access::new(&config, config.managed.then(|| node.users.clone()), node.records.clone())?;
     let bind = |address, who| Port::bind_families(address, config.is_dual_stack, who);
     let port = bind(node.own.admin, "administrators")?;
     let metrics = config.metrics.map(|address| bind(address, "scrapers of metrics")).transpose()?;
@@ -264,6 +278,7 @@ fn router(
         .merge(health::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(may_back_up))
+        .merge(backup_schedule::routes(config, may_back_up))
         .route("/status", get(give_status))
         .route("/cluster", get(give_cluster))
         .route("/lead/{id}", post(give_lead))

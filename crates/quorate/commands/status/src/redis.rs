@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::request;
 use quorate_cli::target::{Api, Survey};
 use quorate_cli::terminal::{Table, bytes, colours, counted, left, parse_size, right};
 use quorate_runtime::users::check_name;
@@ -14,7 +15,6 @@ use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::request;
 
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
 const START_WAIT: Duration = Duration::from_secs(30);

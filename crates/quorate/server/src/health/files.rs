@@ -30,7 +30,10 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
         (count, _) => found.add(
             Name::DataUnavailable,
             format!("{count} chunks cannot be read"),
-            "start their chunkservers; `quorate fs fsck` lists the files",
+            match &files.restored_from {
+                Some(backup) => format!("finish the restore with `quorate restore --backup {backup} --finish`, or start their chunkservers"),
+                None => "start their chunkservers; `quorate fs fsck` lists the files".into(),
+            },
         ),
     }
     // A chunk that lacks replicas may have only one left.

@@ -100,7 +100,8 @@ pub struct MemberClient {
 impl MemberClient {
     /// This node's status with its certificates, or `None` if the node is shutting down.
     pub(crate) async fn status(&self) -> Option<NodeStatus> {
-        let status = self.inbox.status().await?;
+        let mut status = self.inbox.status().await?;
+        status.backup_schedule = calls::schedule_status(&self.members.records());
         let expiries = self.announced_expiries();
         let records = self.members.records();
         let finished = records.get(Section::BACKUPS, BACKUP_FINISHED);

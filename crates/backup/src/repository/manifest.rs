@@ -1,0 +1,76 @@
+//! A manifest lists the pieces of one backup. A journal lists some of an unfinished one.
+
+use quorate_contracts::{NodeId, wire_format};
+
+use super::{PieceId, Stored};
+
+/// What a backup consists of.
+#[derive(Default, PartialEq, Debug)]
+pub struct Manifest {
+    /// A random number.
+    pub id: u64,
+    /// The id of the cluster.
+    pub cluster: String,
+    /// When the backup began, by the cluster's time.
+    pub begun_ms: u64,
+    /// The cluster's voters.
+    pub voters: Vec<NodeId>,
+    /// The bytes that the backup has added to the repository.
+    pub added: u64,
+    /// What the cluster could not provide.
+    pub omitted: Vec<String>,
+    /// Everything but the contents of files.
+    pub parts: Vec<Part>,
+    /// The contents of files.
+    pub chunks: Vec<Stored>,
+}
+wire_format!(struct Manifest { id, cluster, begun_ms, voters, added, omitted, parts, chunks });
+
+/// The records, a service's snapshot, or one item of a service.
+#[derive(Default, PartialEq, Debug)]
+pub struct Part {
+    /// `records`, `SERVICE`, `SERVICE/ITEM` or `redis/INSTANCE/SHARD`.
+    pub name: String,
+    /// Its size, without compression.
+    pub bytes: u64,
+    /// Its data, in order.
+    pub pieces: Vec<PieceId>,
+}
+wire_format!(struct Part { name, bytes, pieces });
+
+impl Part {
+    /// Whether it is restored into a running cluster, like a guest or a Redis instance.
+    pub fn is_item(&self) -> bool {
+        self.name.contains('/')
+    }
+}
+
+pub(crate) struct Journal {
+    pub(crate) backup: u64,
+    pub(crate) chunks: Vec<Stored>,
+}
+wire_format!(struct Journal { backup, chunks });
+
+impl Manifest {
+    /// The id, as operators see it.
+    pub fn name(&self) -> String {
+        format!("{:016x}", self.id)
+    }
+
+    /// The part with this name.
+    pub fn part(&self, name: &str) -> Option<&Part> {
+        self.parts.iter().find(|part| part.name == name)
+    }
+
+    /// The pieces that the backup needs, with repeats.
+    pub fn pieces(&self) -> impl Iterator<Item = PieceId> {
+        let of_parts = self.parts.iter().flat_map(|part| &part.pieces).copied();
+        of_parts.chain(self.chunks.iter().map(|stored| stored.piece))
+    }
+
+    /// The size of the data, without compression.
+    pub fn bytes(&self) -> u64 {
+        let of_chunks = self.chunks.iter().map(|stored| u64::from(stored.range.length));
+        self.parts.iter().map(|part| part.bytes).chain(of_chunks).sum()
+    }
+}
