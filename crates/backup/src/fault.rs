@@ -26,6 +26,9 @@ pub enum Fault {
     /// The backup has stalled for so long that a prune has removed some of its data.
     #[error("the backup has stalled, and a prune has taken it for a crashed one")]
     Overtaken,
+    /// A prune has removed the backup before its command has ended, usually for a later one.
+    #[error("a prune has removed the backup as soon as it was listed")]
+    AlreadyPruned,
 }
 
 impl Fault {

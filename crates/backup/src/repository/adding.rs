@@ -158,7 +158,11 @@ impl NewBackup<'_> {
         self.check_whole(manifest)?;
         store.put(&complete_key(self.id), &[]).map_err(Unwritable)?;
         let settled = self.repository.settled_backups().map_err(Unreadable)?;
-        if settled.contains(&self.id) { Ok(()) } else { Err(Fault::Overtaken) }
+        if settled.contains(&self.id) {
+            return Ok(());
+        }
+        let is_listed = self.repository.backup_ids().map_err(Unreadable)?.contains(&self.id);
+        Err(if is_listed { Fault::Overtaken } else { Fault::AlreadyPruned })
     }
 
     /// Checks that no prune that has missed the manifest has removed anything of it, or still may.

@@ -79,7 +79,7 @@ fn verify_all(process: &Process) -> Result<(), Fault> {
 
 type Command = fn(&Process) -> Result<(), Fault>;
 
-/// A command fails only if it has crashed, or has stalled for long.
+/// A command fails only if it has crashed or stalled for long, or if a later backup has displaced it.
 fn run(world: &Arc<World>, command: Command) {
     let process = Process::new(world);
     let result = command(&process);
@@ -88,6 +88,7 @@ fn run(world: &Arc<World>, command: Command) {
         Ok(()) => {}
         Err(_) if process.has_crashed() => state.count("crashes"),
         Err(Fault::Overtaken) if state.faults.jump_ppm > 0 => state.count("overtaken backups"),
+        Err(Fault::AlreadyPruned) => state.count("backups that were pruned at once"),
         Err(fault) => state.fail(format!("No needless failure: {fault:?}")),
     }
 }

@@ -129,6 +129,12 @@ pub(super) fn explain(what: &str, fault: Fault) -> Failure {
             let help = "set TMPDIR to a directory on a disk with room for the namespace";
             Failure::new(Kind::Data, "load the namespace", error, help)
         }
+        Fault::AlreadyPruned => Failure::new(
+            Kind::Refused,
+            what,
+            fault,
+            "`quorate backup list` shows whether a later one is there",
+        ),
         Fault::Overtaken => Failure::new(Kind::Refused, what, fault, "repeat the command"),
     }
 }

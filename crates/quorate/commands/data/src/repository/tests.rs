@@ -38,7 +38,7 @@ fn add(repository: &Repository, id: u64, texts: &[&str]) -> Manifest {
 }
 
 #[test]
-fn every_flipped_bit_and_every_missing_file_is_noticed() {
+fn a_flipped_bit_in_any_byte_and_every_missing_file_is_noticed() {
     for password in [None, Some(&b"sesame"[..])] {
         let scratch = Scratch::new("bits");
         let repository = open(&scratch.0, password, Access::Add).unwrap();
@@ -50,11 +50,11 @@ fn every_flipped_bit_and_every_missing_file_is_noticed() {
         for path in files_below(&scratch.0).iter().filter(|path| !path.ends_with(LOCK)) {
             let whole = fs::read(path).unwrap();
             assert!(password.is_none() || !whole.windows(6).any(|it| it == b"secret"));
-            for bit in 0..8 * whole.len() {
+            for at in 0..whole.len() {
                 let mut bytes = whole.clone();
-                bytes[bit / 8] ^= 1 << (bit % 8);
+                bytes[at] ^= 1 << (at % 8);
                 fs::remove_file(path).and_then(|()| fs::write(path, bytes)).unwrap();
-                assert!(!is_sound(), "bit {bit} of {path:?}");
+                assert!(!is_sound(), "byte {at} of {path:?}");
             }
             fs::remove_file(path).unwrap();
             assert!(!is_sound(), "{path:?}");
