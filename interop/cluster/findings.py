@@ -27,7 +27,7 @@ import namespaces  # isort: skip
 from browser import Browser  # isort: skip
 from cluster import Record, wait_until  # isort: skip
 
-PATIENCE_S, DAY_S = 120, 86_400
+PATIENCE_S, NAMED_WITHIN_S, DAY_S = 120, 60, 86_400
 Fault = Callable[[Site], Iterator[None]]
 PROTOCOLS = ("zookeeper", "etcd", "redis", "s3", "webhdfs", "jobs", "guests")
 
@@ -51,6 +51,16 @@ def there_is_no_backup(site: Site) -> Iterator[None]:
     site.quorate("backup", "--repository", site.dir / "backups", "--password-file", site.admin / "token")
 
 
+def the_repository_is_read_only(site: Site) -> Iterator[None]:
+    repository = site.dir / "backups"
+    site.quorate("backup", "schedule", "set", "--repository", repository, "--password-file", site.admin / "token", "--every", "1d", "--wait")
+    subprocess.run(["mount", "--bind", "-o", "ro", repository, repository], check=True)
+    site.run("backup", "schedule", "run")
+    yield
+    subprocess.run(["umount", "--lazy", repository], check=True)
+    site.quorate("backup", "schedule", "run")
+
+
 def a_voter_is_killed(site: Site) -> Iterator[None]:
     assert site.health(1)["tolerance"]["hosts"] == 1
     site.kill(3)
@@ -68,15 +78,15 @@ def two_voters_are_killed(site: Site) -> Iterator[None]:
 
 
 def the_log_hangs(site: Site) -> Iterator[None]:
-    delay = site.home(3) / "delay"
-    delay.write_text("45000")
+    hang = site.home(3) / "data" / "log" / "hang"
+    hang.touch()
     site.quorate("kv", "put", "hanging", "disk")
     yield
     assert not any(site.is_ready(3, it) for it in PROTOCOLS) and site.is_ready(1, "s3")
-    pids = [site.status(it)["uptime_ms"] for it in (1, 2)]
-    refused = site.run("node", "drain", "2")
-    assert refused.returncode != 0 and [site.status(it)["uptime_ms"] for it in (1, 2)] > pids, refused
-    delay.write_text("0")
+    uptime_ms = site.status(2)["uptime_ms"]
+    refused = site.run("restart", "--only", "2", "--timeout", "10")
+    hang.unlink()
+    assert refused.returncode != 0 and "disk" in refused.stdout + refused.stderr and site.status(2)["uptime_ms"] > uptime_ms, refused
 
 
 def a_link_is_cut(site: Site) -> Iterator[None]:
@@ -222,6 +232,7 @@ FAULTS: list[tuple[Fault, set[str], int]] = [
     (one_voter_is_wanted, {"few_voters"}, 1),
     (two_of_three_voters_exist, {"voters_missing"}, 1),
     (there_is_no_backup, {"backup_old"}, 1),
+    (the_repository_is_read_only, {"backup_failing"}, 1),
     (a_voter_is_killed, {"node_down", "redundancy_low"}, 1),
     (two_voters_are_killed, {"no_majority", "no_leader"}, 1),
     (the_log_hangs, {"disk_hangs"}, 1),
@@ -261,8 +272,11 @@ def run_fault(site: Site, browser: Browser, fault: Fault, names: set[str], host:
         next(steps)
         began = time.monotonic()
         try:
-            wait_until(f"the findings {names}", lambda: all(names <= it for it in views(site, page, host)), PATIENCE_S, 0.5)
+            wait_until(f"the findings {names}", lambda: all(names <= it for it in views(site, page, host)), NAMED_WITHIN_S, 0.5)
             named_s = time.monotonic() - began
+        except AssertionError as error:
+            error.add_note(f"status, metrics and dashboard: {views(site, page, host)}; {page.problems}")
+            raise
         finally:
             cause = next((it["cause"] for it in site.health(host)["findings"] if it["name"] in names), None)
             next(steps, None)

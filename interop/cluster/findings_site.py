@@ -18,6 +18,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import wait_until
 from fake_clock import clock_from_file
+from hanging_disk import hanging_syncs
 from secure_cluster import ADMIN, REDIS, WEBHDFS, exchange
 
 VOTERS, PATIENCE_S, DAY_S = (1, 2, 3), 120, 86_400
@@ -29,6 +30,7 @@ class Site:
     def __init__(self, binary: str) -> None:
         self.binary, self.dir = binary, Path(tempfile.mkdtemp())
         self.admin = self.home(1) / "admin"
+        self.hanging = hanging_syncs(self.dir)
         self.network = namespaces.Network(VOTERS)
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
 
@@ -63,7 +65,7 @@ class Site:
         config = home / "quorate.toml"
         text = config.read_text().replace("[files]\n", f'[files]\ndirectories = ["{home}/chunks"]\n')
         tls = f'[metrics_tls]\ncertificate = "{home}/metrics.pem"\nkey = "{home}/tls/node.key"\nclient_certificate = "none"\n'
-        config.write_text(f'disk_delay_file = "{home}/delay"\nmetrics = "127.0.0.1:7000"\n{text}\n{tls}')
+        config.write_text(f'metrics = "127.0.0.1:7000"\n{text}\n{tls}')
         self.issue(host, 365 * DAY_S)
         self.mount_chunks(host)
         self.set_clock(host, 0)
@@ -93,8 +95,10 @@ class Site:
 
     def start(self, host: int) -> None:
         command = [self.binary, "serve", "--config", str(self.home(host) / "quorate.toml")]
+        variables = clock_from_file(self.dir / f"n{host}.clock")
+        variables["LD_PRELOAD"] += f" {self.hanging}"
         with self.network.at(host), (self.dir / f"n{host}.log").open("ab") as log:
-            self.processes[host] = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | clock_from_file(self.dir / f"n{host}.clock"))
+            self.processes[host] = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | variables)
 
         def answers() -> bool:
             assert self.processes[host].poll() is None, (self.dir / f"n{host}.log").read_text()[-2_000:]

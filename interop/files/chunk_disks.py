@@ -10,25 +10,8 @@ import time
 from pathlib import Path
 
 from file_cluster import MIB, FileNodes, namespaces, require, run_cases, wait_until
+from hanging_disk import hanging_syncs
 from workload import content
-
-# A preloaded library. A file's sync does not return while its directory has a file named `hang`.
-HANGING_SYNCS = r"""
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <stdio.h>
-#include <string.h>
-#include <unistd.h>
-int fdatasync(int fd) {
-    char link[64], path[4096] = "";
-    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    if (readlink(link, path, sizeof path - 8) > 0 && strrchr(path, '/')) {
-        strcpy(strrchr(path, '/'), "/hang");
-        while (access(path, F_OK) == 0) usleep(20000);
-    }
-    return ((int (*)(int))dlsym(RTLD_NEXT, "fdatasync"))(fd);
-}
-"""
 
 
 def wait_strict(nodes: FileNodes, code: int, words: str = "") -> None:
@@ -116,9 +99,8 @@ def hanging_disk(binary: str) -> None:
     """writes avoid a hanging disk until it recovers"""
     require("cc")
     with FileNodes(binary, files='directories = ["disk{i}"]\nreserve_bytes = 0\ndead_after_ms = 600000') as nodes:
-        library, disk = Path(nodes.dir, "hang.so"), Path(nodes.dir, "disk1")
-        subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", library], input=HANGING_SYNCS, text=True, check=True)
-        nodes.environments[1] = {"LD_PRELOAD": str(library)}
+        disk = Path(nodes.dir, "disk1")
+        nodes.environments[1] = {"LD_PRELOAD": str(hanging_syncs(Path(nodes.dir)))}
         nodes.start_all()
         nodes.wait_healthy()
         data = content("hang", 300_000)

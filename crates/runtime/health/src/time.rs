@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_runtime::status::{ClockStatus, NodeStatus, TimeSource, duration};
+use quorate_runtime::status::{BackupSchedule, ClockStatus, NodeStatus, TimeSource, duration};
 
 use crate::{Cluster, Findings, Name};
 
@@ -10,6 +10,8 @@ use crate::{Cluster, Findings, Name};
 const EXPIRIES_MAX: usize = 10;
 /// A daily backup may be late by two hours.
 const BACKUP_OLD_AFTER_S: u64 = 26 * 3_600;
+/// A backup may take longer than a short interval.
+const BACKUP_OVERDUE_MIN_S: u64 = 3_600;
 
 pub(crate) fn examine<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     cluster.answers().for_each(|status| clocks(status.id, status.clock, found));
@@ -84,6 +86,10 @@ fn examine_certificates<S>(cluster: &Cluster<'_, S>, now_s: u64, found: &mut Fin
 
 /// Only a cluster from `quorate init` is reminded, because others are often made to be thrown away.
 fn examine_backups<S>(cluster: &Cluster<'_, S>, now_s: u64, found: &mut Findings) {
+    let schedules = cluster.answers().filter_map(|it| it.backup_schedule.as_ref());
+    if let Some(newest) = schedules.max_by_key(|it| (it.last_success_unix_ms, it.next_unix_ms)) {
+        return examine_schedule(newest, now_s, found);
+    }
     let next = "run `quorate backup schedule set`";
     match cluster.answers().filter_map(|it| it.backed_up_unix_s).max() {
         Some(last_s) if last_s + BACKUP_OLD_AFTER_S < now_s => {
@@ -94,5 +100,22 @@ fn examine_backups<S>(cluster: &Cluster<'_, S>, now_s: u64, found: &mut Findings
             found.add(Name::BackupOld, "there is no backup yet", next);
         }
         _ => {}
+    }
+}
+
+fn examine_schedule(schedule: &BackupSchedule, now_s: u64, found: &mut Findings) {
+    let next =
+        "`quorate backup schedule show` lists the runs; `quorate backup schedule run` tries again";
+    let since_s = schedule.last_success_unix_ms.unwrap_or(schedule.created_unix_ms) / 1_000;
+    let age_s = now_s.saturating_sub(since_s);
+    if let Some(error) = &schedule.last_error {
+        found.add(
+            Name::BackupFailing,
+            format!("the last scheduled backup has failed: {error}"),
+            next,
+        );
+    } else if age_s > (2 * schedule.every_s).max(BACKUP_OVERDUE_MIN_S) {
+        let cause = format!("no scheduled backup has succeeded for {}", duration(age_s * 1_000));
+        found.add(Name::BackupFailing, cause, next);
     }
 }

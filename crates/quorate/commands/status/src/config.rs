@@ -13,7 +13,6 @@ use quorate_server::{Key, SettingsStatus, cluster_key, cluster_keys};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-
 type Values = BTreeMap<String, Value>;
 
 /// How long a change waits for the nodes to take it up, and how often it asks them.

@@ -15,7 +15,6 @@ use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-
 /// How long `create` waits for an instance to take writes, and how often it asks the nodes.
 const START_WAIT: Duration = Duration::from_secs(30);
 const START_POLL: Duration = Duration::from_millis(50);

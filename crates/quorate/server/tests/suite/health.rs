@@ -62,6 +62,15 @@ fn health_with(changed: &[u64], change: &Value) -> Health {
     assess(&Cluster { nodes: nodes.collect() })
 }
 
+/// A daily schedule whose last success has this age.
+fn schedule(age_s: u64, last_error: Value) -> Value {
+    json!({
+        "repository": "/backups", "every_s": 86_400, "keep": {}, "keeps_authority": false,
+        "created_unix_ms": 0, "next_unix_ms": 0,
+        "last_success_unix_ms": (NOW_S - age_s) * 1_000, "last_error": last_error,
+    })
+}
+
 /// The changed nodes, the change, the hosts that may still fail, and the start of the first finding.
 type Fault = (&'static [u64], Value, usize, &'static str);
 
@@ -91,6 +100,8 @@ fn faults_of_hosts() -> Vec<Fault> {
         (ALL, json!({ "expiries": [expiry] }), 1, "certificate_expires: the certificate of user shop expires in 3 days"),
         (ALL, json!({ "backed_up_unix_s": null }), 1, "backup_old: there is no backup yet"),
         (ALL, json!({ "backed_up_unix_s": NOW_S - 3 * 86_400 }), 1, "backup_old: the last complete backup is 3 d 0 h old"),
+        (ALL, json!({ "backup_schedule": schedule(60, json!("no room")) }), 1, "backup_failing: the last scheduled backup has failed: no room"),
+        (ALL, json!({ "backup_schedule": schedule(3 * 86_400, Value::Null) }), 1, "backup_failing: no scheduled backup has succeeded for 3 d"),
         (&[3], failure(true), 1, "component_down: n3: `log` is down and will restart (2 failures): a bug"),
         (&[3], failure(false), 1, "recent_failure: n3: `log` failed 5 min ago and restarted (2 failures): a bug"),
         (ALL, json!({ "is_level_held": true, "cluster_level": 7 }), 1, "level_held: level 7 is held"),
@@ -157,6 +168,7 @@ fn what_is_normal_is_no_finding() {
         ("nothing", json!({})),
         ("a slow sync", json!({ "log_busy_ms": 3_000 })),
         ("a node that has just started", json!({ "hears": [], "uptime_ms": 2_000 })),
+        ("a schedule that works", json!({ "backup_schedule": schedule(80_000, Value::Null) })),
         ("an older build", json!({ "hears": null, "voters_wanted": null })),
         ("a clock within the tolerance", json!({ "clock": { "host_ahead_ms": 4_000 } })),
         ("a follower's old count", json!({ "files": { "under_replicated": 2 } })),

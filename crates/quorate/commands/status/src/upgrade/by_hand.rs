@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Failure, Kind, say};
 use quorate_management::roles::Restarter;
-use quorate_server::health::assess_gathered;
 use quorate_server::NodeStatus;
+use quorate_server::health::assess_gathered;
 
 use super::{POLL, STOPPED, Survey, Upgrade, hold, run_command, tell_back};
 

@@ -73,7 +73,7 @@ function take({ at, whole, step, points }) {
   if (whole) offset = Date.now() - at;
   latest = whole ?? patched(latest, step);
   history.add(points, offset);
-  events.update(latest.nodes, problems(latest), Date.now());
+  events.update(latest.nodes, troubles(latest).filter(({ kind }) => kind !== "advice"), Date.now());
   byId("trouble").hidden = true;
   render();
 }
