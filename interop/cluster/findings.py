@@ -269,6 +269,7 @@ def run_fault(site: Site, browser: Browser, fault: Fault, names: set[str], host:
         page.call("Network.enable")
         page.call("Network.setExtraHTTPHeaders", headers={"Authorization": f"Bearer {site.token}"})
         page.go(f"https://{site.address(host)}/")
+        page.wait("the page", "document.querySelector('#nodes .pill')", PATIENCE_S)
         next(steps)
         began = time.monotonic()
         try:
