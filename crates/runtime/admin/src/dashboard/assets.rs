@@ -30,7 +30,9 @@ pub struct Page {
 impl Page {
     fn link(&self) -> String {
         let Self { name, title, .. } = self;
-        format!("<a href=\"#{name}\" data-script=\"/dashboard/{name}.js\">{title}</a>\n")
+        let script = format!("/dashboard/{name}.js");
+        let preload = format!("<link rel=\"modulepreload\" href=\"{script}\">");
+        format!("<a href=\"#{name}\" data-script=\"{script}\">{title}</a>{preload}\n")
     }
 
     fn section(&self) -> String {

@@ -1,7 +1,7 @@
 // The dialog that every action goes through. It shows the equivalent command line, and does nothing until the user submits it.
 
 import { make, say } from "./dom.js";
-import { account, hasGrant } from "./requests.js";
+import { ACTED, account, hasGrant } from "./requests.js";
 
 /**
  * @typedef {Record<string, string>} Values A box that is not ticked has the empty string.
@@ -25,8 +25,6 @@ import { account, hasGrant } from "./requests.js";
  */
 /** @template Row @typedef {[string, (row: Row) => string | Node, string?][]} Columns */
 
-/** The event on `window` after an action, upon which pages load their data again. */
-export const ACTED = "quorate-acted";
 const COMMANDS_SHOWN = 5;
 
 /** Makes text one word for a shell. Invisible characters are spelled out, as bash and zsh read them. @param {string} word */

@@ -1,8 +1,6 @@
 // The dashboard's entry point: reads the event stream, and shows the page named in the URL.
 
 import { logInIfNeeded, showAccount } from "./account.js";
-import { ACTED } from "./actions.js";
-import { showCharts } from "./charts.js";
 import { byId, clock, make, say } from "./dom.js";
 import { Events } from "./events.js";
 import { History } from "./figures.js";
@@ -12,7 +10,7 @@ import { patched } from "./news.js";
 import { showOverview } from "./overview.js";
 import { showTiles } from "./plots.js";
 import { showRaft } from "./raft.js";
-import { account, ask, hasGrant } from "./requests.js";
+import { ACTED, account, ask, hasGrant } from "./requests.js";
 import { loadServices, showServices, summarizeAll, withServices } from "./services.js";
 import { showWorkers, workerTroubles } from "./workers.js";
 import { openClients, closeClients } from "./clients.js";
@@ -164,10 +162,8 @@ function render() {
     if (Date.now() >= auditDueAt) fetchAudit();
   } else if (current() === "raft") {
     showRaft(latest, history);
-  } else if (current() === "figures") {
-    showCharts(history, latest);
   }
-  moduleOf(current()).then((module) => module.updatePage?.(latest));
+  moduleOf(current()).then((module) => module.updatePage?.(latest, history));
 }
 
 function current() {

@@ -56,9 +56,9 @@ function pointsOf(series, key) {
   }));
 }
 
-/** @param {{ of: (key: string, node: number) => Points }} history @param {Cluster} cluster */
-export function showCharts(history, cluster) {
-  redraw = () => showCharts(history, cluster);
+/** @param {Cluster} cluster @param {{ of: (key: string, node: number) => Points }} history */
+export function updatePage(cluster, history) {
+  redraw = () => updatePage(cluster, history);
   const hasWorkers = Object.keys(cluster.workers ?? {}).length > 0;
   if ((range !== LIVE || hasWorkers) && Date.now() >= dueAt) fetchRange();
   const known = fetched?.range === range ? fetched : undefined;

@@ -1,8 +1,8 @@
 // The Nodes page: all voters and workers, their drains, and the invitations for further hosts.
 
-import { ACTED, actionButton, buttons, copyable, flags, loader, quote, requireUsers } from "./actions.js";
+import { actionButton, buttons, copyable, flags, loader, quote, requireUsers } from "./actions.js";
 import { byId, bytes, date, fillTable, make, say, span } from "./dom.js";
-import { ask, path } from "./requests.js";
+import { ACTED, ask, path } from "./requests.js";
 
 /**
  * @typedef {{ id: number, rack?: string, draining?: boolean, version?: string, disk_free_bytes?: number | null, uptime_ms: number }} Status

@@ -2,6 +2,8 @@
 
 import { rights } from "./edits.js";
 
+/** The event on `window` after an action, upon which pages load their data again. */
+export const ACTED = "quorate-acted";
 /** Where the login page keeps the session's key, which every change needs besides the cookie. */
 const SESSION_KEY = "quorate-session-key";
 
