@@ -22,6 +22,7 @@ from secure_cluster import SecureCluster
 
 BUCKET = "events"
 LOADS = 5
+VOTERS = 5
 # Records when the overview has shown its cards and its workers, in milliseconds since the navigation began.
 STOPWATCH = """new MutationObserver(() => {
     if (document.querySelector("#services .pill") && document.querySelector("#racks td")) window.shownMs ??= performance.now();
@@ -37,7 +38,7 @@ def overview(console: Console, nodes: int, out: Path) -> str:
         time.sleep(3)
         console.page.go(SITE)
         times.append(console.wait("the overview", "window.shownMs"))
-    console.sees("#workers-note", f"{nodes - 3} of {nodes - 3} workers answer")
+    console.sees("#workers-note", f"{nodes - VOTERS} of {nodes - VOTERS} workers answer")
     console.sees("#events", "admin")
     console.check_page()
     console.screenshot(out / "overview.png")
@@ -63,7 +64,7 @@ def nodes_and_charts(console: Console, nodes: int, out: Path) -> str:
 def bucket(console: Console, objects: int, out: Path) -> str:
     sized = timed(console, "s3", "#s3-list", f"{objects:,}".replace(",", "\u2009"))
     console.screenshot(out / "buckets.png")
-    listed = timed(console, f"s3/{BUCKET}/", "#s3-list", "Download")
+    listed = timed(console, f"s3/{BUCKET}/quorate-bench%2F", "#s3-list", "Download")
     console.click("#s3-next")
     console.click("#s3-previous")
     console.wait("the first page", "!document.querySelector('#s3-next').disabled")
@@ -75,7 +76,7 @@ def bucket(console: Console, objects: int, out: Path) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--quorate", metavar="BINARY", required=True)
-    parser.add_argument("--nodes", type=int, default=100, help="three voters, and workers")
+    parser.add_argument("--nodes", type=int, default=100, help="five voters, and workers; at most 100")
     parser.add_argument("--objects", type=int, default=1_000_000, help="more than 100")
     parser.add_argument("--out", type=Path, required=True, help="the folder for the screenshots")
     arguments = parser.parse_args()
@@ -83,7 +84,7 @@ def main() -> int:
     nodes, objects, out = arguments.nodes, arguments.objects, arguments.out
     out.mkdir(parents=True, exist_ok=True)
     record = Record()
-    with SecureCluster(arguments.quorate, "--workers", str(nodes - 3), "--racks", "4") as cluster, Browser() as browser:
+    with SecureCluster(arguments.quorate, "--nodes", str(VOTERS), "--workers", str(nodes - VOTERS), "--racks", "4") as cluster, Browser() as browser:
         console = Console(cluster, browser)
         cluster.quorate("user", "add", "shop", f"--grant=s3:{BUCKET}")
         fill = f"quorate bench s3 --bucket {BUCKET} --keys {objects} --size 0 --fill --clients 64 --reads 100 --warmup 0 --seconds 1"
