@@ -69,7 +69,7 @@ export function updatePage(cluster, history) {
     ...members.map((id) => (range === LIVE
       ? { name: `n${id}`, gap: GAP_MS, points: history.of(key, id) }
       : { name: `n${id}`, gap, points: pointsOf(known?.members[id], key) })),
-    ...(hasWorkers ? [{ name: "workers", gap, points: pointsOf(known?.workers, key) }] : []),
+    ...(hasWorkers ? [{ name: "workers", hue: "hue-grey", gap, points: pointsOf(known?.workers, key) }] : []),
   ];
   showPlots(byId("plots"), linesOf, range.stepMs * range.steps, range === LIVE);
 }

@@ -90,7 +90,7 @@ function shareAt(svg, clientX) {
 function fillCard(card, figure, lines, time) {
   const redraw = () => {
     const at = pointed === null ? time.now : time.now - (1 - pointed) * time.span;
-    const values = lines.map((line, i) => ({ ...line, hue: `hue${i % 5}`, value: valueAt(line, at) }));
+    const values = lines.map((line, i) => ({ ...line, hue: line.hue ?? `hue${i % 5}`, value: valueAt(line, at) }));
     card.querySelector(".now").replaceChildren(...values.map((line) => key(line, figure)));
     drawPlot(card.querySelector("svg"), figure, values, time, at);
   };
@@ -115,7 +115,7 @@ function told(value, figure) {
 
 /** Rounds up to an axis limit. Bytes use powers of 1024. */
 function ceiling(top, unit = "") {
-  if (top <= 1) return 1;
+  if (top <= 2) return 2;
   if (unit.startsWith("B") && top >= 1024) {
     const power = 1024 ** Math.floor(Math.log2(top) / 10);
     return ceiling(top / power) * power;
