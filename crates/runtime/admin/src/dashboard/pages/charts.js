@@ -56,9 +56,9 @@ function pointsOf(series, key) {
   }));
 }
 
-/** @param {{ of: (key: string, node: number) => Points }} history @param {Cluster} cluster */
-export function showCharts(history, cluster) {
-  redraw = () => showCharts(history, cluster);
+/** @param {Cluster} cluster @param {{ of: (key: string, node: number) => Points }} history */
+export function updatePage(cluster, history) {
+  redraw = () => updatePage(cluster, history);
   const hasWorkers = Object.keys(cluster.workers ?? {}).length > 0;
   if ((range !== LIVE || hasWorkers) && Date.now() >= dueAt) fetchRange();
   const known = fetched?.range === range ? fetched : undefined;
@@ -69,7 +69,7 @@ export function showCharts(history, cluster) {
     ...members.map((id) => (range === LIVE
       ? { name: `n${id}`, gap: GAP_MS, points: history.of(key, id) }
       : { name: `n${id}`, gap, points: pointsOf(known?.members[id], key) })),
-    ...(hasWorkers ? [{ name: "workers", gap, points: pointsOf(known?.workers, key) }] : []),
+    ...(hasWorkers ? [{ name: "workers", hue: "hue-grey", gap, points: pointsOf(known?.workers, key) }] : []),
   ];
   showPlots(byId("plots"), linesOf, range.stepMs * range.steps, range === LIVE);
 }
