@@ -7,7 +7,6 @@ import argparse
 import contextlib
 import json
 import os
-import re
 import socket
 import sys
 import tempfile

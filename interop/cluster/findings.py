@@ -122,17 +122,15 @@ def host_3_starts_alone(site: Site) -> Iterator[None]:
     site.network.join(2, 3)
 
 
-def host_3_has_another_secret(site: Site) -> Iterator[None]:
-    config, secret = site.home(3) / "quorate.toml", site.dir / "secret"
-    secret.touch(0o600)
-    secret.write_text(os.urandom(32).hex())
-    right = config.read_text()
+def host_3_has_another_directory(site: Site) -> Iterator[None]:
+    file = site.home(3) / "data" / "identity.json"
+    right = file.read_text()
     site.kill(3)
-    config.write_text(f'member_secret_file = "{secret}"\n{right}')
+    file.write_text(json.dumps(json.loads(right) | {"cluster": 1}))
     site.start(3)
     yield
     site.kill(3)
-    config.write_text(right)
+    file.write_text(right)
     site.start(3)
 
 
@@ -152,6 +150,9 @@ def all_clocks_jump(site: Site) -> Iterator[None]:
 
 def the_disk_is_full(site: Site) -> Iterator[None]:
     subprocess.run(["mount", "-o", f"remount,size={shutil.disk_usage(site.home(3)).used + (1 << 20)}", site.home(3)], check=True)
+    # The log has allocated its next segments already.
+    while site.status(3)["room"] == "enough":
+        site.run("bench", "zk", "--size", "500000", "--keys", "2", "--clients", "2", "--warmup", "0", "--seconds", "1")
     yield
     subprocess.run(["mount", "-o", "remount,size=8G", site.home(3)], check=True)
 
@@ -240,7 +241,7 @@ FAULTS: list[tuple[Fault, set[str], int]] = [
     (large_packets_are_dropped, {"link_down"}, 1),
     (host_3_is_isolated, {"no_majority"}, 3),
     (host_3_starts_alone, {"not_serving"}, 3),
-    (host_3_has_another_secret, {"node_rejected"}, 3),
+    (host_3_has_another_directory, {"node_rejected"}, 3),
     (a_clock_is_40_days_ahead, {"clock_wrong"}, 1),
     (all_clocks_jump, {"expiry_paused"}, 1),
     (the_disk_is_full, {"disk_full"}, 1),

@@ -66,12 +66,12 @@ impl AdminHandle {
     }
 
     /// Workers export none, or each scrape of a cluster would make every node ask every other.
-    pub(crate) async fn health_metrics(&self, is_worker: bool) -> Result<String, Unavailable> {
+    pub(crate) async fn health_metrics(&self, is_worker: bool) -> String {
         let mut metrics = Metrics::default();
-        if !is_worker {
-            self.health().await?.add_metrics(&mut metrics);
+        if !is_worker && let Ok(health) = self.health().await {
+            health.add_metrics(&mut metrics);
         }
-        Ok(metrics.to_string())
+        metrics.to_string()
     }
 }
 

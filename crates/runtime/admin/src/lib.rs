@@ -320,7 +320,7 @@ async fn give_lead(
 
 async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
     let status = admin.status().await?;
-    let health = admin.health_metrics(status.is_worker()).await?;
+    let health = admin.health_metrics(status.is_worker()).await;
     let text = admin.ask(TIMEOUT, async move |node| {
         let mut expiries = quorate_runtime::status::Metrics::default();
         expiries.add_expiries(&node.reporter.client().expiries());

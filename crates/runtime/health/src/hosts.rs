@@ -120,10 +120,16 @@ fn examine_disk<S>(status: &NodeStatus<S>, found: &mut Findings) {
             return;
         }
     };
+    let next = "free some space: the node continues by itself";
+    // A leader without room keeps its place only if no voter has more.
+    if status.groups.iter().any(|group| group.leader == Some(id)) {
+        let cause = format!("writes to the groups that n{id} leads are refused: its disk is full");
+        found.add(Name::WritesRefused, cause, next);
+    }
     found.add(
         Name::DiskFull,
         format!("n{id}: the disk is full{free}: {effect}; reads continue"),
-        "free some space: the node continues by itself",
+        next,
     );
 }
 

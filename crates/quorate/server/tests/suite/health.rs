@@ -87,6 +87,7 @@ fn faults_of_hosts() -> Vec<Fault> {
         (&[1, 2], json!({ "wiped": [3] }), 1, "node_rejected: n3 has lost its data directory"),
         (&[3], json!({ "log_busy_ms": 60_000 }), 0, "disk_hangs: n3: the log's disk has not finished a write for 1 min"),
         (&[2], json!({ "room": "little", "disk_free_bytes": 4_096 }), 0, "disk_full: n2: the disk is full, 4.0 K free"),
+        (ALL, json!({ "room": "little" }), 0, "writes_refused: writes to the groups that n1 leads are refused"),
         (&[2], json!({ "disk_free_bytes": 1 << 29 }), 1, "nearly_full: n2: the log's disk is nearly full"),
         (&[2], json!({ "hears": [1] }), 0, "link_down: n2's link to n3 is down"),
         (&[3], json!({ "unsteady": [1] }), 0, "link_down: n1's link to n3 keeps breaking"),
