@@ -25,7 +25,7 @@ fn end(cluster: &Cluster) -> Option<End> {
 fn the_guard_says_whether_voter_3_can_stop_and_whether_it_can_leave() {
     const PROMOTE: Edit =
         Edit::Role(RoleChange::Begin(Promotion { candidate: NodeId(4), replaces: None }));
-    let cases: [(&str, Setup, &str, &str); 10] = [
+    let cases: [(&str, Setup, &str, &str); 12] = [
         ("all is well", |_| {}, "ok", "ok"),
         ("it is sick itself", |it| it.report(3).sickness = Some(Sickness::DiskHangs), "ok", "ok"),
         ("it is dead", |it| it.stop(3, 0), "n3 does not answer", "ok"),
