@@ -9,6 +9,7 @@ divergence.py, and `recent_failure` in supervision.py.
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import shutil
@@ -122,15 +123,20 @@ def host_3_starts_alone(site: Site) -> Iterator[None]:
     site.network.join(2, 3)
 
 
-def host_3_has_another_directory(site: Site) -> Iterator[None]:
-    file = site.home(3) / "data" / "identity.json"
-    right = file.read_text()
+def host_3_has_an_empty_directory(site: Site) -> Iterator[None]:
+    data, aside = site.home(3) / "data", site.home(3) / "aside"
     site.kill(3)
-    file.write_text(json.dumps(json.loads(right) | {"cluster": 1}))
+    data.rename(aside)
+    subprocess.run(["umount", "--lazy", site.home(3) / "chunks"], check=True)
+    identity = json.loads((aside / "identity.json").read_text())
+    data.mkdir()
+    (data / "identity.json").write_text(json.dumps(identity | {"incarnation": identity["incarnation"] ^ 1}))
     site.start(3)
     yield
     site.kill(3)
-    file.write_text(right)
+    shutil.rmtree(data)
+    aside.rename(data)
+    site.mount_chunks(3)
     site.start(3)
 
 
@@ -165,11 +171,15 @@ def a_disk_for_chunks_is_unmounted(site: Site) -> Iterator[None]:
 
 
 def the_only_replica_is_lost(site: Site) -> Iterator[None]:
-    site.upload(3, "/single", 1)
+    disk = site.dir / "disk3"
+    before = set(disk.iterdir())
+    # The master may choose another host.
+    for number in itertools.takewhile(lambda _: set(disk.iterdir()) <= before, range(50)):
+        site.upload(3, f"/single/{number}", 1)
     site.kill(3)
     yield
     site.start(3)
-    site.quorate("fs", "rm", "--skip-trash", "/single")
+    site.quorate("fs", "rm", "-r", "--skip-trash", "/single")
 
 
 def redis_cannot_start(site: Site) -> Iterator[None]:
@@ -241,7 +251,7 @@ FAULTS: list[tuple[Fault, set[str], int]] = [
     (large_packets_are_dropped, {"link_down"}, 1),
     (host_3_is_isolated, {"no_majority"}, 3),
     (host_3_starts_alone, {"not_serving"}, 3),
-    (host_3_has_another_directory, {"node_rejected"}, 3),
+    (host_3_has_an_empty_directory, {"node_rejected"}, 1),
     (a_clock_is_40_days_ahead, {"clock_wrong"}, 1),
     (all_clocks_jump, {"expiry_paused"}, 1),
     (the_disk_is_full, {"disk_full"}, 1),

@@ -31,6 +31,9 @@ class Site:
         self.binary, self.dir = binary, Path(tempfile.mkdtemp())
         self.admin = self.home(1) / "admin"
         self.hanging = hanging_syncs(self.dir)
+        # Chromium aborts its requests when an interface gets its IPv6 address, a moment after it is made.
+        with contextlib.suppress(FileNotFoundError):
+            Path("/proc/sys/net/ipv6/conf/default/disable_ipv6").write_text("1")
         self.network = namespaces.Network(VOTERS)
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
 

@@ -145,7 +145,7 @@ class Page:
             if value := self.run("((value) => (value instanceof Node ? true : value))(document.readyState !== 'loading' && (%s))" % script):
                 return value
             time.sleep(0.05)
-        raise AssertionError("%s did not happen within %.0f s; the page says: %s" % (what, seconds, self.run("document.body.innerText.slice(0, 600)")))
+        raise AssertionError("%s did not happen within %.0f s; the page says: %s; its errors: %s" % (what, seconds, self.run("document.body.innerText.slice(0, 600)"), self.problems))
 
     def press(self, key):
         for kind in ("keyDown", "keyUp"):
