@@ -38,27 +38,30 @@ pub(crate) fn broken<S>(cluster: &Cluster<'_, S>) -> BTreeMap<(u64, u64), &'stat
 
 pub(crate) fn examine<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     for ((first, second), state) in broken(cluster) {
-        found.add_on(
-            Name::LinkDown,
-            second,
-            [&format!("n{first}'s link to "), &format!(" {state}")],
-            NEXT,
-        );
+        add_link(first, second, state, found);
     }
+    examine_workers(cluster, found);
+    examine_silent(cluster, found);
+}
+
+fn add_link(from: u64, to: u64, state: &str, found: &mut Findings) {
+    found.add_on(Name::LinkDown, to, [&format!("n{from}'s link to "), &format!(" {state}")], NEXT);
+}
+
+fn examine_workers<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     let settled = settled(cluster);
     let voters = quorum::voters(cluster);
     // `hosts` reports a worker that has no link at all.
     for worker in settled.iter().filter(|it| it.is_worker() && !it.links.is_empty()) {
         let running = settled.iter().map(|it| it.id).filter(|id| voters.contains(id));
         for voter in running.filter(|id| !worker.links.contains(id)) {
-            found.add_on(
-                Name::LinkDown,
-                worker.id,
-                [&format!("n{voter}'s link to "), " is down"],
-                NEXT,
-            );
+            add_link(voter, worker.id, "is down", found);
         }
     }
+}
+
+fn examine_silent<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
+    let settled = settled(cluster);
     let silent = cluster.nodes.iter().filter(|node| !node.is_removed && node.status.is_none());
     for id in silent.filter_map(|node| node.id) {
         let notices = |it: &&&NodeStatus<S>| {

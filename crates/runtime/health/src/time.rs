@@ -15,14 +15,18 @@ const BACKUP_OVERDUE_MIN_S: u64 = 3_600;
 
 pub(crate) fn examine<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     cluster.answers().for_each(|status| clocks(status.id, status.clock, found));
+    let Some(now_s) = median_time_s(cluster) else { return };
+    examine_certificates(cluster, now_s, found);
+    examine_backups(cluster, now_s, found);
+}
+
+fn median_time_s<S>(cluster: &Cluster<'_, S>) -> Option<u64> {
     // Older builds have only their host's clock.
     let time_of =
         |it: &NodeStatus<S>| if it.clock.unix_ms > 0 { it.clock.unix_ms } else { it.unix_ms };
     let mut times_ms = Vec::from_iter(cluster.answers().map(time_of));
     times_ms.sort_unstable();
-    let Some(now_s) = times_ms.get(times_ms.len() / 2).map(|ms| ms / 1_000) else { return };
-    examine_certificates(cluster, now_s, found);
-    examine_backups(cluster, now_s, found);
+    times_ms.get(times_ms.len() / 2).map(|ms| ms / 1_000)
 }
 
 /// Examines one node's clock.

@@ -91,6 +91,7 @@ fn a_restart_waits_for_an_obstacle_and_stops_at_its_timeout() {
         for at_s in 0..100 {
             if at_s == back_at_s {
                 cluster.report(2);
+                cluster.report(1).hears.insert(NodeId(2));
             }
             assert!(!cluster.lead(at_s).contains("restarts n") || at_s > back_at_s);
         }
