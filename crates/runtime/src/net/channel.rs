@@ -5,18 +5,18 @@
 //! TLS control messages (key updates) are sent with the next write or read.
 
 use std::cell::{OnceCell, RefCell};
-use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Weak};
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, Connection, ServerConfig};
-use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Stream;
+use super::reading::{read_plain, read_tls};
 
 /// The number of bytes that the TLS layer may buffer while the socket's send buffer is full.
 const TLS_BUFFER_BYTES: usize = 64 << 10;
@@ -96,9 +96,14 @@ impl Channel {
         Self { stream, tls: Some(RefCell::new(tls)), shared: OnceCell::new() }
     }
 
-    /// Whether data may be buffered even though the socket is not readable.
-    pub fn may_hold_more(&self) -> bool {
+    /// Whether the connection is encrypted.
+    pub fn has_tls(&self) -> bool {
         self.tls.is_some()
+    }
+
+    /// Whether the TLS layer holds input, so that a read succeeds even if the socket is not readable.
+    pub fn may_hold_more(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.borrow().wants_read())
     }
 
     /// The underlying socket, for access to socket options.
@@ -129,44 +134,27 @@ impl Channel {
     }
 
     /// Reads into the buffer's spare capacity. Returns 0 at the end of the stream, and fails with
-    /// `WouldBlock` if no data is available. The TLS layer may hold more data, so keep reading
-    /// until you get `WouldBlock` before you wait for [`readable`](Self::readable).
+    /// `WouldBlock` if no data is available. Do not wait for [`readable`](Self::readable) while the
+    /// channel [may hold more](Self::may_hold_more).
     pub fn try_read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
-        if self.tls.is_none() {
-            return self.try_read_plain(buffer);
-        }
-        let mut plain = [0; 8 << 10];
-        let room = plain.len().min(buffer.capacity() - buffer.len());
-        let count = self.try_read_slice(&mut plain[..room])?;
-        buffer.extend_from_slice(&plain[..count]);
-        Ok(count)
-    }
-
-    fn try_read_slice(&self, out: &mut [u8]) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return self.stream.try_read(out) };
-        loop {
-            match tls.borrow_mut().reader().read(out) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                read => return read,
-            }
-            if self.take_ciphertext()? == 0 {
-                return Ok(0);
-            }
-            self.try_flush()?;
-        }
-    }
-
-    /// Reads from a plaintext connection. A short read means that the socket is drained, so this
-    /// clears its readiness flag to save a system call. No wake-up is lost, because new data raises
-    /// a new event and only this thread handles events.
-    fn try_read_plain(&self, buffer: &mut BytesMut) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return read_plain(&self.stream, buffer) };
         let room = buffer.capacity() - buffer.len();
-        let count = self.stream.try_read_buf(buffer)?;
-        if (1..room).contains(&count) {
-            let empty = || Err::<(), _>(ErrorKind::WouldBlock.into());
-            let _ = self.stream.try_io(Interest::READABLE, empty);
-        }
-        Ok(count)
+        self.try_decrypt(tls, &mut buffer.limit(room))
+    }
+
+    fn try_read_slice(&self, mut out: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return self.stream.try_read(out) };
+        self.try_decrypt(tls, &mut out)
+    }
+
+    fn try_decrypt(&self, tls: &RefCell<Connection>, out: &mut dyn BufMut) -> io::Result<usize> {
+        let read = match &mut *tls.borrow_mut() {
+            Connection::Client(tls) => read_tls(&self.stream, tls, out),
+            Connection::Server(tls) => read_tls(&self.stream, tls, out),
+        };
+        // The next write reports a failure.
+        _ = self.try_flush();
+        read
     }
 
     /// Writes as much as possible without blocking.
@@ -238,24 +226,10 @@ impl Channel {
             let _ = self.try_flush();
         }
     }
-
-    fn take_ciphertext(&self) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return Ok(0) };
-        let mut tls = tls.borrow_mut();
-        let count = tls.read_tls(&mut NonBlocking(&self.stream))?;
-        tls.process_new_packets().map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-        Ok(count)
-    }
 }
 
-/// Adapts the socket to `Read` and `Write`, for rustls.
+/// Adapts the socket to `Write`, for rustls.
 struct NonBlocking<'a>(&'a TcpStream);
-
-impl Read for NonBlocking<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(buffer)
-    }
-}
 
 impl Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -270,6 +244,8 @@ impl Write for NonBlocking<'_> {
 #[cfg(test)]
 pub(crate) mod tests {
     use std::rc::Rc;
+
+    use quorate_contracts::Random;
 
     use super::*;
     use crate::tls::ClientCertificate;
@@ -343,6 +319,58 @@ pub(crate) mod tests {
         );
         assert_eq!(received.len(), sent.len());
         assert!(received == sent);
+    }
+
+    /// Records and reads of all sizes meet, also where the rest of a record stays in the TLS layer.
+    #[test]
+    fn a_reader_that_waits_only_for_an_empty_channel_gets_every_byte() {
+        let authority = Authority::new();
+        let sent: Vec<u8> = (0..2_000_000_u32).map(|i| (i % 251) as u8).collect();
+        let size =
+            |random: &mut Random| 1 + random.below(100_000) as usize / (1 << random.below(12));
+        for seed in 0..10 {
+            let server = server(&authority, ClientCertificate::Need);
+            let (received, _) = both(
+                async |stream| {
+                    let channel = Channel::accept(stream, server).await.unwrap();
+                    let mut random = Random::new(seed);
+                    let mut all = Vec::new();
+                    while all.len() < sent.len() {
+                        if !channel.may_hold_more() {
+                            channel.readable().await.unwrap();
+                        }
+                        let mut buffer = BytesMut::with_capacity(size(&mut random));
+                        let room = buffer.capacity();
+                        match channel.try_read(&mut buffer) {
+                            Ok(count) => {
+                                assert!(count == buffer.len() && (1..=room).contains(&count))
+                            }
+                            Err(error) => {
+                                assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}")
+                            }
+                        }
+                        all.extend_from_slice(&buffer);
+                    }
+                    all
+                },
+                async |stream| {
+                    let channel =
+                        Channel::connect(stream, client(&authority), name()).await.unwrap();
+                    let mut random = Random::new(!seed);
+                    let mut unsent = &sent[..];
+                    while !unsent.is_empty() {
+                        let (part, rest) = unsent.split_at(size(&mut random).min(unsent.len()));
+                        channel.write_all(part).await.unwrap();
+                        unsent = rest;
+                        if random.below(4) == 0 {
+                            tokio::task::yield_now().await;
+                        }
+                    }
+                    channel
+                },
+            );
+            assert!(received == sent, "seed {seed}");
+        }
     }
 
     /// RPC-8: the handshake fails if the client has no certificate, has a certificate from another

@@ -8,6 +8,7 @@ mod limit;
 mod outbox;
 mod port;
 mod progress;
+mod reading;
 mod stream;
 mod transfers;
 

@@ -1,13 +1,15 @@
 //! A connection with async reads and writes, in plaintext or with TLS.
 
-use std::io::{self, IoSlice};
+use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
+
+use super::reading::read_tls;
 
 /// A client's connection.
 pub enum Stream {
@@ -47,7 +49,26 @@ macro_rules! delegate {
 }
 
 impl AsyncRead for Stream {
-    delegate!(poll_read(buffer: &mut ReadBuf<'_>) -> ());
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let stream = match self.get_mut() {
+            Self::Plain(socket) => return Pin::new(socket).poll_read(cx, buffer),
+            Self::Tls(stream) => stream,
+        };
+        let (socket, tls) = stream.get_mut();
+        loop {
+            if tls.wants_read() {
+                ready!(socket.poll_read_ready(cx))?;
+            }
+            match read_tls(socket, tls, buffer) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                read => return Poll::Ready(read.map(drop)),
+            }
+        }
+    }
 }
 
 impl AsyncWrite for Stream {

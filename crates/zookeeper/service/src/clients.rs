@@ -321,7 +321,8 @@ impl NewConnection {
             match channel.try_read(&mut buffer) {
                 Ok(0) => return End::HalfClosed,
                 Ok(_) if large.is_some() => more = channel.may_hold_more(),
-                Ok(bytes) => (more, turn) = (channel.may_hold_more(), turn + bytes),
+                // With TLS, the read that follows frees the buffer.
+                Ok(bytes) => (more, turn) = (channel.has_tls(), turn + bytes),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     more = false;
                     // Free the buffer when it is empty, so that idle connections do not hold on to
