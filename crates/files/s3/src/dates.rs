@@ -11,8 +11,16 @@ const LAST_MS: i64 = 253_402_300_799_999;
 /// Formats a time like `2026-01-31T12:00:00.000Z`. Headers have no fractions, so neither has this.
 pub(crate) fn iso(unix_ms: i64) -> String {
     let at = OffsetDateTime::UNIX_EPOCH + since_1970(unix_ms);
-    let (month, (hour, minute, second)) = (u8::from(at.month()), at.to_hms());
-    format!("{}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}.000Z", at.year(), at.day())
+    let (year, month, day) = at.to_calendar_date();
+    let (hour, minute, second) = at.to_hms();
+    let pairs = [(year / 100) as u8, (year % 100) as u8, month.into(), day, hour, minute, second];
+    // A listing has a thousand times, and `format!` would take several times as long.
+    let mut text = String::with_capacity(24);
+    for (pair, separator) in pairs.into_iter().zip(["", "-", "-", "T", ":", ":", ".000Z"]) {
+        text.extend([pair / 10, pair % 10].map(|digit| char::from(b'0' + digit)));
+        text.push_str(separator);
+    }
+    text
 }
 
 /// Like [`iso`], with the milliseconds.

@@ -174,6 +174,12 @@ pub(crate) struct Xml(String);
 
 impl Write for Xml {
     fn write_str(&mut self, text: &str) -> fmt::Result {
+        let is_plain = |byte| !matches!(byte, b'<' | b'>' | b'&' | ..b' ');
+        // Without an early exit, the compiler checks many bytes at once.
+        if text.bytes().fold(true, |all, byte| all & is_plain(byte)) {
+            self.0.push_str(text);
+            return Ok(());
+        }
         for character in text.chars() {
             match character {
                 '<' => self.0.push_str("&lt;"),

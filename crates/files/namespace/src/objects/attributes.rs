@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use quorate_contracts::{WireFormat, hex, wire_format};
+use quorate_contracts::{WireFormat, wire_format};
 
 use super::requests::Version;
 use crate::codec::{Ordered, encoded};
@@ -30,7 +30,7 @@ wire_format!(Ordered: struct Etag { hash, parts });
 
 impl fmt::Display for Etag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.hash))?;
+        write!(f, "{:032x}", u128::from_be_bytes(self.hash))?;
         if self.parts > 0 { write!(f, "-{}", self.parts) } else { Ok(()) }
     }
 }

@@ -1,5 +1,6 @@
 //! Lists keys in S3's order. Each entry of a page is found by one search for the least key at or
-//! after a bound, so the time does not depend on the size of the bucket.
+//! after a bound, so the time does not depend on the size of the bucket. Files that follow each other
+//! in one directory share a search.
 //!
 //! The keys in a directory `a` start with `a/`, and therefore follow `a-b` and `a.b`.
 
@@ -9,7 +10,7 @@ use super::attributes::Object;
 use super::keys::{
     ESCAPED, HISTORY, KEY_BYTES_MAX, MARKER, POLICY, escape, is_plain, past, unescape,
 };
-use super::requests::{ObjectAnswer, Selection};
+use super::requests::{Listing, ObjectAnswer, Selection};
 use crate::error::{Result, ensure};
 use crate::inode::Inode;
 use crate::state::Namespace;
@@ -32,6 +33,10 @@ impl Selection {
     pub(super) fn group<'a>(&self, key: &'a str) -> Option<&'a str> {
         let rest = key.strip_prefix(&self.prefix).filter(|_| !self.delimiter.is_empty())?;
         Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
+    }
+
+    fn lists_alone(&self, key: &str) -> bool {
+        key.starts_with(&self.prefix) && self.group(key).is_none()
     }
 
     /// The least key that can follow a key or its group.
@@ -63,6 +68,10 @@ fn least(a: Found, b: Found) -> Found {
     a.into_iter().chain(b).min_by(|a, b| a.0.cmp(&b.0))
 }
 
+fn parent(key: &str) -> &str {
+    key.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
 /// The key of a plain entry, unless it holds no keys.
 fn keyed(name: &str, inode: Inode) -> Found {
     let key = || format!("{name}{}", if inode.is_directory() { "/" } else { "" });
@@ -89,6 +98,30 @@ impl<'a> Search<'a> {
         Ok(found)
     }
 
+    /// The keys that directly follow a key, for as long as they are plain files of one directory.
+    fn run_after(
+        &self,
+        bucket: &Inode,
+        key: &str,
+    ) -> impl Iterator<Item = (String, Inode)> + use<'_, 'a> {
+        let level = self.follow(bucket, &format!("{key}\0")).pop();
+        let Level { directory, start, bound } = level.expect("the bucket is a level");
+        let other =
+            least(self.shorter_directory(&directory, &bound), self.escaped(&directory, &bound));
+        let end = other.map(|(key, _)| key);
+        let parent = key[..start].to_owned();
+        // The key's own row is found too, because of its terminator.
+        let rows = self.rows(&directory, &bound).skip_while(move |row| *row.name() < *bound);
+        rows.map_while(move |row| {
+            let name = row.name();
+            let is_next = is_plain(name)
+                && end.as_ref().is_none_or(|end| *name < **end)
+                && parent.len() + name.len() <= KEY_BYTES_MAX;
+            let file = is_next.then(|| row.value()).filter(|inode| !inode.is_directory())?;
+            Some(([&parent, name].concat(), file))
+        })
+    }
+
     /// Whether a page must end, because it has read many rows.
     pub(super) fn is_tired(&self) -> bool {
         self.rows.get() > PAGE_ROWS
@@ -107,7 +140,7 @@ impl<'a> Search<'a> {
         &self,
         directory: &Inode,
         start: &str,
-    ) -> impl Iterator<Item = store::Found<'_, Inode>> {
+    ) -> impl Iterator<Item = store::Found<'_, Inode>> + use<'_, 'a> {
         let rows = self.names.store.scan(schema::entries(directory.id), start.as_bytes());
         rows.take_while(|_| self.count_row())
     }
@@ -199,7 +232,7 @@ impl Namespace {
         selection: &Selection,
     ) -> Result<ObjectAnswer> {
         let search = Search::new(self, bucket);
-        let mut entries = Vec::new();
+        let mut entries: Listing<Object> = Vec::new();
         let mut bound =
             selection.bound_after(&selection.after).map(|it| it.max(selection.prefix.clone()));
         let has_more = loop {
@@ -212,11 +245,19 @@ impl Namespace {
             if entries.len() == selection.limit() || is_tired {
                 break true;
             }
-            bound = selection.bound_after(&key);
-            entries.push(match selection.group(&key) {
-                Some(group) => (group.to_owned(), None),
-                None => (key, Object::listed(&inode)),
-            });
+            if let Some(group) = selection.group(&key) {
+                bound = past(group);
+                entries.push((group.to_owned(), None));
+                continue;
+            }
+            // Where each directory has one key, looking for a run would double the work.
+            let has_sibling = entries.last().is_some_and(|(last, _)| parent(last) == parent(&key));
+            let run = has_sibling.then(|| search.run_after(bucket, &key)).into_iter().flatten();
+            entries.push((key, Object::listed(&inode)));
+            let run = run.take(selection.limit() - entries.len());
+            let run = run.take_while(|(key, _)| selection.lists_alone(key));
+            entries.extend(run.map(|(key, inode)| (key, Object::listed(&inode))));
+            bound = entries.last().map(|(key, _)| format!("{key}\0"));
         };
         Ok(ObjectAnswer::Objects { entries, has_more })
     }

@@ -1,5 +1,7 @@
 //! Listings of objects, of versions and of uploads.
 
+use std::borrow::Cow;
+
 use quorate_namespace::objects::{
     ListedVersion, Listing, Object, ObjectAnswer, ObjectAsk, Selection, Stamp, Upload, VersionId,
     Versioning,
@@ -12,7 +14,7 @@ use crate::error::{Result, ensure, error};
 use crate::host::{Exchange, answer};
 use crate::lookup::parse_version;
 use crate::request::{Request, encode_path};
-use crate::response::{Response, document, quoted};
+use crate::response::{Response, document};
 use crate::xml::Xml;
 
 /// The operations that list objects.
@@ -49,8 +51,8 @@ impl<'a> Page<'a> {
         self.request.parameter("encoding-type") == Some("url")
     }
 
-    fn key(&self, key: &str) -> String {
-        if self.is_encoded() { encode_path(key) } else { key.to_owned() }
+    fn key<'k>(&self, key: &'k str) -> Cow<'k, str> {
+        if self.is_encoded() { encode_path(key).into() } else { key.into() }
     }
 
     /// The last entry, if another page follows.
@@ -93,7 +95,7 @@ impl<'a> Page<'a> {
     /// Clients do not decode the prefix of the first style.
     fn write_position(&self, xml: &mut Xml, style: Style, next: Option<&str>) {
         let Selection { prefix, after, .. } = &self.selection;
-        xml.leaf("Prefix", if style == Style::First { prefix.clone() } else { self.key(prefix) });
+        xml.leaf("Prefix", if style == Style::First { prefix.into() } else { self.key(prefix) });
         match style {
             Style::First => {
                 xml.leaf("Marker", self.key(after));
@@ -116,7 +118,7 @@ impl<'a> Page<'a> {
     }
 
     fn write_object(&self, xml: &mut Xml, style: Style, object: &Object) {
-        xml.leaf("ETag", quoted(object.digest.etag));
+        xml.leaf("ETag", format_args!("\"{}\"", object.digest.etag));
         xml.checksum_kind(object.digest.checksum.as_ref());
         xml.leaf("Size", object.version.length);
         xml.leaf("StorageClass", "STANDARD");
