@@ -20,6 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::certificates::Configurations;
+use super::connections;
 use super::environment::Environment;
 use super::instances::Purpose;
 use super::memory::Memory;
@@ -114,6 +115,7 @@ async fn run<F: ChainAdapter>(
         // The process serves this one chain.
         name.name = chain.clone().leak();
     }
+    let member_tls = connector.tls();
     let context = ReplicaContext {
         settings: start.service.clone(),
         replicas_min: start.replicas_min as usize,
@@ -133,14 +135,21 @@ async fn run<F: ChainAdapter>(
         directory,
         node,
         waker: waker.clone(),
-        members: Members::new(connector, SILENCE, false, random_u64()?, Traffic::default()),
+        members: Members::new(
+            connector.offering_second_session(),
+            SILENCE,
+            false,
+            random_u64()?,
+            Traffic::default(),
+        ),
         adapter: adapter(context)?,
         completions: Mailbox::new(waker.clone()),
         memory: RefCell::new(Memory::new(start.memory_bytes)),
         replies: 0,
         start,
     };
-    let mut process = ReplicaProcess::new(Driver::start(config, env)?, commands, receiver)?;
+    let mut process =
+        ReplicaProcess::new(Driver::start(config, env)?, commands, receiver, member_tls)?;
     loop {
         match EventLoop::new(waker.clone()).run(&mut process).await? {
             End::Ahead => process = process.start_over()?,
@@ -222,7 +231,7 @@ fn driver_config(name: ChainName, start: &Start) -> DriverConfig {
 
 /// An input for the event loop.
 enum Command {
-    NodeMessage(NodeMessage, Option<OwnedFd>),
+    NodeMessage(NodeMessage, Vec<OwnedFd>),
     Snapshot(oneshot::Sender<io::Result<File>>),
 }
 
@@ -251,15 +260,15 @@ impl Commands {
         let (mut terminate, commands) = (signal(SignalKind::terminate())?, self.clone());
         spawn_essential("signals", async move {
             terminate.recv().await;
-            commands.send(Command::NodeMessage(NodeMessage::Stop, None));
+            commands.send(Command::NodeMessage(NodeMessage::Stop, Vec::new()));
         });
         Ok(())
     }
 
     async fn receive_node_messages(self, node: Rc<Link>, mut tls: Configurations) {
-        while let Some((order, mut fds)) = node.receive().await {
+        while let Some((order, fds)) = node.receive().await {
             let NodeMessage::Certificates(peers) = order else {
-                self.send(Command::NodeMessage(order, fds.pop()));
+                self.send(Command::NodeMessage(order, fds));
                 continue;
             };
             if let Err(error) = tls.load(peers, &fds) {
@@ -287,6 +296,7 @@ struct ReplicaProcess<F: ChainAdapter> {
     inbox: MemberEvents,
     /// The newest connection from each member.
     inbounds: BTreeMap<NodeId, Rc<Inbound>>,
+    member_tls: Option<Reloadable<ServerConfig>>,
     commands: Commands,
     receiver: mpsc::UnboundedReceiver<Command>,
     watchdog: Watchdog,
@@ -305,11 +315,13 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         driver: Driver<Environment<F>>,
         commands: Commands,
         receiver: mpsc::UnboundedReceiver<Command>,
+        member_tls: Option<Reloadable<ServerConfig>>,
     ) -> io::Result<Self> {
         Ok(Self {
             driver,
             inbox: MemberEvents::new(commands.waker.clone()),
             inbounds: BTreeMap::new(),
+            member_tls,
             commands,
             receiver,
             watchdog: Watchdog::start(standard_input()?)?,
@@ -327,7 +339,7 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         Time::ZERO + (since_boot() - self.started)
     }
 
-    fn handle_node_message(&mut self, order: NodeMessage, fd: Option<OwnedFd>) {
+    fn handle_node_message(&mut self, order: NodeMessage, mut fds: Vec<OwnedFd>) {
         let now = self.read_clock();
         match order {
             NodeMessage::Update(update) => self.driver.update(now, update),
@@ -336,16 +348,19 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
                 self.driver.read_wall_clock(now);
             }
             NodeMessage::Members(addresses) => self.driver.env().members.dial(addresses),
-            NodeMessage::Connection(member) => _ = fd.map(|socket| self.listen(member, socket)),
+            NodeMessage::Connection(member) => self.listen(member, fds),
             NodeMessage::Gateway => {
-                if let Some(Ok(channel)) = fd.filter(|_| !self.is_drained).map(into_channel) {
+                if let Some(Ok(channel)) = fds.pop().filter(|_| !self.is_drained).map(into_channel)
+                {
                     self.driver.env_mut().adapter.serve_gateway(channel);
                 }
             }
             NodeMessage::Accept(accepts) => {
                 self.driver.env_mut().adapter.set_accepting(accepts && !self.is_drained);
             }
-            NodeMessage::Users => self.driver.env_mut().adapter.set_users(&super::users::read(fd)),
+            NodeMessage::Users => {
+                self.driver.env_mut().adapter.set_users(&super::users::read(fds.pop()))
+            }
             NodeMessage::Limits(start) => {
                 let (env, replicas_min) = (self.driver.env_mut(), start.replicas_min as usize);
                 env.memory.get_mut().set_share(start.memory_bytes);
@@ -399,15 +414,20 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
     }
 
     /// Reads from a member.
-    fn listen(&mut self, member: NodeId, socket: OwnedFd) -> io::Result<()> {
-        let channel = into_channel(socket)?;
+    fn listen(&mut self, member: NodeId, fds: Vec<OwnedFd>) {
         let inbound = Rc::new(Inbound::new(member));
         self.inbounds.insert(member, inbound.clone());
-        spawn_essential(
-            "connection from a replica",
-            listen_on_lane(channel, inbound, self.inbox.clone(), SILENCE),
-        );
-        Ok(())
+        let (tls, inbox) = (self.member_tls.clone(), self.inbox.clone());
+        spawn_essential("connection from a replica", async move {
+            match connections::receive(fds, tls).await {
+                Ok((channel, _lifeline)) => listen_on_lane(channel, inbound, inbox, SILENCE).await,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    tracing::warn!(%member, %error, "closed a member's data connection");
+                }
+                // The member has given up waiting for this process.
+                Err(_) => {}
+            }
+        });
     }
 
     fn back_up(&mut self, number: u64) {
@@ -427,7 +447,7 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         while let Ok(command) = self.receiver.try_recv() {
             let is_fatal = matches!(command, Command::NodeMessage(NodeMessage::Fatal(_), _));
             match command {
-                Command::NodeMessage(order, fd) => self.handle_node_message(order, fd),
+                Command::NodeMessage(order, fds) => self.handle_node_message(order, fds),
                 Command::Snapshot(answer) => self.driver.back_up(self.read_clock(), answer),
             }
             // The service must know a fatal operation before a new view makes it the head.

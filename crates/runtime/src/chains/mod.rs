@@ -21,6 +21,7 @@
 //! | `backups` | node | takes a snapshot, or fetches one |
 //! | `protocol` | both | the messages between the two |
 //! | `certificates`, `users` | both | pass certificates and users to the process |
+//! | `connections` | both | passes other replicas' connections to the process |
 //! | `marker` | both | shared memory that says which operation the process died of |
 //! | `driver` | child | the main function and the event loop |
 //! | `environment` | child | sockets, files and a clock for `quorate_chain::Driver` |
@@ -30,6 +31,7 @@
 
 mod backups;
 mod certificates;
+mod connections;
 mod directory;
 mod driver;
 mod environment;
@@ -60,12 +62,11 @@ use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::child::descriptor;
 use crate::members::{Connector, Lane};
 use crate::net::{Channel, Port};
 use crate::service::StartContext;
 use crate::status::NodeStatus;
-use crate::tasks::{keep_running, spawn_essential};
+use crate::tasks::{keep_running, spawn_essential, spawn_local};
 use crate::tls::{ClientTls, Reloadable};
 use certificates::Peers;
 use protocol::Start;
@@ -326,9 +327,15 @@ impl Chain {
     /// Passes members' connections and messages, views and the cluster's level to the replica.
     fn connect(&self, node: &mut StartContext<'_>) {
         let supervisor = self.supervisor.clone();
-        node.open_lane(supervisor.name.lane, move |member, channel| match descriptor(channel) {
-            Ok(socket) => supervisor.pass_connection(member, socket),
-            Err(error) => tracing::warn!(%member, %error, "closed a member's data connection"),
+        node.open_lane(supervisor.name.lane, move |member, channel| {
+            let supervisor = supervisor.clone();
+            spawn_local(async move {
+                let deliver = move |fds| supervisor.pass_connection(member, fds);
+                let passing = async { connections::pass(channel.attach()?, deliver).await };
+                if let Err(error) = passing.await {
+                    tracing::warn!(%member, %error, "closed a member's data connection");
+                }
+            });
         });
         let chain = self.clone();
         node.views.listen(move |update| chain.for_each(|it| it.pass_update(update)));

@@ -97,7 +97,7 @@ pub(super) struct State {
     users: Option<Rc<OwnedFd>>,
     fatal: VecDeque<Operation>,
     /// Members' connections that wait for a process.
-    connections: BTreeMap<NodeId, Rc<OwnedFd>>,
+    connections: BTreeMap<NodeId, Vec<Rc<OwnedFd>>>,
     backups: BTreeMap<u64, oneshot::Sender<io::Result<File>>>,
     last_backup: u64,
     link: Option<Rc<Link>>,
@@ -166,13 +166,14 @@ impl Supervisor {
         self.state.borrow().link.iter().for_each(|link| link.offer(order, Vec::new()));
     }
 
-    pub(super) fn pass_connection(&self, member: NodeId, socket: OwnedFd) {
+    pub(super) fn pass_connection(&self, member: NodeId, fds: Vec<OwnedFd>) {
+        let fds = fds.into_iter().map(Rc::new).collect();
         let mut state = self.state.borrow_mut();
         match &state.link {
-            Some(link) => link.offer(&NodeMessage::Connection(member), vec![Rc::new(socket)]),
+            Some(link) => link.offer(&NodeMessage::Connection(member), fds),
             // The member dials again, in case its table is newer than this node's.
             None if state.assignment.is_some() && !self.placer.borrow().must_run() => {}
-            None => _ = state.connections.insert(member, Rc::new(socket)),
+            None => _ = state.connections.insert(member, fds),
         }
         self.tasks.push(Task::MarkUsed);
     }
@@ -492,8 +493,8 @@ impl Supervisor {
         let orders = known.into_iter().chain(fatal).chain(backups);
         orders.for_each(|order| link.send(&order, Vec::new()));
         link.send(&NodeMessage::Accept(accepts), Vec::new());
-        for (member, socket) in std::mem::take(&mut state.connections) {
-            link.send(&NodeMessage::Connection(member), vec![socket]);
+        for (member, fds) in std::mem::take(&mut state.connections) {
+            link.send(&NodeMessage::Connection(member), fds);
         }
         (state.link, state.process.pid) = (Some(link), pid);
     }

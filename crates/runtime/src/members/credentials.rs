@@ -30,7 +30,13 @@ impl Credentials {
         let identity = Identity { cluster: ClusterId(cluster), node, incarnation };
         let auth = MemberAuth { secret: secret.as_deref().map(Secret::new), tls };
         let own = LocalMember { identity, joined, lane };
-        Connector { own, auth, moves: Default::default(), preamble: Vec::new() }
+        Connector {
+            own,
+            auth,
+            moves: Default::default(),
+            preamble: Vec::new(),
+            offers_second_session: false,
+        }
     }
 }
 

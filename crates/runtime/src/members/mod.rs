@@ -23,6 +23,7 @@
 //! | `keepalive` | timestamps for adaptive failure detection |
 //! | `rejection` | tells a node why its connection is rejected |
 //! | `lanes` | further connections, for bulk data |
+//! | `second_session` | moves a TLS connection to a child process |
 //! | `links` | the connections between workers and voters |
 //! | `known` | where the other nodes are, and which may connect |
 //! | `traffic` | byte counters |
@@ -38,6 +39,7 @@ mod links;
 mod moves;
 mod rejection;
 pub mod revocation;
+pub(crate) mod second_session;
 mod traffic;
 
 use std::cell::{Cell, RefCell};
@@ -427,6 +429,8 @@ pub struct Connector {
     moves: Moves,
     /// What each connection begins with, after the handshake.
     preamble: Vec<u8>,
+    /// Whether the other node may pass the connection to a child process.
+    offers_second_session: bool,
 }
 
 impl Connector {
@@ -438,6 +442,7 @@ impl Connector {
             auth,
             moves: Moves::default(),
             preamble: Vec::new(),
+            offers_second_session: false,
         }
     }
 
@@ -456,6 +461,11 @@ impl Connector {
         Self { preamble, ..self.clone() }
     }
 
+    /// Returns a connector to a child process of the other node.
+    pub(crate) fn offering_second_session(self) -> Self {
+        Self { offers_second_session: true, ..self }
+    }
+
     /// This node's identity.
     pub fn identity(&self) -> Identity {
         self.own.identity
@@ -463,26 +473,35 @@ impl Connector {
 
     /// Connects to a member and runs the handshakes.
     pub async fn connect(&self, to: NodeId, address: &str) -> io::Result<Channel> {
-        let Self { own, auth, moves, preamble } = self;
-        let address = &*moves.resolve(to, address);
+        let address = &*self.moves.resolve(to, address);
         let handshakes = async {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            let channel = match &auth.tls {
-                None => Channel::plain(stream),
-                Some((_, config)) => {
-                    let name = crate::address::host_of(address).to_owned();
-                    let name = ServerName::try_from(name).map_err(io::Error::other)?;
-                    Channel::connect(stream, config.current(), name).await?
-                }
+            let Some((_, config)) = &self.auth.tls else {
+                return self.greet(to, Channel::plain(stream)).await;
             };
-            handshake::send_hello(&channel, *own, to, auth.secret.as_ref()).await?;
-            if !preamble.is_empty() {
-                channel.write_all(preamble).await?;
+            let name = crate::address::host_of(address).to_owned();
+            let name = ServerName::try_from(name).map_err(io::Error::other)?;
+            let mut first = config.current();
+            if self.offers_second_session {
+                first = second_session::with_offer(&first);
             }
-            Ok(channel)
+            let channel =
+                self.greet(to, Channel::connect(stream, first, name.clone()).await?).await?;
+            if !second_session::is_agreed(&channel) {
+                return Ok(channel);
+            }
+            Box::pin(second_session::dial(channel, config.current(), name)).await
         };
         tokio::time::timeout(HELLO_TIMEOUT, handshakes).await?
+    }
+
+    async fn greet(&self, to: NodeId, channel: Channel) -> io::Result<Channel> {
+        handshake::send_hello(&channel, self.own, to, self.auth.secret.as_ref()).await?;
+        if !self.preamble.is_empty() {
+            channel.write_all(&self.preamble).await?;
+        }
+        Ok(channel)
     }
 }
 

@@ -117,6 +117,27 @@ impl Channel {
         Ok(Arc::downgrade(self.shared.get_or_init(|| Arc::new(copy))))
     }
 
+    /// Keeps the handles of [`Self::share`] working after the channel has been dropped.
+    pub(crate) fn shared(&self) -> Option<Arc<OwnedFd>> {
+        self.shared.get().cloned()
+    }
+
+    /// Drops the TLS session without a word to the peer.
+    pub(crate) fn into_socket(self) -> TcpStream {
+        self.stream
+    }
+
+    /// Whether the TLS handshake has chosen this application protocol.
+    pub(crate) fn has_protocol(&self, protocol: &[u8]) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.borrow().alpn_protocol() == Some(protocol))
+    }
+
+    /// A secret that only the two ends of the TLS session know.
+    pub(crate) fn export_key(&self, label: &[u8]) -> io::Result<[u8; 32]> {
+        let tls = self.tls.as_ref().ok_or(ErrorKind::InvalidInput)?.borrow();
+        tls.export_keying_material([0; 32], label, None).map_err(io::Error::other)
+    }
+
     /// The peer's verified certificate.
     pub fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
         let tls = self.tls.as_ref()?.borrow();

@@ -32,6 +32,9 @@ pub use reload::Certificates;
 pub use reload::{CertificateLoader, CertificateStatus, Reloadable};
 pub use subject::{common_name, fingerprint, subject};
 
+/// The application protocol by which members agree on a second session (see `members::second_session`).
+pub(crate) const SECOND_SESSION: &[u8] = b"quorate-second-session";
+
 /// TLS for clients (`[client_tls]`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -147,7 +150,11 @@ impl ClientTls {
         };
         let own =
             certified(certificates, key).map_err(|error| unusable(&self.certificate, error))?;
-        Ok(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+        if matches!(peer, Peer::Member) {
+            config.alpn_protocols = vec![SECOND_SESSION.to_vec()];
+        }
+        Ok(Arc::new(config))
     }
 
     /// Resolves relative paths against the configuration file's directory.

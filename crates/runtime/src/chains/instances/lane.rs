@@ -10,8 +10,7 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 use tokio::time::timeout;
 
-use crate::chains::{Chain, backups};
-use crate::child::descriptor;
+use crate::chains::{Chain, backups, connections};
 use crate::members::{Connector, Lane};
 use crate::net::{Channel, Detached};
 use crate::service::StartContext;
@@ -53,7 +52,9 @@ async fn serve(chain: &Chain, peer: NodeId, channel: Detached) -> io::Result<()>
     let (purpose, name) = timeout(PREAMBLE_TIMEOUT, read_preamble(&channel)).await??;
     let supervisor = chain.named.borrow().get(&name).cloned().ok_or(io::ErrorKind::NotFound)?;
     match purpose {
-        Purpose::Replica => supervisor.pass_connection(peer, descriptor(channel.detach()?)?),
+        Purpose::Replica => {
+            connections::pass(channel, move |fds| supervisor.pass_connection(peer, fds)).await?
+        }
         Purpose::Gateway => supervisor.accept_gateway(peer, channel.detach()?),
         Purpose::Backup => backups::serve(supervisor, peer, channel).await,
     }
