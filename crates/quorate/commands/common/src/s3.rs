@@ -49,15 +49,12 @@ pub struct Reply {
 impl Reply {
     /// Converts a status other than success into an error.
     pub fn success(self) -> io::Result<Self> {
+        if self.status < 300 {
+            return Ok(self);
+        }
         let reason = self.text.split(['<', '>']).skip_while(|it| *it != "Message").nth(1);
-        let error = || {
-            io::Error::other(format!(
-                "status {}: {}",
-                self.status,
-                reason.unwrap_or_default().escape_debug()
-            ))
-        };
-        if self.status < 300 { Ok(self) } else { Err(error()) }
+        let reason = reason.unwrap_or_default().escape_debug();
+        Err(io::Error::other(format!("status {}: {reason}", self.status)))
     }
 }
 
