@@ -138,6 +138,8 @@ def main() -> int:
         nodes.start_all()
         nodes.wait_healthy()
         nodes.client().put("/in", INPUT)
+        # The masters learn where a new chunk is from the next heartbeats.
+        wait_until("the input's locations", lambda: all(len(it["hosts"]) == 3 for i in VOTERS for it in nodes.client(i).ask("GETFILEBLOCKLOCATIONS", "/in")["BlockLocation"]))
 
     with WorkerNodes(args.quorate, args.workers) as nodes:
         start(nodes)

@@ -190,7 +190,8 @@ def restores_keep_versions_locks_and_policies(cluster: SecureCluster, _: argpars
         restored.put_object(Bucket=bucket, Key="a", Body=b"new")
         assert history(restored, "a", bucket)[1:] == expected[0]
 
-    cluster.shell(cluster.admin, f"echo sesame >password; quorate backup --repository {repository}; quorate fs fsck /{BUCKET}")
+    cluster.shell(cluster.admin, f"echo sesame >password; quorate backup --repository {repository}")
+    wait_until("the repairs after earlier kills", lambda: cluster.run(cluster.admin, f"quorate fs fsck /{BUCKET}").returncode == 0, 120, 0.5)
     cluster.refused(cluster.admin, f"quorate restore --repository {repository} --path /{BUCKET}/many --as /{BUCKET}/again", "only S3 can change")
     cluster.shell(cluster.admin, f"quorate restore --repository {repository} --path /{BUCKET} --as /copy")
     check(client, "copy")
