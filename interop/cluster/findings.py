@@ -129,7 +129,7 @@ def host_3_has_an_empty_directory(site: Site) -> Iterator[None]:
     data.rename(aside)
     subprocess.run(["umount", "--lazy", site.home(3) / "chunks"], check=True)
     identity = json.loads((aside / "identity.json").read_text())
-    data.mkdir()
+    (data / "log").mkdir(parents=True)
     (data / "identity.json").write_text(json.dumps(identity | {"incarnation": identity["incarnation"] ^ 1}))
     site.start(3)
     yield

@@ -189,7 +189,7 @@ def the_dashboard_shows_what_matters(shell: Shell) -> None:
             page.call("Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1, mobile=False)
             assert not page.run(CLIPPED), f"figures are clipped at {width} pixels"
         page.run("location.hash = '#cluster'")
-        for part in ("127.0.0.1:2181", "127.0.0.1:2379", leader["version"], "became leader of etcd", f"n{victim['id']} does not answer"):
+        for part in ("127.0.0.1:2181", "127.0.0.1:2379", leader["version"], " elections.", f"n{victim['id']} does not answer"):
             page.wait(part, f"document.querySelector('#page-cluster').textContent.includes('{part}')")
         assert not page.problems, page.problems
 

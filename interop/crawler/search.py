@@ -123,9 +123,9 @@ class Search:
         with Browser() as browser:
             with browser.page() as page:
                 page.go(f"http://{self.cluster.members()[1]['admin']}/")
-                page.wait("six healthy services", f"{states}.filter((it) => ['healthy', 'busy'].includes(it)).length === 6", 60)
+                page.wait("seven healthy services", f"{states}.filter((it) => ['healthy', 'busy'].includes(it)).length === 7", 60)
                 self.cluster.kill(3)
-                page.wait("degraded services", f"{states}.slice(0, 4).every((it) => it === 'degraded') && {states}.at(-1) === 'healthy'", 60)
+                page.wait("degraded services", f"{states}.every((it) => it === 'degraded')", 60)
                 photograph(page, "search-kill.png")
             with browser.page(900, 620) as page:
                 page.go(f"http://127.0.0.1:{SEARCH_PORT}/?q=lock+thread")

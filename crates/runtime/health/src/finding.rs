@@ -1,6 +1,6 @@
 //! The names of the findings, and the list to which rules add them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_runtime::status::names;
@@ -113,6 +113,17 @@ pub struct Finding {
     pub cause: String,
     /// What to do.
     pub next: String,
+    /// The services that it affects, if those are known.
+    pub services: Services,
+}
+
+/// Names of services.
+pub type Services = BTreeSet<String>;
+
+#[derive(Default)]
+struct Affected {
+    nodes: Vec<u64>,
+    services: Services,
 }
 
 /// Collects what the rules find.
@@ -120,23 +131,47 @@ pub struct Finding {
 pub struct Findings {
     found: Vec<Finding>,
     /// The nodes of the findings that several may share, by name, words and remedy.
-    shared: BTreeMap<(Name, [String; 2], String), Vec<u64>>,
+    shared: BTreeMap<(Name, [String; 2], String), Affected>,
+    /// The services that new findings affect.
+    services: Services,
     tolerance: Option<Tolerance>,
 }
 
 impl Findings {
+    /// Applies rules whose findings affect these services.
+    pub fn about<'a>(
+        &mut self,
+        services: impl IntoIterator<Item = &'a str>,
+        rules: impl FnOnce(&mut Self),
+    ) {
+        let named = services.into_iter().filter(|it| !it.is_empty()).map(str::to_owned);
+        let outer = std::mem::replace(&mut self.services, named.collect());
+        rules(self);
+        self.services = outer;
+    }
+
     /// Adds a finding, unless it is there.
     pub fn add(&mut self, name: Name, cause: impl Into<String>, next: impl Into<String>) {
-        let severity = name.severity();
-        let finding = Finding { name, severity, cause: cause.into(), next: next.into() };
-        if !self.found.contains(&finding) {
-            self.found.push(finding);
+        let (cause, next) = (cause.into(), next.into());
+        let services = self.services.clone();
+        match self
+            .found
+            .iter_mut()
+            .find(|it| it.name == name && it.cause == cause && it.next == next)
+        {
+            Some(known) => known.services.extend(services),
+            None => {
+                self.found.push(Finding { name, severity: name.severity(), cause, next, services })
+            }
         }
     }
 
     /// Adds a finding about a node. Its cause lists all such nodes between the two `words`.
     pub fn add_on(&mut self, name: Name, node: u64, words: [&str; 2], next: &str) {
-        self.shared.entry((name, words.map(str::to_owned), next.into())).or_default().push(node);
+        let Affected { nodes, services } =
+            self.shared.entry((name, words.map(str::to_owned), next.into())).or_default();
+        nodes.push(node);
+        services.extend(self.services.iter().cloned());
     }
 
     /// Notes that something stops if more than `hosts` more hosts fail.
@@ -148,9 +183,12 @@ impl Findings {
 
     /// The findings in the order of their names, and the lowest limit.
     pub fn finish(mut self) -> (Vec<Finding>, Option<Tolerance>) {
-        for ((name, [before, after], next), mut nodes) in std::mem::take(&mut self.shared) {
+        for ((name, [before, after], next), Affected { mut nodes, services }) in
+            std::mem::take(&mut self.shared)
+        {
             nodes.sort_unstable();
             nodes.dedup();
+            self.services = services;
             self.add(name, format!("{before}{}{after}", names(&nodes)), next);
         }
         self.found.sort_by_key(|it| it.name);

@@ -6,7 +6,7 @@ use quorate_runtime::status::{
 };
 use quorate_runtime::supervision::{FailureStatus, Restarts};
 
-use crate::{Cluster, Findings, Name};
+use crate::{Cluster, Findings, Name, services_of};
 
 /// A write to the log hangs after this time. A loaded disk takes up to a few seconds.
 const HANGS_AFTER_MS: u64 = 5_000;
@@ -35,16 +35,25 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     examine_silent(cluster, found);
     examine_rejected(cluster, found);
     for status in cluster.answers() {
-        examine_disk(status, found);
+        examine_wiped(status, found);
+        found.about(services_of(status), |found| examine_disk(status, found));
         status.failures.iter().for_each(|failure| examine_failure(status, failure, found));
-        if !status.serves_all() && status.groups.iter().all(|it| it.trouble().is_none()) {
-            let (after, next) = match status.is_worker() {
-                true => (": not connected to a voter", "check its network, and its log"),
-                false => ("", "a node serves clients once it has caught up with every leader"),
-            };
-            found.add_on(Name::NotServing, status.id, ["not serving: ", after], next);
-        }
+        found.about(services_of(status), |found| examine_serving(status, found));
     }
+    examine_level(cluster, found);
+}
+
+fn examine_serving<S: ServiceStatuses>(status: &NodeStatus<S>, found: &mut Findings) {
+    if !status.serves_all() && status.groups.iter().all(|it| it.trouble().is_none()) {
+        let (after, next) = match status.is_worker() {
+            true => (": not connected to a voter", "check its network, and its log"),
+            false => ("", "a node serves clients once it has caught up with every leader"),
+        };
+        found.add_on(Name::NotServing, status.id, ["not serving: ", after], next);
+    }
+}
+
+fn examine_level<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     if let Some(held) = cluster.answers().find(|it| it.is_level_held) {
         let cause =
             format!("level {} is held, so an older binary can come back", held.cluster_level);
@@ -59,11 +68,13 @@ fn examine_silent<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
         (true, "worker ", "start it; if its host is lost, run `quorate node remove`"),
     ] {
         let ids = silent().filter(|it| it.is_worker == is_worker).filter_map(|it| it.id);
-        match Vec::from_iter(ids)[..] {
-            [] => {}
-            [id] => found.add(Name::NodeDown, format!("{kind}n{id} does not answer"), next),
-            ref ids => found.add(Name::NodeDown, format!("{} do not answer", names(ids)), next),
-        }
+        let cause = match Vec::from_iter(ids)[..] {
+            [] => continue,
+            [id] => format!("{kind}n{id} does not answer"),
+            ref ids => format!("{} do not answer", names(ids)),
+        };
+        let services = cluster.replicated_services().filter(|_| !is_worker);
+        found.about(services, |found| found.add(Name::NodeDown, cause, next));
     }
     if silent().any(|node| node.id.is_none()) {
         found.add(Name::NodeDown, "an address does not answer", "start its node, or correct it");
@@ -86,15 +97,17 @@ fn examine_rejected<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
             found.add(Name::NodeRejected, cause, "run `quorate doctor` on its host");
         }
     }
-    for id in all().flat_map(|status| &status.wiped) {
-        found.add(
-            Name::NodeRejected,
-            format!("n{id} has lost its data directory, so it cannot catch up or vote"),
-            format!("run `quorate member remove {id}`, and add it again with a new directory"),
-        );
-    }
     for id in cluster.nodes.iter().filter(|node| node.is_removed).filter_map(|node| node.id) {
         found.add(Name::NodeRejected, format!("n{id} was removed from the cluster"), "stop it");
+    }
+}
+
+fn examine_wiped<S>(status: &NodeStatus<S>, found: &mut Findings) {
+    for id in &status.wiped {
+        let cause = format!("n{id} has lost its data directory, so it cannot catch up or vote");
+        let next =
+            format!("run `quorate member remove {id}`, and add it again with a new directory");
+        found.add(Name::NodeRejected, cause, next);
     }
 }
 

@@ -23,7 +23,7 @@ mod time;
 use quorate_runtime::status::{Metrics, NodeStatus, ServiceStatuses};
 use serde::Serialize;
 
-pub use finding::{Finding, Findings, Name, Severity};
+pub use finding::{Finding, Findings, Name, Services, Severity};
 pub use hosts::sickness;
 pub use quorate_controller::Sickness;
 pub use quorum::{Tolerance, hears_majority};
@@ -53,10 +53,19 @@ impl<'a, S> Cluster<'a, S> {
         self.nodes.iter().filter(|node| !node.is_removed).filter_map(|node| node.status)
     }
 
+    /// The services that have a Raft group, of which each voter holds a replica.
+    fn replicated_services(&self) -> impl Iterator<Item = &'a str> {
+        self.answers().flat_map(services_of)
+    }
+
     /// One node's status.
     pub fn answer_of(&self, id: u64) -> Option<&'a NodeStatus<S>> {
         self.answers().find(|status| status.id == id)
     }
+}
+
+fn services_of<S>(status: &NodeStatus<S>) -> impl Iterator<Item = &str> {
+    status.groups.iter().map(|group| group.service.as_str())
 }
 
 /// What the model says about a cluster.

@@ -62,11 +62,12 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     let is_available = working > judged.len() / 2;
     let is_parked = cluster.answers().flat_map(|it| &it.groups).any(|it| it.parked_at().is_some());
     if !is_available && !is_parked {
-        found.add(
-            Name::NoMajority,
-            format!("only {working} of {} voters serve, so no write can commit", judged.len()),
-            "start or connect the others; if they are lost for good, see `quorate recover --help`",
-        );
+        let cause =
+            format!("only {working} of {} voters serve, so no write can commit", judged.len());
+        let next =
+            "start or connect the others; if they are lost for good, see `quorate recover --help`";
+        found
+            .about(cluster.replicated_services(), |found| found.add(Name::NoMajority, cause, next));
     }
     let voters = voters(cluster);
     found.limit(if is_available { spare_voters(cluster, &voters) } else { 0 }, "the voters");

@@ -11,19 +11,24 @@ const SEE_LOG: &str = "it recovers by itself; the node's log has the details";
 pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     for status in cluster.answers() {
         for group in &status.groups {
-            examine_outage(status.id, group, found);
-            examine_log(status.id, group, found);
+            found.about([group.service.as_str()], |found| {
+                examine_outage(status.id, group, found);
+                examine_log(status.id, group, found);
+            });
         }
         let leaderless = Vec::from_iter(status.leaderless().map(|group| group.name.as_str()));
         if status.serves_all() && !leaderless.is_empty() {
             let cause = format!("n{} knows no leader for {}", status.id, leaderless.join(", "));
             let next = "writes wait until a majority of the members is up and connected";
-            found.add(Name::NoLeader, cause, next);
+            let services = status.leaderless().map(|group| group.service.as_str());
+            found.about(services, |found| found.add(Name::NoLeader, cause, next));
         }
         for (service, refusal) in status.refused_writes() {
             let (cause, next) = refusal.split_once("; ").unwrap_or((refusal, "see the node's log"));
             let words = [&format!("writes to {service} fail on "), &format!(": {cause}")];
-            found.add_on(Name::WritesRefused, status.id, words.map(String::as_str), next);
+            found.about([service], |found| {
+                found.add_on(Name::WritesRefused, status.id, words.map(String::as_str), next);
+            });
         }
     }
     examine_digests(cluster, found);
@@ -92,6 +97,11 @@ fn examine_log(node: u64, group: &GroupStatus, found: &mut Findings) {
 }
 
 fn examine_digests<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut Findings) {
+    let mut add = |group: &str, cause: String, next: &str| {
+        found.about([service_of(cluster, group)], |found| {
+            found.add(Name::ReplicasDiffer, cause, next)
+        });
+    };
     let mut pairs: BTreeMap<&str, BTreeSet<(u64, u64)>> = BTreeMap::new();
     for status in cluster.answers() {
         for (group, digests) in status.digests() {
@@ -100,20 +110,24 @@ fn examine_digests<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut Fin
                 pairs.entry(group).or_default().insert(pair);
             }
             if digests.contradicted {
-                found.add(
-                    Name::ReplicasDiffer,
-                    format!("a majority contradicts n{} in {group}", status.id),
-                    "it does not serve that group until it has been rebuilt",
-                );
+                let cause = format!("a majority contradicts n{} in {group}", status.id);
+                add(group, cause, "it does not serve that group until it has been rebuilt");
             }
         }
     }
     for (group, pairs) in pairs {
         let pairs = Vec::from_iter(pairs.iter().map(|(a, b)| format!("n{a} from n{b}")));
-        found.add(
-            Name::ReplicasDiffer,
-            format!("the replicas of {group} differ ({})", pairs.join(", ")),
+        let cause = format!("the replicas of {group} differ ({})", pairs.join(", "));
+        add(
+            group,
+            cause,
             "a minority is rebuilt; without a majority, replace the members that are wrong",
         );
     }
+}
+
+/// The service of a Raft group or of a chain. A chain has the name of its service.
+fn service_of<'a, S>(cluster: &Cluster<'a, S>, name: &'a str) -> &'a str {
+    let group = cluster.answers().flat_map(|it| &it.groups).find(|group| group.name == name);
+    group.map_or(name, |group| &group.service)
 }

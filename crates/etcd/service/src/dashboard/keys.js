@@ -3,7 +3,7 @@
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, rights, send } from "./edits.js";
-import { summarizeGroup } from "./services.js";
+import { summarizeGroup, withFindings } from "./services.js";
 import { askWatches } from "./watches.js";
 
 let begun = false;
@@ -16,9 +16,8 @@ let requests = 0;
 
 /** @param {{ nodes: { kv?: { keys: number, leases: number, alarms?: unknown[] } }[] }} cluster */
 export function summarize(cluster) {
-  const { keys = 0, leases = 0, alarms = [] } = cluster.nodes[0]?.kv ?? {};
-  if (alarms.length) return { state: "failing", text: "An alarm is raised." };
-  return summarizeGroup(cluster, "kv", (node) => node.kv?.serving, `Keys: ${whole(keys)}. Leases: ${whole(leases)}.`);
+  const { keys = 0, leases = 0 } = cluster.nodes[0]?.kv ?? {};
+  return withFindings("etcd", cluster, summarizeGroup(cluster, "kv", `Keys: ${whole(keys)}. Leases: ${whole(leases)}.`));
 }
 
 export function openPage() {

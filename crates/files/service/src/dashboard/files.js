@@ -5,9 +5,10 @@
 import { pack, showData } from "./data.js";
 import { byId, bytes, fillTable, make, say, span, whole } from "./dom.js";
 import { leading, membersOf } from "./members.js";
+import { withFindings } from "./services.js";
 
 /**
- * @typedef {"files" | "bytes" | "missing" | "under_replicated" | "repair_bytes" | "chunkservers" | "live_chunkservers" | "full_disks" | "failed_disks" | "hanging_disks"} Figure
+ * @typedef {"files" | "bytes" | "repair_bytes"} Figure
  * @typedef {Record<Figure, number> & { state: string, address: string }} Status
  * @typedef {{ nodes: { id: number, files?: Status, ports?: { s3?: { address: string } } }[] }} Cluster
  * @typedef {{ capacity: number, free: number, full: boolean, failed: boolean }} Disk
@@ -62,30 +63,19 @@ let isHealthDue = true;
 /** The address of an S3 port, if any node has one. */
 let s3Address = "";
 
-/** @param {Cluster} cluster @returns {{ state: string, text: string, next?: string }} */
+/** @param {Cluster} cluster */
 export function summarize(cluster) {
+  return withFindings("files", cluster, summarizeUse(cluster));
+}
+
+/** @param {Cluster} cluster @returns {import("./services.js").Summary} */
+function summarizeUse(cluster) {
   const all = cluster.nodes.flatMap(({ files }) => (files && files.state !== "off" ? [files] : []));
   if (!all.length) return { state: "off", text: "It is off in the configuration." };
   if (all.every(({ state }) => state === "unused")) return { state: "unused", text: "No client has connected yet." };
-  /** @type {Status | undefined} */
-  const master = leading(membersOf(cluster, "files"))?.node.files;
-  if (!master) return { state: "failing", text: "There is no leading master." };
-  if (master.missing) {
-    return { state: "failing", text: `No replica of ${count(master.missing, "chunk")} is available.`, next: "Start the chunkservers. `quorate fs fsck` names the files." };
-  }
-  const trouble = cluster.nodes.flatMap(nodeTroubles)[0];
-  if (trouble) return { state: "degraded", ...trouble };
-  if (master.live_chunkservers < master.chunkservers) return { state: "degraded", text: `${master.live_chunkservers} of ${master.chunkservers} chunkservers serve.` };
-  if (master.under_replicated) return { state: "repairing", text: `Too few replicas of ${count(master.under_replicated, "chunk")}.` };
+  /** @type {Status} */
+  const master = leading(membersOf(cluster, "files"))?.node.files ?? all[0];
   return { state: "healthy", text: `${count(master.files, "file")} with ${bytes(master.bytes)}.` };
-}
-
-/** @param {Cluster["nodes"][number]} node */
-function nodeTroubles({ id, files }) {
-  if (files?.state === "failed") return [{ text: `The chunkserver on n${id} has stopped.`, next: "It restarts by itself. `quorate status` shows the cause." }];
-  if (files?.failed_disks) return [{ text: `A disk of n${id} has failed.`, next: "Mount or replace it. `quorate status` names the disk and the cause." }];
-  if (files?.hanging_disks) return [{ text: `A disk of n${id} hangs.`, next: "`quorate status` names it. Check the host's kernel log." }];
-  return files?.full_disks ? [{ text: `A disk of n${id} is full.`, next: "Empty the trash, or add a disk." }] : [];
 }
 
 export function openPage() {

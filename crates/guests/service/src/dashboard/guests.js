@@ -1,6 +1,7 @@
 // The guests page: each guest's primary, log channel and backup, and the changes seen while the page is open.
 
 import { byId, bytes, clock, fillTable, make, micros, say, whole } from "./dom.js";
+import { withFindings } from "./services.js";
 
 /**
  * @typedef {"epoch" | "failovers" | "restarts" | "recoveries" | "crashes" | "turns" | "connections" | "lag_us" | "gate_bytes" | "log_bytes"} Figure
@@ -29,16 +30,16 @@ export function updatePage(cluster) {
   fillTable(byId("guests-changes"), COLUMNS, changes, "No failover since this page was opened.");
 }
 
-/** @param {Cluster} cluster @returns {{ state: string, text: string, next?: string }} */
+/** @param {Cluster} cluster */
 export function summarize(cluster) {
+  return withFindings("guests", cluster, summarizeUse(cluster));
+}
+
+/** @param {Cluster} cluster @returns {import("./services.js").Summary} */
+function summarizeUse(cluster) {
   if (!cluster.nodes.some(({ guests }) => guests?.listen)) return { state: "off", text: "Guests are off.", next: "Set listen in the [guests] table of each node." };
   const running = gather(cluster).filter(({ record }) => !record.ended);
   if (running.length === 0) return { state: "unused", text: "No guest is running.", next: "Start one with quorate guest run." };
-  const down = running.find((guest) => guest.record.primary !== null && !replica(guest, "primary"));
-  if (down) return { state: "failing", text: `${down.record.name} has lost its primary.`, next: "Its backup takes over if a majority of the nodes is up." };
-  const exposed = running.find((guest) => !replica(guest, "backup"));
-  if (exposed?.reports.size === 1) return { state: "degraded", text: `${exposed.record.name} has no backup.`, next: "Start another node." };
-  if (exposed) return { state: "repairing", text: `${exposed.record.name} is getting a backup.` };
   return { state: "healthy", text: running.length === 1 ? "1 guest runs with a backup." : `${running.length} guests run with backups.` };
 }
 

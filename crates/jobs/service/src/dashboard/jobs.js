@@ -1,6 +1,7 @@
 // The Jobs page: the list of jobs, and one job's attempts on a timeline with a row for each slot.
 
 import { byId, clock, draw, fillTable, make, say, span, whole } from "./dom.js";
+import { withFindings } from "./services.js";
 
 /**
  * @typedef {{ total: number, done: number }} Tasks
@@ -36,7 +37,12 @@ const COLUMNS = [
 const shown = { id: 0, hasAllNodes: false, list: "", job: "", nextLoad: 0 };
 
 /** @param {Cluster} cluster */
-export function summarize({ nodes }) {
+export function summarize(cluster) {
+  return withFindings("jobs", cluster, summarizeUse(cluster));
+}
+
+/** @param {Cluster} cluster @returns {import("./services.js").Summary} */
+function summarizeUse({ nodes }) {
   const on = nodes.flatMap(({ jobs }) => (jobs && jobs.slots !== null ? [jobs] : []));
   if (on.length === 0) return { state: "off", text: "Jobs are off.", next: "Set slots in the [jobs] table of each node." };
   const slots = on.reduce((sum, node) => sum + (node.slots ?? 0), 0);
@@ -44,7 +50,7 @@ export function summarize({ nodes }) {
   const running = Math.max(...nodes.map(({ jobs }) => jobs?.running ?? 0));
   if (nodes.every(({ jobs }) => !jobs?.submitted)) return { state: "unused", text: "No job has run yet.", next: "Start one with quorate mr run." };
   if (running === 0) return { state: "healthy", text: "No job is running." };
-  if (slots === 0) return { state: "failing", text: "Jobs are waiting for a worker.", next: "Start a node that has slots." };
+  if (slots === 0) return { state: "busy", text: "Jobs are waiting for a worker.", next: "Start a node that has slots." };
   return { state: "busy", text: `${running === 1 ? "One job uses" : `${running} jobs use`} ${busy} of ${slots} slots.` };
 }
 

@@ -45,11 +45,16 @@ const STORES: [(&str, &str, &str); 4] = [
 /// Applies all rules.
 pub fn assess(cluster: &Cluster<'_>) -> Health {
     quorate_health::assess(cluster, |found| {
-        cluster.answers().for_each(|status| examine_stores(status, found));
-        chain::examine(cluster, found);
-        instances::examine(cluster, found);
-        files::examine(cluster, found);
-        guests::examine(cluster, found);
+        for status in cluster.answers() {
+            found.about(["etcd"], |found| examine_alarms(status, found));
+            examine_stores(status, found);
+        }
+        found.about(["redis"], |found| {
+            chain::examine(cluster, found);
+            instances::examine(cluster, found);
+        });
+        found.about(["files"], |found| files::examine(cluster, found));
+        found.about(["guests"], |found| guests::examine(cluster, found));
     })
 }
 
@@ -73,7 +78,7 @@ fn assess_json(gathered: Value) -> serde_json::Result<Health> {
     serde_json::from_value(gathered).map(|it| assess_gathered(&it))
 }
 
-fn examine_stores(status: &NodeStatus, found: &mut Findings) {
+fn examine_alarms(status: &NodeStatus, found: &mut Findings) {
     for (_, alarm) in &status.services.etcd.alarms {
         match *alarm {
             NO_SPACE => found.add(
@@ -88,14 +93,19 @@ fn examine_stores(status: &NodeStatus, found: &mut Findings) {
             ),
         }
     }
+}
+
+fn examine_stores(status: &NodeStatus, found: &mut Findings) {
     for meter in status.budgets.iter().filter(|meter| meter.is_near_limit()) {
         let store = STORES
             .iter()
             .find(|(service, name, _)| meter.service == *service && meter.name == *name);
-        if let Some((.., title)) = store {
+        if let Some((service, _, title)) = store {
             let before = format!("{title} has reached 80% of its limit on ");
             let next = "delete data, or raise the limit that `quorate status --budgets` shows";
-            found.add_on(Name::NearlyFull, status.id, [&before, ""], next);
+            found.about([*service], |found| {
+                found.add_on(Name::NearlyFull, status.id, [&before, ""], next)
+            });
         }
     }
 }

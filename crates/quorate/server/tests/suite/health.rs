@@ -12,7 +12,8 @@ const ALL: &[u64] = &[1, 2, 3];
 /// A voter of three that is led by n1, and has files and a Redis replica.
 fn healthy(id: u64) -> Value {
     let role = if id == 1 { "leader" } else { "follower" };
-    let group = |name| json!({ "name": name, "role": role, "leader": 1, "voters": ALL });
+    let group =
+        |name| json!({ "name": name, "service": name, "role": role, "leader": 1, "voters": ALL });
     json!({
         "id": id, "cluster": "5f", "uptime_ms": 60_000, "unix_ms": NOW_S * 1_000,
         "hears": Vec::from_iter(ALL.iter().filter(|it| **it != id)),
@@ -161,6 +162,22 @@ fn each_fault_is_named_once_and_only_advice_leaves_the_cluster_whole() {
         named.insert(health.findings[0].name);
     }
     assert_eq!(Vec::from_iter(named), Name::ALL, "each name needs a fault");
+}
+
+#[test]
+fn a_finding_names_the_services_that_it_affects() {
+    let stalled = json!({ "groups": { "1": { "stalled_ms": 9_000 } } });
+    for (change, name, services) in [
+        (Value::Null, Name::NodeDown, &["files", "system"][..]),
+        (json!({ "redis": { "state": "joining" } }), Name::RedundancyLow, &["redis"]),
+        (stalled, Name::ComponentDown, &["files"]),
+        (json!({ "files": { "failed_disks": 1 } }), Name::DiskFailed, &["files"]),
+        (json!({ "clock": { "host_ahead_ms": 60_000 } }), Name::ClockWrong, &[]),
+    ] {
+        let health = health_with(&[3], &change);
+        let finding = health.findings.iter().find(|it| it.name == name).unwrap();
+        assert_eq!(Vec::from_iter(&finding.services), Vec::from_iter(services), "{name}");
+    }
 }
 
 #[test]

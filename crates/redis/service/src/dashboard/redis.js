@@ -1,6 +1,7 @@
 // The Redis page shows the order of the chain and each replica's statistics.
 
 import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
+import { withFindings } from "./services.js";
 
 /**
  * @typedef {"epoch" | "min_replicas" | "applied" | "in_flight" | "version_queries" | "keys" | "memory_bytes" | "connections"} Figure
@@ -85,28 +86,18 @@ function holders(nodes, unreachable) {
 
 /** @param {Cluster} cluster */
 export function summarize(cluster) {
-  const nodes = nodesOf(cluster);
-  const own = summarizeDefault(nodes, cluster.unreachable);
-  const named = shards(nodes);
-  if (!named.length || own.state === "failing") return own;
-  const text = `${named.filter(({ state }) => state === "serving").length} of ${named.length} chains of named instances have all replicas.`;
-  if (named.some(({ state }) => TONES[state] === "bad")) return { state: "failing", text, next: "Some refuse writes. Start their nodes." };
-  if (named.some(({ state }) => state === "degraded")) return { state: "degraded", text };
-  return own.state === "unused" ? { state: "healthy", text } : { ...own, text: `${own.text} ${text}` };
+  return withFindings("redis", cluster, summarizeUse(cluster));
 }
 
-/** @param {Member[]} nodes @param {number[]} unreachable */
-function summarizeDefault(nodes, unreachable) {
+/** @param {Cluster} cluster @returns {import("./services.js").Summary} */
+function summarizeUse(cluster) {
+  const nodes = nodesOf(cluster);
   if (!nodes.some(({ redis }) => redis && redis.state !== "off")) return { state: "off", text: "It is off in the configuration." };
-  if (!newestView(nodes)) return { state: "unused", text: "No client has connected yet." };
-  const members = holders(nodes, unreachable).filter(({ redis }) => redis?.state !== "leaving");
-  const replicas = members.flatMap(({ redis }) => redis ?? []);
-  const serving = replicas.filter(({ state }) => state === "serving");
-  const text = `${serving.length} of ${members.length} replicas serve.`;
-  if (!serving.length || serving.length < serving[0].min_replicas) return { state: "failing", text, next: "Writes are refused. Start the other nodes." };
-  if (serving.length && replicas.some(({ state }) => state === "joining")) return { state: "repairing", text };
-  if (serving.length < members.length) return { state: "degraded", text };
-  return { state: serving.some((it) => it.in_flight) ? "busy" : "healthy", text: `Keys: ${whole(serving[0].keys)}, in ${bytes(serving[0].memory_bytes)}.` };
+  const named = shards(nodes).length;
+  const serving = nodes.flatMap(({ redis }) => (redis?.state === "serving" ? [redis] : []));
+  if (!newestView(nodes) && !named) return { state: "unused", text: "No client has connected yet." };
+  const parts = [serving.length && `Keys: ${whole(serving[0].keys)}, in ${bytes(serving[0].memory_bytes)}.`, named && `Chains of named instances: ${named}.`];
+  return { state: serving.some((it) => it.in_flight) ? "busy" : "healthy", text: parts.filter(Boolean).join(" ") };
 }
 
 /** @param {Member[]} nodes @param {View} [view] */

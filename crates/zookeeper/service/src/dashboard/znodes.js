@@ -3,7 +3,7 @@
 import { byId, bytes, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, send } from "./edits.js";
-import { summarizeGroup } from "./services.js";
+import { summarizeGroup, withFindings } from "./services.js";
 import { askWatches } from "./watches.js";
 
 /** Counts requests for details, so that a late response does not replace a newer one, or a form opened on it. */
@@ -13,7 +13,7 @@ let root = null;
 /** @param {{ nodes: { znodes: number, sessions: number }[] }} cluster */
 export function summarize(cluster) {
   const { znodes = 0, sessions = 0 } = cluster.nodes[0] ?? {};
-  return summarizeGroup(cluster, "coordination", (node) => node.serving, `Znodes: ${whole(znodes)}. Sessions: ${whole(sessions)}.`);
+  return withFindings("zookeeper", cluster, summarizeGroup(cluster, "coordination", `Znodes: ${whole(znodes)}. Sessions: ${whole(sessions)}.`));
 }
 
 export function openPage() {

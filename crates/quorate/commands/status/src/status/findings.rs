@@ -12,7 +12,7 @@ pub(super) fn text(health: &Health, shows_all: bool, colours: bool) -> String {
     if !health.findings.is_empty() {
         text += "\n";
     }
-    for Finding { name, severity, cause, next } in health.findings.iter().take(shown) {
+    for Finding { name, severity, cause, next, .. } in health.findings.iter().take(shown) {
         let severity = tone(*severity).paint(&format!("{severity:7}"), colours);
         text +=
             &format!("\n{severity}  {} [{name}]\n{:9}{}", printable(cause), "", printable(next));

@@ -1,7 +1,7 @@
 // Words for the findings that the node has made. The page has no rules of its own.
 
 /**
- * @typedef {{ name: string, severity: "error" | "warning" | "advice", cause: string, next: string }} Finding
+ * @typedef {{ name: string, severity: "error" | "warning" | "advice", cause: string, next: string, services: string[] }} Finding
  * @typedef {{ findings: Finding[], tolerance: { hosts: number, limited_by: string } | null }} Health
  */
 
@@ -14,8 +14,8 @@ function sentence(text) {
 
 /** The findings, the worst first. @param {{ health?: Health }} cluster */
 export function troubles({ health }) {
-  return (health?.findings ?? []).map(({ name, severity, cause, next }) => (
-    { name, kind: KINDS[severity], word: name.replaceAll("_", " "), text: sentence(cause), next: sentence(next) }));
+  return (health?.findings ?? []).map(({ name, severity, cause, next, services }) => (
+    { name, services, kind: KINDS[severity], word: name.replaceAll("_", " "), text: sentence(cause), next: sentence(next) }));
 }
 
 /** How many more hosts may fail. @param {{ health?: Health }} cluster */
