@@ -55,6 +55,9 @@ def timed(console: Console, fragment: str, selector: str, text: str) -> str:
 def nodes_and_charts(console: Console, nodes: int, out: Path) -> str:
     listed = timed(console, "nodes", "#all-nodes-note", f"{nodes} of {nodes} nodes")
     console.screenshot(out / "nodes.png")
+    console.begin(f"Drain n{nodes}")
+    console.screenshot(out / "action.png")
+    console.close()
     charted = timed(console, "figures", "#plot-memory .key:last-child", "iB")
     console.screenshot(out / "figures.png")
     console.check_page()

@@ -24,12 +24,12 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
         (0, 0) => {}
         (0, count) => found.add(
             Name::RedundancyLow,
-            format!("{count} chunks lack replicas"),
+            if count == 1 { "1 chunk lacks replicas".into() } else { format!("{count} chunks lack replicas") },
             "`quorate fs health` shows the repair",
         ),
         (count, _) => found.add(
             Name::DataUnavailable,
-            format!("{count} chunks cannot be read"),
+            format!("{count} {} cannot be read", if count == 1 { "chunk" } else { "chunks" }),
             match &files.restored_from {
                 Some(backup) => format!("finish the restore with `quorate restore --backup {backup} --finish`, or start their chunkservers"),
                 None => "start their chunkservers; `quorate fs fsck` lists the files".into(),
