@@ -12,10 +12,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from file_cluster import MIB, UNKNOWN, QuorateCluster, WebHdfs, run_cases, wait_until
+from file_cluster import MIB, UNKNOWN, FileNodes, QuorateCluster, WebHdfs, run_cases, wait_until
 from workload import content
 
 VOTERS, WORKERS = [1, 2, 3], [4, 5, 6, 7, 8, 9]
+REFUSED = 'quorate_writes_refused{service="files"}'
 
 
 @contextmanager
@@ -79,5 +80,21 @@ def failures(binary: str) -> None:
         assert writer.get("/large") == data
 
 
+def missing_chunkserver(binary: str) -> None:
+    """writes are reported as refused while a chunkserver has not come back after a restart"""
+    with FileNodes(binary, masters=1, chunkservers=2) as nodes:
+        nodes.start_all()
+        nodes.wait_healthy()
+        nodes.client().put("/before", b"data")
+        assert nodes.metric(1, REFUSED) == 0
+        for node in nodes.ids:
+            nodes.kill(node)
+        nodes.start_all([1, 2])
+        wait_until("a report of refused writes", lambda: nodes.metric(1, REFUSED) == 1, 20, 0.2)
+        nodes.start_all([3])
+        wait_until("its end", lambda: nodes.metric(1, REFUSED) == 0, 60, 0.2)
+        nodes.client().put("/after", b"data")
+
+
 if __name__ == "__main__":
-    run_cases(__doc__, failures)
+    run_cases(__doc__, failures, missing_chunkserver)

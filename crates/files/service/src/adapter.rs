@@ -23,7 +23,7 @@ use super::data_path::{Command, FromDataThread, Shared};
 use super::master_inputs;
 use super::master_queue::MasterQueue;
 use super::queries::{CatchUp, HandleRequest, Holdings, IsUsed};
-use super::status::{Status, lacks_chunkservers, spare_chunkservers};
+use super::status::Status;
 use crate::file_system::FileSystem;
 use crate::namespace_budget::NamespaceBudget;
 
@@ -192,9 +192,13 @@ impl Inspect<Master> for MasterAdapter {
             }
             let limit = replica.service().limit(machine).unwrap_or(u64::MAX);
             status.namespace_full = machine.namespace().memory_bytes() > limit;
+            let replication = self.shared.config.borrow().replication;
+            let spare = replica.service().spare_servers(replication);
             status.lacks_chunkservers = replica.raft().leader() == Some(NodeId(node.id))
-                && lacks_chunkservers(&health, self.shared.config.borrow().copies_needed());
-            status.spare_chunkservers = spare_chunkservers(&health, &self.shared.config.borrow());
+                && spare.is_some_and(isize::is_negative);
+            let most = replication.saturating_sub(1).into();
+            status.spare_chunkservers =
+                spare.filter(|_| !health.loading).map(|spare| spare.clamp(0, most) as u8);
             node.groups.push(GroupStatus::new("files", &replica.status()));
         }
         node.services.set(status);

@@ -194,11 +194,6 @@ impl Config {
         }
     }
 
-    /// The replicas that a write of a file with the default replication needs.
-    pub(super) fn copies_needed(&self) -> u8 {
-        self.tuning().min_replicas.min(self.replication)
-    }
-
     pub(super) fn settings(&self) -> Settings {
         Settings { replication: self.replication.into(), trash_ms: self.trash_ms }
     }

@@ -113,23 +113,6 @@ pub struct Activity {
     pub(super) s3: crate::http::s3::metrics::Requests,
 }
 
-fn usable_chunkservers(health: &Health) -> usize {
-    let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
-    live.filter(|server| server.disks.iter().any(|disk| !disk.full && !disk.failed)).count()
-}
-
-/// Whether fewer chunkservers can take a write than it needs.
-pub(super) fn lacks_chunkservers(health: &Health, replicas_min: u8) -> bool {
-    !health.loading && usable_chunkservers(health) < health.servers.len().min(replicas_min.into())
-}
-
-/// See [`Status::spare_chunkservers`].
-pub(super) fn spare_chunkservers(health: &Health, config: &crate::Config) -> Option<u8> {
-    let usable = u8::try_from(usable_chunkservers(health)).unwrap_or(u8::MAX);
-    let for_writes = usable.saturating_sub(config.copies_needed());
-    (!health.loading).then_some(for_writes.min(config.replication.saturating_sub(1)))
-}
-
 impl Status {
     pub(super) fn count(&mut self, node: u64, usage: Usage, health: &Health) {
         (self.files, self.directories, self.bytes) = (usage.files, usage.directories, usage.length);
@@ -255,7 +238,7 @@ impl ServiceStatus for Status {
         }
         if self.lacks_chunkservers {
             return Some(
-                "fewer than `min_replicas` chunkservers are up and have room; start them, add a disk, or delete files and run `quorate fs trash --empty`",
+                "too few chunkservers are up and have room (see `min_replicas`); start them, add a disk, or delete files and run `quorate fs trash --empty`",
             );
         }
         self.namespace_full.then_some(

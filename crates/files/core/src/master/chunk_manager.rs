@@ -318,6 +318,11 @@ impl ChunkManager {
         compaction.finish(&cluster, from, moved)
     }
 
+    pub(super) fn spare_servers(&self, replication: usize) -> Option<isize> {
+        let placement = Placement { node: self.node, servers: &self.servers, config: &self.config };
+        placement.spare(replication).filter(|_| self.deadline.is_some() && !self.is_passive())
+    }
+
     pub(super) fn health(&self, now: Time, state: &State) -> Health {
         let servers = self.servers.all().filter(|server| server.is_chunkserver());
         let is_starting = state.is_used() && self.deadline.is_none();

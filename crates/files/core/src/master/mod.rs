@@ -81,6 +81,12 @@ impl Master {
         self.chunk_manager.health(now, state)
     }
 
+    /// How many chunkservers may fail before writes with this replication do, if that is known. It is
+    /// negative while they fail.
+    pub fn spare_servers(&self, replication: u8) -> Option<isize> {
+        self.chunk_manager.spare_servers(replication.into())
+    }
+
     /// Whether this master leaves the chunkservers to the voters, and so knows nothing about them.
     pub fn is_passive(&self) -> bool {
         self.chunk_manager.is_passive()

@@ -56,6 +56,13 @@ impl Placement<'_> {
         if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }
     }
 
+    /// How many more servers accept chunks than a write needs, unless first heartbeats are awaited.
+    pub(super) fn spare(&self, replication: usize) -> Option<isize> {
+        let is_known = self.servers.knows_members() && !self.expects_more_servers(replication);
+        let able = self.servers.summary.able.len();
+        is_known.then(|| able.cast_signed() - self.needed(replication).cast_signed())
+    }
+
     /// The minimum number of replicas needed to acknowledge a write. A node that has not sent a
     /// heartbeat yet counts as a chunkserver, because it may have disks.
     fn needed(&self, replication: usize) -> usize {
