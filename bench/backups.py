@@ -31,7 +31,7 @@ def measure(name: str, *command: str | Path) -> None:
     print(f"| {name} | {time.monotonic() - began:.1f} | {int(peak.split()[0]) >> 10} |", flush=True)
 
 
-def compare_latency(quorate: list[str], place: Path, password: Path, rounds: int) -> None:
+def compare_latency(quorate: list[str], place: Path, password: Path, rounds: int, limit: list[str]) -> None:
     """Only the samples count during which the run was under way from start to end."""
     def ask(*words: str | Path) -> Any:
         return json.loads(subprocess.check_output([*quorate, *words, "--json"], timeout=300))
@@ -44,7 +44,7 @@ def compare_latency(quorate: list[str], place: Path, password: Path, rounds: int
         os.sync()
         without = [p99_ms() for _ in range(3)]
         repository, during = place / f"scheduled-{number}", []
-        ask("backup", "schedule", "set", "--repository", repository, "--password-file", password)
+        ask("backup", "schedule", "set", "--repository", repository, "--password-file", password, *limit)
         while True:
             sample, runs = p99_ms(), ask("backup", "schedule", "show")["runs"]
             if runs:
@@ -63,6 +63,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--replication", default="3")
     parser.add_argument("--latency", action="store_true")
+    parser.add_argument("--repositories", metavar="DIR", help="with --latency: an empty folder on another disk than the nodes'")
+    parser.add_argument("--limit-rate", metavar="SIZE", help="with --latency: passed to the schedule")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as place:
         files, repository, password, config = (Path(place, name) for name in ("files", "repository", "password", "config.toml"))
@@ -76,7 +78,8 @@ def main() -> None:
         with QuorateCluster(args.quorate, config=str(config)) as cluster:
             subprocess.run([args.quorate, "--cluster", cluster.data, "fs", "put", files, "/files"], check=True, stdout=subprocess.DEVNULL)
             if args.latency:
-                compare_latency([args.quorate, "--cluster", cluster.data], Path(place), password, args.rounds)
+                limit = ["--limit-rate", args.limit_rate] if args.limit_rate else []
+                compare_latency([args.quorate, "--cluster", cluster.data], Path(args.repositories or place), password, args.rounds, limit)
                 return
             print(f"| {args.gigabytes} GB | seconds | peak MiB |\n| --- | --: | --: |")
             for _ in range(args.rounds):
