@@ -225,7 +225,7 @@ def quick_selects_tests():
     assert selected("crates/redis/core/src/lib.rs") == {"keyspace", "redis", "redis-service"}
     assert selected("crates/replication/raft/src/lib.rs", "crates/runtime/http1/src/lib.rs") == {"raft", "http1"}
     assert quick.select(packages, ["README.md"]) == [quick.Target("quorate", "bin", "quorate"), tidy]
-    assert len(selected("Cargo.lock")) == len(packages)
+    assert len(selected("Cargo.lock")) == sum(1 for package in packages if package.targets)
 
 
 def quick_reports_tests(checkout):

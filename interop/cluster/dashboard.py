@@ -87,13 +87,13 @@ READ = [
     # Who could not be asked once what may be changed is asked again.
     ("(async () => { const ask = window.fetch; window.fetch = () => Promise.reject(new Error('no connection')); const before = await edits.rights(); "
      "window.fetch = ask; return [before, (await edits.rights()).role]; })()", [{}, "admin"]),
-    # Failing writes are red, whatever the service's own summary says.
-    ("services.summarizeAll([{ title: 'Redis', summarize: () => ({ state: 'repairing' }) }], "
-     "{ nodes: [{ id: 1 }, { id: 2, writes: [{ service: 'redis', refused: 'no room' }] }] }).map((it) => `${it.state}: ${it.text}`)",
-     ["failing: Writes fail on n2: no room."]),
+    # A finding overrides the summary of its own services only.
+    ("['redis', 'files'].map((it) => services.withFindings(it, { health: { findings: "
+     "[{ name: 'writes_refused', severity: 'error', cause: 'no room', next: 'x', services: ['redis'] }] } }, { state: 'healthy', text: 'Fine.' }))"
+     ".map((it) => `${it.state}: ${it.text}`)", ["failing: No room.", "healthy: Fine."]),
     # Without a majority, a service is not healthy, whatever its own summary says.
-    ("services.summarizeAll(['healthy', 'off'].map((state) => ({ title: 'Jobs', summarize: () => ({ state }) })), "
-     "{ health: { findings: [{ name: 'no_majority', severity: 'error', cause: 'x', next: 'y' }] } }).map((it) => it.state)", ["failing", "off"]),
+    ("['healthy', 'off'].map((state) => services.withFindings('jobs', { health: { findings: "
+     "[{ name: 'no_majority', severity: 'error', cause: 'x', next: 'x', services: [] }] } }, { state }).state)", ["failing", "off"]),
 ]
 
 

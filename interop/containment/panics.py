@@ -122,8 +122,12 @@ def a_service_is_parked(service: str, cluster: SecureCluster) -> str:
         check_what_operators_see(cluster, name, index)
         text = refusal(cluster, service)
         assert "the service is parked" in text, text
-        for to in ("--repository repository --unencrypted-secrets", "--to file.backup"):
-            cluster.refused(cluster.admin, f"quorate backup {to}", "the service is parked")
+        cluster.refused(cluster.admin, "quorate backup --repository repository --unencrypted-secrets", "the service is parked")
+        single_file = "quorate backup --to file.backup --unencrypted-secrets"
+        if service in ("files", "jobs", "guests"):
+            cluster.shell(cluster.admin, single_file)  # It never holds their data.
+        else:
+            cluster.refused(cluster.admin, single_file, "the service is parked")
     assert runs(cluster) == before
 
     restart_all(cluster)

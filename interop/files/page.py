@@ -53,7 +53,7 @@ def browsing(binary: str) -> None:
         expect(page, "content", "File does not exist: /100%")
         nodes.kill(3)
         expect(page, "servers", "stale")
-        expect(page, "note", "2 of 3 chunkservers serve")
+        expect(page, "note", "n3 does not answer")
 
         show_a_hundred_servers(page)
         expect(page, "attention", "2 of 100 chunkservers need attention")

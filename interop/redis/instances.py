@@ -204,7 +204,8 @@ def set_changes_a_running_instance(cluster: InstanceCluster, _: Urls) -> None:
     cluster.quorate("redis", "set", "small", "--policy", "allkeys-lru", "--replicas", "2")
     eventually("eviction", lambda: client.set("evicting", value))
     fill()
-    assert client.dbsize() <= 43 and client.get(59) == value
+    # As in Redis, keys of the same second are equally old, so any one may be evicted.
+    assert client.dbsize() <= 43 and value in client.mget(range(55, 60))
     cluster.instances.settled("small", lambda it: (it["policy"], it["replicas"]) == ("allkeys-lru", 2))
     wait_until("the end of the third replica", lambda: len(cluster.replicas("small")) == 2, 120)
     cluster.quorate("redis", "delete", "small")
