@@ -30,7 +30,7 @@ impl Stream {
         let _ = socket.set_nodelay(true);
         match tls {
             None => Ok(Self::Plain(socket)),
-            Some(tls) => Ok(Self::Tls(Box::new(tls.shake_hands(&address, socket).await?))),
+            Some(tls) => Ok(Self::Tls(Box::new(tls.complete_handshake(&address, socket).await?))),
         }
     }
 

@@ -27,7 +27,7 @@ impl Tls {
     }
 
     /// Performs the TLS handshake with the server at `HOST:PORT`.
-    pub(crate) async fn shake_hands(
+    pub(crate) async fn complete_handshake(
         self,
         address: &str,
         stream: tokio::net::TcpStream,

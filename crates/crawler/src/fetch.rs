@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use url::{Position, Url};
 
 use crate::AGENT;
-use crate::content::{ACCEPTED_CODINGS, Content, Download, Wanted};
+use crate::content::{ACCEPTED_CODINGS, Content, Download, Purpose};
 use crate::scope::{Scope, canonical};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -163,7 +163,7 @@ fn get(socket: TcpStream, url: &Url) -> io::Result<quorate_http1::Response> {
 /// This function blocks. It is meant for the lessons in `examples/crawler`, and does not read `robots.txt`.
 pub fn links_of(url: &Url) -> io::Result<Vec<Url>> {
     let scope = Scope::of(url.clone());
-    let wanted = Wanted { page_bytes_max: 4 << 20, may_be_sitemap: false };
+    let wanted = Purpose { page_bytes_max: 4 << 20, may_be_sitemap: false };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let fetched = fetch(&scope, url, move |headers, body| Download::read(headers, body, wanted));
     let response = runtime.block_on(fetched).map_err(|error| match error {

@@ -10,7 +10,7 @@ use quorate_client::{Failure, is_distrust};
 use tokio::sync::Mutex;
 use url::Url;
 
-use crate::content::{Download, Wanted, decoded, read_up_to};
+use crate::content::{Download, Purpose, decoded, read_up_to};
 use crate::fetch::{FetchError, Headers, Response, fetch};
 use crate::robots::{self, Robots};
 use crate::scope::canonical;
@@ -33,7 +33,7 @@ const LONG_WAIT: Duration = Duration::from_secs(5);
 
 /// Why a URL was not fetched. Each string gives the cause.
 #[derive(Clone, Debug)]
-pub(crate) enum Miss {
+pub(crate) enum FetchFailure {
     /// A rule forbids the request.
     Forbidden(String),
     /// The request may succeed in a moment.
@@ -48,7 +48,7 @@ pub(crate) enum Miss {
 #[derive(Default)]
 pub(crate) struct Sites(RefCell<BTreeMap<Url, Rc<Site>>>);
 
-type Rules = Result<Rc<Robots>, Miss>;
+type Rules = Result<Rc<Robots>, FetchFailure>;
 
 #[derive(Default)]
 struct Site {
@@ -84,9 +84,9 @@ impl Visitor<'_> {
     pub(crate) async fn get(
         &self,
         url: &Url,
-        wanted: Wanted,
+        wanted: Purpose,
         links: &mut Links,
-    ) -> Result<Result<Response<Download>, Miss>, Failure> {
+    ) -> Result<Result<Response<Download>, FetchFailure>, Failure> {
         let robots = match self.rules().await? {
             Ok(robots) => robots,
             Err(miss) => return Ok(Err(miss)),
@@ -94,7 +94,7 @@ impl Visitor<'_> {
         let sitemaps = robots.sitemaps.iter().flat_map(|it| self.rules_url.join(it));
         links.extend(sitemaps.map(|url| Link { url: canonical(url), is_sitemap: true }));
         if !robots.allows(url) {
-            return Ok(Err(Miss::Forbidden("disallowed by robots.txt".into())));
+            return Ok(Err(FetchFailure::Forbidden("disallowed by robots.txt".into())));
         }
         self.request(url, robots.delay, move |headers, body| Download::read(headers, body, wanted))
             .await
@@ -126,16 +126,18 @@ impl Visitor<'_> {
         for _ in 0..=REDIRECTS_MAX {
             let response = match self.request(&url, Duration::ZERO, read).await? {
                 Ok(response) => response,
-                Err(Miss::Temporary(cause)) => return Ok(Err(Miss::Temporary(explain(&cause)))),
-                Err(Miss::Lasting(cause) | Miss::Unsupported(cause)) => {
-                    return Ok(Err(Miss::Lasting(explain(&cause))));
+                Err(FetchFailure::Temporary(cause)) => {
+                    return Ok(Err(FetchFailure::Temporary(explain(&cause))));
+                }
+                Err(FetchFailure::Lasting(cause) | FetchFailure::Unsupported(cause)) => {
+                    return Ok(Err(FetchFailure::Lasting(explain(&cause))));
                 }
                 Err(forbidden) => return Ok(Err(forbidden)),
             };
             url = match response.redirect(&url) {
                 Some(target) if matches!(target.scheme(), "http" | "https") => target,
                 _ if response.status.is_server_error() => {
-                    return Ok(Err(Miss::Lasting(explain(&response.status))));
+                    return Ok(Err(FetchFailure::Lasting(explain(&response.status))));
                 }
                 _ => return Ok(Ok(Rc::new(response.body.unwrap_or_default()))),
             };
@@ -149,7 +151,7 @@ impl Visitor<'_> {
         url: &Url,
         delay: Duration,
         read: impl FnOnce(&Headers, &mut dyn Read) -> io::Result<B> + Send + 'static,
-    ) -> Result<Result<Response<B>, Miss>, Failure> {
+    ) -> Result<Result<Response<B>, FetchFailure>, Failure> {
         if let Err(miss) = self.wait(url, self.crawl.settings.interval.max(delay)).await? {
             return Ok(Err(miss));
         }
@@ -157,35 +159,41 @@ impl Visitor<'_> {
             Ok(response) => response,
             Err(error) => return Ok(Err(self.miss(error))),
         };
-        self.obey_pause(url, &response).await?;
+        self.apply_pause(url, &response).await?;
         let is_unavailable = response.is_unavailable();
         Ok(if is_unavailable {
-            Err(Miss::Temporary(response.status.to_string()))
+            Err(FetchFailure::Temporary(response.status.to_string()))
         } else {
             Ok(response)
         })
     }
 
-    fn miss(&self, error: FetchError) -> Miss {
+    fn miss(&self, error: FetchError) -> FetchFailure {
         match error {
-            FetchError::Forbidden(cause) => Miss::Forbidden(cause),
+            FetchError::Forbidden(cause) => FetchFailure::Forbidden(cause),
             FetchError::Connect(error) => {
                 // While the server is down, the requests for its rules probe it for all its URLs.
                 if let Ok(mut rules) = self.site.rules.try_lock() {
                     rules.take_if(|(rules, _)| rules.is_ok());
                 }
-                Miss::Temporary(error.to_string())
+                FetchFailure::Temporary(error.to_string())
             }
-            FetchError::Exchange(error) if is_distrust(&error) => Miss::Lasting(error.to_string()),
+            FetchError::Exchange(error) if is_distrust(&error) => {
+                FetchFailure::Lasting(error.to_string())
+            }
             FetchError::Exchange(error) if error.kind() == io::ErrorKind::Unsupported => {
-                Miss::Unsupported(error.to_string())
+                FetchFailure::Unsupported(error.to_string())
             }
-            FetchError::Exchange(error) => Miss::Temporary(error.to_string()),
+            FetchError::Exchange(error) => FetchFailure::Temporary(error.to_string()),
         }
     }
 
     /// Waits for the end of the server's pause, and for a turn. A pause can begin during that turn.
-    async fn wait(&self, url: &Url, interval: Duration) -> Result<Result<(), Miss>, Failure> {
+    async fn wait(
+        &self,
+        url: &Url,
+        interval: Duration,
+    ) -> Result<Result<(), FetchFailure>, Failure> {
         let mut has_turn = interval.is_zero();
         loop {
             let left = pacing::paused(self.znodes, url).await?;
@@ -200,13 +208,13 @@ impl Visitor<'_> {
                 has_turn = interval.is_zero();
             } else {
                 let cause = format!("the server asks for a pause of {} s more", left.as_secs() + 1);
-                return Ok(Err(Miss::Lasting(cause)));
+                return Ok(Err(FetchFailure::Lasting(cause)));
             }
         }
     }
 
     /// Pauses all workers if the response asks for that.
-    async fn obey_pause<B>(&self, url: &Url, response: &Response<B>) -> Result<(), Failure> {
+    async fn apply_pause<B>(&self, url: &Url, response: &Response<B>) -> Result<(), Failure> {
         let asked = response.headers.retry_after(SystemTime::now());
         let asked = asked.filter(|_| response.is_unavailable() || response.status.is_redirection());
         let pause = asked.or((response.status == 429).then_some(USUAL_PAUSE));

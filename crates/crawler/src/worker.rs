@@ -12,11 +12,11 @@ use tokio::task::spawn_blocking;
 use url::Url;
 
 use crate::backoff::Backoff;
-use crate::content::{Content, Download, Page, Wanted};
+use crate::content::{Content, Download, Page, Purpose};
 use crate::crawl::random;
 use crate::fetch::Response;
 use crate::frontier::{Frontier, Place, Reason};
-use crate::sites::{Miss, REDIRECTS_MAX, Sites};
+use crate::sites::{FetchFailure, REDIRECTS_MAX, Sites};
 use crate::task::{Link, Links, Task, Work};
 use crate::{Crawl, CrawlError, Limits, Outcome, RecordId};
 
@@ -144,20 +144,23 @@ impl<'a> Worker<'a> {
             return Ok(self.beyond_pages("beyond --pages"));
         }
         let (Shared { crawl, sites, .. }, url) = (self.shared, &task.link.url);
-        let wanted = Wanted {
+        let wanted = Purpose {
             page_bytes_max: self.limits.page_bytes as usize,
             may_be_sitemap: task.link.is_sitemap || place.depth == 0,
         };
-        let response =
-            match sites.visitor(crawl, &self.frontier.znodes, url).get(url, wanted, links).await? {
-                Ok(response) => response,
-                Err(Miss::Forbidden(cause)) => return Ok(End::Done(Outcome::Skipped(cause))),
-                Err(Miss::Unsupported(cause)) => return Ok(End::Done(Outcome::Failed(cause))),
-                Err(Miss::Temporary(cause)) => return Ok(End::Failed(cause)),
-                Err(Miss::Lasting(cause)) => {
-                    return Ok(End::Deferred(Reason::Unavailable, Outcome::Unavailable(cause)));
-                }
-            };
+        let response = match sites
+            .visitor(crawl, &self.frontier.znodes, url)
+            .get(url, wanted, links)
+            .await?
+        {
+            Ok(response) => response,
+            Err(FetchFailure::Forbidden(cause)) => return Ok(End::Done(Outcome::Skipped(cause))),
+            Err(FetchFailure::Unsupported(cause)) => return Ok(End::Done(Outcome::Failed(cause))),
+            Err(FetchFailure::Temporary(cause)) => return Ok(End::Failed(cause)),
+            Err(FetchFailure::Lasting(cause)) => {
+                return Ok(End::Deferred(Reason::Unavailable, Outcome::Unavailable(cause)));
+            }
+        };
         if let Some(target) = response.redirect(url) {
             return Ok(self.redirect(place, task, target).await?);
         }

@@ -89,7 +89,7 @@ fn raw_rate(directory: &Path, duration: Duration) -> Outcome<f64> {
 struct Writer {
     storage: Storage<RealDisk>,
     completions: Receiver<Completion>,
-    news: Vec<StorageEvent>,
+    events: Vec<StorageEvent>,
     index: u64,
 }
 
@@ -101,7 +101,7 @@ impl Writer {
         })?;
         let (storage, found) = Storage::open(disk, IDENTITY, StorageOptions::default())?;
         let index = found.get(&GROUP).map_or(0, |group| group.last.index.0);
-        Ok(Self { storage, completions, news: Vec::new(), index })
+        Ok(Self { storage, completions, events: Vec::new(), index })
     }
 
     /// Starts writing a record that holds `count` entries with the same data.
@@ -113,13 +113,13 @@ impl Writer {
         let entries: Vec<Entry> = (self.index + 1..=self.index + count).map(entry).collect();
         self.index += count;
         self.storage.persist(GROUP, WriteMark(self.index), Record { entries, ..Record::default() });
-        self.storage.flush(Time::ZERO, &mut self.news);
+        self.storage.flush(Time::ZERO, &mut self.events);
     }
 
     /// Waits until the log is durable up to `index`. Returns the last index reported as durable.
     fn wait(&mut self, index: u64) -> Outcome<u64> {
         loop {
-            for event in self.news.drain(..) {
+            for event in self.events.drain(..) {
                 match event {
                     StorageEvent::Persisted { mark, .. } if mark.0 >= index => return Ok(mark.0),
                     StorageEvent::Failed { reason } => return Err(reason.into()),
@@ -127,7 +127,7 @@ impl Writer {
                 }
             }
             let completion = self.completions.recv()?;
-            self.storage.complete(completion, &mut self.news);
+            self.storage.complete(completion, &mut self.events);
         }
     }
 

@@ -14,7 +14,7 @@ const KNOWN_MAX: usize = 1_000;
 
 /// The recently logged refusals, by peer and kind.
 #[derive(Debug)]
-pub(crate) struct LogRateLimit<Kind>(HashMap<(IpAddr, Kind), Said>);
+pub(crate) struct LogRateLimit<Kind>(HashMap<(IpAddr, Kind), LastLogged>);
 
 impl<Kind> Default for LogRateLimit<Kind> {
     fn default() -> Self {
@@ -23,7 +23,7 @@ impl<Kind> Default for LogRateLimit<Kind> {
 }
 
 #[derive(Debug)]
-struct Said {
+struct LastLogged {
     at: Instant,
     /// The number of repeats suppressed since the refusal was last logged.
     suppressed: u64,
@@ -43,7 +43,7 @@ impl<Kind: Eq + Hash> LogRateLimit<Kind> {
                 return None;
             }
         }
-        let before = self.0.insert(key, Said { at: now, suppressed: 0 });
+        let before = self.0.insert(key, LastLogged { at: now, suppressed: 0 });
         Some(before.map_or(0, |logged| logged.suppressed))
     }
 }

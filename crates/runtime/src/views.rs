@@ -97,7 +97,7 @@ impl ViewService {
         let views = self.clone();
         let link = links.open(GROUP, move |event| {
             if let LinkEvent::Message(_, body) = event
-                && let Ok(Message::News(update)) = Message::from_bytes(&body)
+                && let Ok(Message::Update(update)) = Message::from_bytes(&body)
             {
                 views.receive(&update);
             }
@@ -188,7 +188,7 @@ impl ClientAdapter<ViewServer> for Adapter {
     fn reply(&mut self, (to, update): (NodeId, ViewUpdate)) {
         match to == self.views.node {
             true => self.views.receive(&update),
-            false => _ = self.link.send(to, &Message::News(update)),
+            false => _ = self.link.send(to, &Message::Update(update)),
         }
     }
 

@@ -112,11 +112,11 @@ fn write_padded(
     let id = EntryId::new(LogIndex(index), Term(1));
     let entries = vec![Entry::new(id, EntryKind::Command, format!("entry {index:<bytes$}").into())];
     storage.persist(GROUP, WriteMark(index), Record { entries, ..Record::default() });
-    let mut news = Vec::new();
-    storage.flush(Time::ZERO, &mut news);
+    let mut events = Vec::new();
+    storage.flush(Time::ZERO, &mut events);
     let durable = |event: &StorageEvent| matches!(event, StorageEvent::Persisted { mark, .. } if mark.0 == index);
-    while !news.iter().any(durable) {
-        storage.complete(completions.recv().expect("the disk answers"), &mut news);
+    while !events.iter().any(durable) {
+        storage.complete(completions.recv().expect("the disk answers"), &mut events);
     }
 }
 

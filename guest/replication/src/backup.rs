@@ -99,7 +99,7 @@ impl Backup {
         is_passed_over || !(self.is_running() || cx.is_open(self.link))
     }
 
-    pub(crate) fn settle(&mut self, cx: &mut Context) {
+    pub(crate) fn reconcile(&mut self, cx: &mut Context) {
         if cx.record.primary() == Some(cx.own) {
             cx.close(self.link);
         } else if cx.record.backup() == Some(cx.own) && !cx.is_open(self.link) {

@@ -41,7 +41,7 @@ pub(crate) enum Body {
     /// An edge's first message, and its heartbeat.
     Attach(EdgeId),
     /// A replica's reply to `Attach`. It is also sent when the replica's role or epoch changes.
-    Standing(ReplicaState),
+    State(ReplicaState),
     /// From an edge to the primary of this epoch.
     Up(Epoch, Vec<Up>),
     /// From the primary of this epoch to an edge.
@@ -64,7 +64,7 @@ pub(crate) enum Body {
 }
 
 wire_format!(Leb128: enum Body {
-    1 => Attach(edge), 2 => Standing(replica_state), 3 => Up(epoch, items), 4 => Down(epoch, items), 5 => Offer(code),
+    1 => Attach(edge), 2 => State(replica_state), 3 => Up(epoch, items), 4 => Down(epoch, items), 5 => Offer(code),
     6 => Accept(incarnation), 7 => Transfer(transfer), 8 => Chunk(bytes), 9 => Log(frame), 10 => Ack(ack),
     11 => Probe, 12 => Running(is_running), 13 => Prepared(code),
 });
@@ -277,7 +277,7 @@ mod tests {
             bytes: 11,
         };
         let encoded = [
-            Body::Standing(ReplicaState::Primary { epoch, run: Epoch(2) }),
+            Body::State(ReplicaState::Primary { epoch, run: Epoch(2) }),
             Body::Up(
                 epoch,
                 vec![Up::Resume { sockets: vec![(Socket(1), 200)], reaches_backup: true }],

@@ -88,7 +88,7 @@ impl Replica {
     /// Records that the module has been compiled. `code` is the hash of the machine code.
     pub fn compiled(&mut self, code: u64) {
         self.cx.code = Some(code);
-        self.settle();
+        self.reconcile();
     }
 
     /// Turns on the durability in the guest's settings. `stored` is the epoch of the checkpoint on
@@ -110,7 +110,7 @@ impl Replica {
                 self.spare.damage = Some(damage);
             }
         }
-        self.settle();
+        self.reconcile();
     }
 
     /// After [`Effect::Boot`], makes the primary continue an exported guest instead.
@@ -200,7 +200,7 @@ impl Replica {
             Role::Primary(primary) if is_new => primary.enter_epoch(cx),
             _ => {}
         }
-        self.settle();
+        self.reconcile();
     }
 
     /// Handles an event on a link.
@@ -211,7 +211,7 @@ impl Replica {
             LinkEvent::Received(Message(body)) => self.receive(link, body),
             LinkEvent::Closed => self.cx.close(link),
         }
-        self.settle();
+        self.reconcile();
     }
 
     /// Sends heartbeats, detects silent links, and retries pending work.
@@ -238,7 +238,7 @@ impl Replica {
             Role::Spare => self.spare.tick(cx),
             Role::Halted => {}
         }
-        self.settle();
+        self.reconcile();
     }
 
     /// Takes a paused guest's outputs, and decides how it continues.
@@ -282,7 +282,7 @@ impl Replica {
                         primary.resume(cx, self.fresh);
                     }
                     self.role = Role::Primary(primary);
-                    self.settle();
+                    self.reconcile();
                 }
                 Ok(false) => {}
                 Err(divergence) => self.halt(Some(divergence)),
@@ -437,17 +437,17 @@ impl Replica {
             self.cx.close(older);
         }
         self.cx.links.entry(link).and_modify(|state| _ = state.edge.get_or_insert(edge));
-        self.cx.send(link, Body::Standing(self.announced));
+        self.cx.send(link, Body::State(self.announced));
     }
 
     /// Updates the replica to match the current view and links.
-    fn settle(&mut self) {
+    fn reconcile(&mut self) {
         match &mut self.role {
             _ if self.cx.is_stopping => {}
-            Role::Spare => self.spare.settle(&mut self.cx),
+            Role::Spare => self.spare.reconcile(&mut self.cx),
             Role::Backup(backup) if backup.is_discarded(&self.cx) => self.halt(None),
-            Role::Backup(backup) => backup.settle(&mut self.cx),
-            Role::Primary(primary) => primary.settle(&mut self.cx),
+            Role::Backup(backup) => backup.reconcile(&mut self.cx),
+            Role::Primary(primary) => primary.reconcile(&mut self.cx),
             Role::Halted => {}
         }
         self.announce();
@@ -465,7 +465,7 @@ impl Replica {
         if std::mem::replace(&mut self.announced, replica_state) != replica_state {
             let edges = self.cx.links.iter().filter(|(_, link)| link.edge.is_some());
             let send =
-                |(id, _): (&LinkId, _)| Effect::Send(*id, Message(Body::Standing(replica_state)));
+                |(id, _): (&LinkId, _)| Effect::Send(*id, Message(Body::State(replica_state)));
             self.cx.effects.extend(edges.map(send));
         }
     }

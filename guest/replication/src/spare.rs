@@ -68,7 +68,7 @@ impl Spare {
         cx.record.is_durable() || self.damage.is_some()
     }
 
-    pub(crate) fn settle(&mut self, cx: &mut Context) {
+    pub(crate) fn reconcile(&mut self, cx: &mut Context) {
         // The disk is opened once the module is compiled.
         if cx.code.is_none() && cx.record.spec.durability() != Durability::Memory {
             return;

@@ -41,7 +41,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::tls::Tls;
-use shell::{Asked, Servers};
+use shell::{PendingCall, Servers};
 
 pub use channel::{CallError, Channel, Metadata, Reply};
 pub use connection::{Connection, StreamEvent};
@@ -150,7 +150,7 @@ impl From<CallError> for KvError {
 #[derive(Clone)]
 pub struct Kv {
     servers: Arc<Servers>,
-    asked: mpsc::UnboundedSender<Asked>,
+    asked: mpsc::UnboundedSender<PendingCall>,
     patience: Duration,
     exactly_once: bool,
 }
@@ -235,7 +235,7 @@ impl Kv {
             return done.await.unwrap_or(Err(KvError::Unknown));
         }
         let (reply_to, answer) = oneshot::channel();
-        let asked = Asked { request, timeout: self.patience, reply_to };
+        let asked = PendingCall { request, timeout: self.patience, reply_to };
         self.asked.send(asked).map_err(|_| KvError::Unknown)?;
         match answer.await.unwrap_or(Answer::Unknown) {
             Answer::Done(response) => Ok(*response),

@@ -28,7 +28,7 @@ const REQUESTS_AHEAD: usize = 16;
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
 /// A request from the caller.
-pub(super) struct Asked {
+pub(super) struct PendingCall {
     pub(super) request: Request,
     pub(super) timeout: Duration,
     pub(super) reply_to: oneshot::Sender<Answer>,
@@ -311,7 +311,7 @@ struct Attempted {
 pub(super) async fn run(
     servers: Arc<Servers>,
     client: ClientId,
-    mut asks: mpsc::UnboundedReceiver<Asked>,
+    mut asks: mpsc::UnboundedReceiver<PendingCall>,
 ) {
     let start = Instant::now();
     let now = || Time::from_nanos(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX));
@@ -324,7 +324,7 @@ pub(super) async fn run(
         let wait = clerk.deadline().map_or(Duration::MAX, |(at, _)| at.since(now()));
         tokio::select! {
             asked = asks.recv() => {
-                let Some(Asked { request, timeout, reply_to }) = asked else { return };
+                let Some(PendingCall { request, timeout, reply_to }) = asked else { return };
                 callers.insert(next, reply_to);
                 clerk.step(now(), Input::Requested(Ask { id: next, request, timeout }), &mut out);
                 next = AskId(next.0 + 1);

@@ -47,7 +47,7 @@ impl SimpleLock {
                 // An earlier attempt may have succeeded even though its reply was lost, so check
                 // which client owns the znode.
                 Err(failure) if failure.is(ErrorCode::NodeExists) => {
-                    if let Some(choice) = self.whose(&data).await? {
+                    if let Some(choice) = self.owner_of(&data).await? {
                         return Ok(choice);
                     }
                 }
@@ -68,7 +68,7 @@ impl SimpleLock {
     }
 
     /// Determines the owner. Returns `None` if the znode has been deleted.
-    async fn whose(&self, own: &[u8]) -> Result<Option<Choice>, Failure> {
+    async fn owner_of(&self, own: &[u8]) -> Result<Option<Choice>, Failure> {
         match known(|| self.client.get_data(&self.path)).await {
             Ok((data, stat)) if data == own => {
                 let place = Place::new(&self.client, self.path.clone());

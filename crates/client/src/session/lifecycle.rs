@@ -117,7 +117,7 @@ impl Session {
                 false
             }
         };
-        self.settle_in_flight(now, out);
+        self.resolve_in_flight(now, out);
         if was_serving {
             out.push(Output::State(State::Connecting));
         }
@@ -125,7 +125,7 @@ impl Session {
             return self.finish(Ending::Closed, out);
         }
         self.failed_attempts += 1;
-        if self.is_hopeless() {
+        if self.should_give_up() {
             return self.finish(Ending::Distrusted, out);
         }
         self.servers.rotate_left(1);
@@ -135,7 +135,7 @@ impl Session {
     /// Whether to give up on establishing the session. This is the case once all servers have been
     /// tried and every reachable one has failed with a certificate error. A session that is already
     /// established keeps retrying until it ends.
-    fn is_hopeless(&self) -> bool {
+    fn should_give_up(&self) -> bool {
         let tried_all = self.failed_attempts >= self.servers.len();
         self.id == SessionId(0) && self.trusted == Some(false) && tried_all
     }
@@ -151,7 +151,7 @@ impl Session {
 
     /// Handles requests that were in flight when the connection ended. Idempotent requests are
     /// requeued, and all others fail with an unknown outcome.
-    fn settle_in_flight(&mut self, now: Time, out: &mut Vec<Output>) {
+    fn resolve_in_flight(&mut self, now: Time, out: &mut Vec<Output>) {
         for auth in self.auth_in_flight.drain(..).flatten() {
             self.queue.push_front(auth);
         }
@@ -207,7 +207,7 @@ impl Session {
         if self.is_over() {
             return;
         }
-        self.settle_at_end(ending, out);
+        self.fail_remaining(ending, out);
         self.phase = Phase::Over(ending);
         let over = Event { kind: EventKind::SessionOver, path: String::new() };
         out.extend(self.watches.drain().into_iter().map(|id| Output::Fired(id, over.clone())));
@@ -220,7 +220,7 @@ impl Session {
         }
     }
 
-    fn settle_at_end(&mut self, ending: Ending, out: &mut Vec<Output>) {
+    fn fail_remaining(&mut self, ending: Ending, out: &mut Vec<Output>) {
         let closing = self.closing.map(|(id, _)| id);
         let sent = self
             .in_flight

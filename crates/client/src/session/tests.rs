@@ -87,11 +87,11 @@ fn sent(out: &[Output]) -> Vec<(i32, i32)> {
 }
 
 fn answers(out: &[Output]) -> Vec<(u64, Result<usize, Failure>)> {
-    let told = out.iter().filter_map(|output| match output {
+    let reported = out.iter().filter_map(|output| match output {
         Output::Answer(id, result) => Some((id.0, result.clone().map(|body| body.len()))),
         _ => None,
     });
-    told.collect()
+    reported.collect()
 }
 
 fn disconnects(out: &[Output]) -> bool {
@@ -210,12 +210,12 @@ fn session_expiry_fails_requests_and_notifies_watches() {
 fn a_request_without_a_server_is_refused_after_a_while() {
     let mut world = World::new(2);
     world.call(1, set_data());
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for _ in 0..200 {
-        told.extend(answers(&world.after(100)));
-        told.extend(answers(&world.step(Input::Disconnected)));
+        reported.extend(answers(&world.after(100)));
+        reported.extend(answers(&world.step(Input::Disconnected)));
     }
-    assert_eq!(told, [(1, Err(Failure::Refused(Refusal::NotConnected)))]);
+    assert_eq!(reported, [(1, Err(Failure::Refused(Refusal::NotConnected)))]);
 }
 
 /// Servers are tried in round-robin order.

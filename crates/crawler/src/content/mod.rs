@@ -51,7 +51,7 @@ pub(crate) enum Content {
 
 /// What a request is for.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct Purpose {
     pub(crate) page_bytes_max: usize,
     /// Whether the user or the site named the URL as a possible sitemap.
     pub(crate) may_be_sitemap: bool,
@@ -89,7 +89,11 @@ pub(crate) struct Sitemap {
 
 impl Download {
     /// Reads a body. Of a body that is not text, it reads only the start.
-    pub(crate) fn read(headers: &Headers, body: &mut dyn Read, wanted: Wanted) -> io::Result<Self> {
+    pub(crate) fn read(
+        headers: &Headers,
+        body: &mut dyn Read,
+        wanted: Purpose,
+    ) -> io::Result<Self> {
         let (start, body) = peek(decoded(headers, body)?, START_BYTES)?;
         // A file such as `sitemap.xml.gz` is compressed without a content coding.
         if start.starts_with(&GZIP_MAGIC) {

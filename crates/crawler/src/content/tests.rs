@@ -16,7 +16,7 @@ const PAGE_BYTES_MAX: usize = 200_000;
 fn read(headers: &str, mut body: &[u8], may_be_sitemap: bool) -> io::Result<Content> {
     let fields = headers.split('|').filter_map(|line| line.split_once(':'));
     let headers = Headers(fields.map(|(name, value)| (name.into(), value.into())).collect());
-    let wanted = Wanted { page_bytes_max: PAGE_BYTES_MAX, may_be_sitemap };
+    let wanted = Purpose { page_bytes_max: PAGE_BYTES_MAX, may_be_sitemap };
     let url = "http://site.test/a/b?q".parse().unwrap();
     Ok(Download::read(&headers, &mut body, wanted)?.parse(&url, &headers))
 }

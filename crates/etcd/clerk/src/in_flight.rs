@@ -26,7 +26,7 @@ pub(crate) struct InFlight {
 /// The Clerk's next action after a response.
 pub(crate) enum Verdict {
     /// Report the result to the caller.
-    Tell(Answer),
+    Report(Answer),
     /// The client id has been registered.
     Opened,
     /// The client id could not be registered.
@@ -34,7 +34,7 @@ pub(crate) enum Verdict {
     /// This server cannot answer, so try another.
     TryAnother,
     /// The sequence number was permanently rejected. Retry the write with a new one.
-    Anew,
+    Renumber,
     /// The client id is not registered or has expired. If the write was sent more than once, an
     /// earlier attempt may have been applied.
     ClientGone {
@@ -60,7 +60,7 @@ impl InFlight {
 
     /// Resets the request to its unsent state. This is safe only if the write has not been applied
     /// under its old sequence number and never will be.
-    pub(crate) fn anew(self) -> Self {
+    pub(crate) fn reset(self) -> Self {
         Self { number: None, attempts: 0, ..self }
     }
 
@@ -72,30 +72,30 @@ impl InFlight {
     pub(crate) fn verdict(&self, result: Result<Box<Response>, Refusal>) -> Verdict {
         match result {
             Ok(_) if self.ask.is_none() => Verdict::Opened,
-            Ok(response) => Verdict::Tell(Answer::Done(response)),
+            Ok(response) => Verdict::Report(Answer::Done(response)),
             Err(Refusal::ClientUnknown | Refusal::ClientExpired) => {
                 Verdict::ClientGone { done: self.attempts > 1 }
             }
-            Err(Refusal::Acknowledged) => Verdict::Tell(Answer::Unknown),
+            Err(Refusal::Acknowledged) => Verdict::Report(Answer::Unknown),
             // A user or role was modified while the write was in flight. The write needs a new
             // sequence number, because the store will always return the same rejection for this
             // one.
-            Err(Refusal::AuthOldRevision) if self.number.is_some() => Verdict::Anew,
+            Err(Refusal::AuthOldRevision) if self.number.is_some() => Verdict::Renumber,
             // The outcome is unknown, because an earlier attempt may have been applied. Servers
             // authenticate a request before they check whether it is a duplicate.
             Err(Refusal::InvalidAuthToken | Refusal::AuthFailed | Refusal::NoPasswordUser)
                 if self.number.is_some() && self.attempts > 1 =>
             {
-                Verdict::Tell(Answer::Unknown)
+                Verdict::Report(Answer::Unknown)
             }
             // The write definitely had no effect, because it was sent only once and was refused
             // before it was appended to the log.
             Err(Refusal::NoRoom) if self.number.is_some() && self.attempts == 1 => {
-                Verdict::Tell(Answer::Refused(Refusal::NoSpace))
+                Verdict::Report(Answer::Refused(Refusal::NoSpace))
             }
             Err(refusal) if is_worth_another_try(refusal) => Verdict::TryAnother,
             Err(refusal) if self.ask.is_none() => Verdict::NotOpened(refusal),
-            Err(refusal) => Verdict::Tell(Answer::Refused(refusal)),
+            Err(refusal) => Verdict::Report(Answer::Refused(refusal)),
         }
     }
 }

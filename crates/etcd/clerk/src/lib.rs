@@ -221,31 +221,31 @@ impl Clerk {
         // information.
         let Some(flight) = self.flights.remove(&attempt) else { return };
         match flight.verdict(result) {
-            Verdict::Tell(answer) => {
+            Verdict::Report(answer) => {
                 self.remember(from);
-                self.tell(flight, answer, out);
+                self.report(flight, answer, out);
             }
             Verdict::Opened => self.open = true,
             // The queued writes can safely be reported as refused, because they were never sent.
             // The next write triggers another attempt to register the client id.
             Verdict::NotOpened(refusal) => {
                 for flight in std::mem::take(&mut self.waiting) {
-                    self.tell(flight, Answer::Refused(refusal), out);
+                    self.report(flight, Answer::Refused(refusal), out);
                 }
             }
             Verdict::TryAnother => {
                 self.turn_from(from);
                 self.flights.insert(attempt, InFlight { retry_at: now + PAUSE, ..flight });
             }
-            Verdict::Anew => self.waiting.push_back(flight.anew()),
+            Verdict::Renumber => self.waiting.push_back(flight.reset()),
             Verdict::ClientGone { done } => {
                 self.begin_again(&flight);
                 if flight.ask.is_some() && !done {
                     // The write was sent only once and was rejected, so it can safely be retried
                     // under a new client id.
-                    self.waiting.push_back(flight.anew());
+                    self.waiting.push_back(flight.reset());
                 } else {
-                    self.tell(flight, Answer::Unknown, out);
+                    self.report(flight, Answer::Unknown, out);
                 }
             }
         }
@@ -270,7 +270,7 @@ impl Clerk {
         }
     }
 
-    fn tell(&self, flight: InFlight, answer: Answer, out: &mut Outputs) {
+    fn report(&self, flight: InFlight, answer: Answer, out: &mut Outputs) {
         if let Some(id) = flight.ask {
             out.push(Output::Reply { when: When::Now, reply: ClerkReply { id, answer } });
         }
@@ -290,7 +290,7 @@ impl Clerk {
         let (late, patient) = waiting.into_iter().partition(|flight| flight.until <= now);
         self.waiting = patient;
         for flight in Vec::from(late) {
-            self.tell(flight, Answer::Refused(Refusal::Timeout), out);
+            self.report(flight, Answer::Refused(Refusal::Timeout), out);
         }
         let due: Vec<Attempt> = self
             .flights
@@ -306,7 +306,7 @@ impl Clerk {
                 } else {
                     Answer::Refused(Refusal::Timeout)
                 };
-                self.tell(flight, answer, out);
+                self.report(flight, answer, out);
             } else {
                 self.turn_from(flight.to);
                 self.send(now, flight, out);

@@ -10,13 +10,13 @@ struct Fixture {
     now: Time,
     /// The destination, attempt and tag of each call sent.
     sent: Vec<(NodeId, Attempt, Option<Tag>)>,
-    told: Vec<ClerkReply>,
+    replies: Vec<ClerkReply>,
 }
 
 impl Fixture {
     fn new() -> Self {
         let clerk = Clerk::new(MEMBERS.to_vec(), ClientId(42));
-        Self { clerk, now: Time::from_millis(1), sent: Vec::new(), told: Vec::new() }
+        Self { clerk, now: Time::from_millis(1), sent: Vec::new(), replies: Vec::new() }
     }
 
     fn step(&mut self, input: Input<Clerk>) {
@@ -27,7 +27,7 @@ impl Fixture {
                 Output::Send { to, message: ClerkMessage::Call { attempt, tag, .. }, .. } => {
                     self.sent.push((to, attempt, tag));
                 }
-                Output::Reply { reply, .. } => self.told.push(reply),
+                Output::Reply { reply, .. } => self.replies.push(reply),
                 _ => panic!("a Clerk sends and tells"),
             }
         }
@@ -73,8 +73,8 @@ fn open() -> Fixture {
     fixture.ask(1, put());
     fixture.answer(0, done());
     fixture.answer(1, done());
-    assert_eq!(fixture.told.len(), 1);
-    (fixture.sent, fixture.told) = (Vec::new(), Vec::new());
+    assert_eq!(fixture.replies.len(), 1);
+    (fixture.sent, fixture.replies) = (Vec::new(), Vec::new());
     fixture
 }
 
@@ -103,9 +103,9 @@ fn a_write_is_repeated_until_it_is_answered() {
     assert_eq!(fixture.to(), [1, 2, 3, 1]);
     assert!(fixture.sent.iter().all(|(.., tag)| *tag == fixture.sent[0].2), "{:?}", fixture.sent);
     fixture.answer(1, done());
-    assert_eq!(fixture.told, [], "an attempt that was given up");
+    assert_eq!(fixture.replies, [], "an attempt that was given up");
     fixture.answer(3, done());
-    assert!(matches!(fixture.told[..], [ClerkReply { answer: Answer::Done(_), .. }]));
+    assert!(matches!(fixture.replies[..], [ClerkReply { answer: Answer::Done(_), .. }]));
 }
 
 /// KV-3: the Clerk prefers the member that answered last.
@@ -144,13 +144,13 @@ fn an_expired_id_makes_repeated_writes_unknown() {
     fixture.pass(SILENCE);
     fixture.ask(3, put());
     fixture.answer(1, Err(Refusal::ClientUnknown));
-    assert_eq!(fixture.told, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
+    assert_eq!(fixture.replies, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
     fixture.answer(2, Err(Refusal::ClientUnknown));
     assert_ne!(fixture.clerk.client(), first);
     fixture.answer(3, done());
     assert_eq!(fixture.last_tag(), (1, 1));
     fixture.answer(4, done());
-    assert_eq!(fixture.told.len(), 2);
+    assert_eq!(fixture.replies.len(), 2);
 }
 
 /// KV-9: a rejection is passed to the caller unchanged.
@@ -160,7 +160,7 @@ fn a_refusal_is_final() {
     fixture.ask(2, put());
     fixture.answer(0, Err(Refusal::LeaseNotFound));
     assert_eq!(
-        fixture.told,
+        fixture.replies,
         [ClerkReply { id: AskId(2), answer: Answer::Refused(Refusal::LeaseNotFound) }]
     );
 }
@@ -173,9 +173,9 @@ fn a_write_with_a_stale_auth_revision_is_retried_with_a_new_sequence_number() {
     fixture.ask(2, put());
     assert_eq!(fixture.last_tag(), (2, 2));
     fixture.answer(0, Err(Refusal::AuthOldRevision));
-    assert_eq!((fixture.last_tag(), fixture.told.len()), ((3, 3), 0));
+    assert_eq!((fixture.last_tag(), fixture.replies.len()), ((3, 3), 0));
     fixture.answer(1, done());
-    assert!(matches!(fixture.told[..], [ClerkReply { answer: Answer::Done(_), .. }]));
+    assert!(matches!(fixture.replies[..], [ClerkReply { answer: Answer::Done(_), .. }]));
 }
 
 /// KV-4: an authentication failure on a retry does not prove that the earlier attempt failed.
@@ -190,7 +190,7 @@ fn a_retried_write_with_an_invalid_auth_token_has_an_unknown_outcome() {
             fixture.pass(SILENCE);
         }
         fixture.answer(usize::from(repeated), Err(Refusal::InvalidAuthToken));
-        assert_eq!(fixture.told, [ClerkReply { id: AskId(2), answer }]);
+        assert_eq!(fixture.replies, [ClerkReply { id: AskId(2), answer }]);
     }
 }
 
@@ -203,7 +203,7 @@ fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
     fixture.ask(2, put());
     fixture.answer(0, Err(Refusal::NoRoom));
     assert_eq!(
-        fixture.told,
+        fixture.replies,
         [ClerkReply { id: AskId(2), answer: Answer::Refused(Refusal::NoSpace) }]
     );
     for known in [true, false] {
@@ -211,14 +211,14 @@ fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
         fixture.ask(2, put());
         fixture.pass(SILENCE);
         fixture.answer(1, Err(Refusal::NoRoom));
-        assert_eq!(fixture.told, []);
+        assert_eq!(fixture.replies, []);
         fixture.pass(PAUSE);
         if known {
             fixture.answer(2, done());
-            assert!(matches!(fixture.told[..], [ClerkReply { answer: Answer::Done(_), .. }]));
+            assert!(matches!(fixture.replies[..], [ClerkReply { answer: Answer::Done(_), .. }]));
         } else {
             fixture.pass(Duration::from_secs(30));
-            assert_eq!(fixture.told, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
+            assert_eq!(fixture.replies, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
         }
     }
 }
@@ -234,7 +234,7 @@ fn writes_are_refused_if_the_server_does_not_support_client_ids() {
     assert_eq!(fixture.sent.len(), 1);
     let refused =
         |id| ClerkReply { id: AskId(id), answer: Answer::Refused(Refusal::CallsNotCounted) };
-    assert_eq!(fixture.told, [refused(1), refused(2)]);
+    assert_eq!(fixture.replies, [refused(1), refused(2)]);
     assert_eq!(fixture.clerk.open_questions(), 0);
 }
 
@@ -246,7 +246,8 @@ fn sent_and_queued_writes_time_out() {
     (0..=WRITES_MAX).for_each(|n| fixture.ask(2 + n, put()));
     assert_eq!(fixture.sent.len() as u64, WRITES_MAX);
     fixture.pass(Duration::from_secs(31));
-    let unknown = fixture.told.iter().filter(|told| told.answer == Answer::Unknown).count();
-    assert_eq!((unknown as u64, fixture.told.len() as u64), (WRITES_MAX, WRITES_MAX + 1));
+    let unknown =
+        fixture.replies.iter().filter(|replies| replies.answer == Answer::Unknown).count();
+    assert_eq!((unknown as u64, fixture.replies.len() as u64), (WRITES_MAX, WRITES_MAX + 1));
     assert_eq!(fixture.clerk.open_questions(), 0);
 }

@@ -112,14 +112,14 @@ pub enum Body {
         token: String,
     },
     /// Make the leader of the given term responsible for expiring leases and clients.
-    Reign(Term),
+    TakeOverExpiry(Term),
     /// Expire a lease that was not renewed within its TTL.
     ExpireLease {
         /// The lease.
         lease: LeaseId,
         /// The term of the leader that proposed the command. The command is ignored if another
         /// leader has taken over in the meantime.
-        reign: Term,
+        expiry_term: Term,
     },
     /// Expire an idle client.
     ExpireClient {
@@ -129,7 +129,7 @@ pub enum Body {
         /// newer call.
         last_used: LogIndex,
         /// The leader's term.
-        reign: Term,
+        expiry_term: Term,
     },
     /// Continue freeing compacted versions.
     CollectGarbage,
@@ -205,7 +205,7 @@ pub enum Event {
     /// A probe of this receiver was applied.
     Probed(ReceiverId),
     /// The leader of the given term has become responsible for expiring leases and clients.
-    Reign(Term),
+    TakeOverExpiry(Term),
     /// A token was issued to a user.
     TokenIssued {
         /// The token's secret value.
@@ -279,7 +279,7 @@ protobuf_bodies! {
 mod kind {
     pub(super) const FIRST_AUTH: u8 = 20;
     pub(super) const OPEN_CLIENT: u8 = 40;
-    pub(super) const REIGN: u8 = 41;
+    pub(super) const TAKE_OVER_EXPIRY: u8 = 41;
     pub(super) const EXPIRE_LEASE: u8 = 42;
     pub(super) const EXPIRE_CLIENT: u8 = 43;
     pub(super) const COLLECT_GARBAGE: u8 = 44;
@@ -377,20 +377,20 @@ impl Body {
                 out.u8(kind::OPEN_CLIENT);
                 out.raw(&client.0.to_be_bytes());
             }
-            Self::Reign(term) => {
-                out.u8(kind::REIGN);
+            Self::TakeOverExpiry(term) => {
+                out.u8(kind::TAKE_OVER_EXPIRY);
                 out.u64(term.0);
             }
-            Self::ExpireLease { lease, reign } => {
+            Self::ExpireLease { lease, expiry_term } => {
                 out.u8(kind::EXPIRE_LEASE);
                 out.u64(lease.0 as u64);
-                out.u64(reign.0);
+                out.u64(expiry_term.0);
             }
-            Self::ExpireClient { client, last_used, reign } => {
+            Self::ExpireClient { client, last_used, expiry_term } => {
                 out.u8(kind::EXPIRE_CLIENT);
                 out.raw(&client.0.to_be_bytes());
                 out.u64(last_used.0);
-                out.u64(reign.0);
+                out.u64(expiry_term.0);
             }
             Self::IssueToken { user, token } => {
                 out.u8(kind::ISSUE_TOKEN);
@@ -424,14 +424,15 @@ impl Body {
         }
         Ok(match kind {
             kind::OPEN_CLIENT => Self::OpenClient(ClientId(u128::from_be_bytes(input.array()?))),
-            kind::REIGN => Self::Reign(Term(input.u64()?)),
-            kind::EXPIRE_LEASE => {
-                Self::ExpireLease { lease: LeaseId(input.u64()? as i64), reign: Term(input.u64()?) }
-            }
+            kind::TAKE_OVER_EXPIRY => Self::TakeOverExpiry(Term(input.u64()?)),
+            kind::EXPIRE_LEASE => Self::ExpireLease {
+                lease: LeaseId(input.u64()? as i64),
+                expiry_term: Term(input.u64()?),
+            },
             kind::EXPIRE_CLIENT => Self::ExpireClient {
                 client: ClientId(u128::from_be_bytes(input.array()?)),
                 last_used: LogIndex(input.u64()?),
-                reign: Term(input.u64()?),
+                expiry_term: Term(input.u64()?),
             },
             kind::ISSUE_TOKEN => {
                 Self::IssueToken { user: input.str()?.to_string(), token: input.str()?.to_string() }
@@ -518,9 +519,9 @@ mod tests {
             Body::Put(put),
             Body::Auth(AuthChange::UserAdd(user)),
             Body::OpenClient(client),
-            Body::Reign(Term(4)),
-            Body::ExpireLease { lease: LeaseId(-3), reign: Term(4) },
-            Body::ExpireClient { client, last_used: LogIndex(9), reign: Term(4) },
+            Body::TakeOverExpiry(Term(4)),
+            Body::ExpireLease { lease: LeaseId(-3), expiry_term: Term(4) },
+            Body::ExpireClient { client, last_used: LogIndex(9), expiry_term: Term(4) },
             Body::CollectGarbage,
             Body::FinishCompaction,
             Body::SkipRevisions(7),

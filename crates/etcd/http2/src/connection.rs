@@ -269,18 +269,18 @@ impl Connection {
         let mut gone: Vec<StreamId> = self.streams.keys().copied().collect();
         gone.sort_unstable();
         gone.into_iter().for_each(|stream| self.gone(stream, code));
-        self.say_goodbye(code, why);
+        self.send_goaway(code, why);
     }
 
     /// Starts a graceful shutdown by sending GOAWAY. Streams that are already open can still
     /// finish.
     pub fn leave(&mut self) {
         if !std::mem::replace(&mut self.is_leaving, true) && self.over.is_none() {
-            self.say_goodbye(ErrorCode::NO_ERROR, "");
+            self.send_goaway(ErrorCode::NO_ERROR, "");
         }
     }
 
-    fn say_goodbye(&mut self, ErrorCode(code): ErrorCode, why: &str) {
+    fn send_goaway(&mut self, ErrorCode(code): ErrorCode, why: &str) {
         let last = self.last_theirs.0.to_be_bytes();
         let payload = [&last[..], &code.to_be_bytes(), why.as_bytes()].concat();
         put(kind::GOAWAY, 0, CONNECTION, &payload, &mut self.output);
@@ -347,7 +347,7 @@ impl Connection {
 
     fn data(&mut self, head: FrameHead, payload: &[u8]) -> FrameResult {
         self.existing(head.stream)?;
-        if !self.receiving.came(payload.len()) {
+        if !self.receiving.consume(payload.len()) {
             return Err(Fatal(ErrorCode::FLOW_CONTROL_ERROR, "more data than was allowed"));
         }
         // Memory use is already limited by the stream windows, so the connection window is
@@ -363,7 +363,7 @@ impl Connection {
         if state.theirs != PeerState::Begun {
             return self.refuse(stream, ErrorCode::STREAM_CLOSED);
         }
-        if !state.receiving.came(payload.len()) {
+        if !state.receiving.consume(payload.len()) {
             return self.refuse(stream, ErrorCode::FLOW_CONTROL_ERROR);
         }
         if !state.body(data.len(), end) {
@@ -464,7 +464,8 @@ impl Connection {
             Stream::new(theirs, self.limits.stream_window_bytes, i64::from(self.peer.window));
         state.length_left = length.unwrap_or_default();
         self.streams.insert(stream, state);
-        let fields = if length == Ok(None) { self.found_good(packed, block) } else { block.fields };
+        let fields =
+            if length == Ok(None) { self.accept_block(packed, block) } else { block.fields };
         self.events.push_back(Event::Head { stream, fields, end });
         Ok(())
     }
@@ -490,7 +491,7 @@ impl Connection {
 
     /// Returns the fields of a validated block. The fields are also cached, unless decoding the
     /// block changed the dynamic table.
-    fn found_good(&mut self, packed: &[u8], block: Unpacked) -> Arc<Fields> {
+    fn accept_block(&mut self, packed: &[u8], block: Unpacked) -> Arc<Fields> {
         let Unpacked { fields, role, changes, is_known } = block;
         if !is_known && self.decoder.changes() == changes {
             self.known.remember(role, packed, &fields, changes);
@@ -526,7 +527,7 @@ impl Connection {
             return Ok(());
         }
         state.theirs = if end { PeerState::Ended } else { PeerState::Begun };
-        let fields = self.found_good(packed, block);
+        let fields = self.accept_block(packed, block);
         self.events.push_back(if was_awaited {
             Event::Head { stream, fields, end }
         } else {

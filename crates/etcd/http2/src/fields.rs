@@ -8,7 +8,7 @@ pub(crate) const LIST_BYTES_MAX: usize = 64 << 10;
 const OVERHEAD_BYTES: usize = 32;
 /// The number of bytes by which a block may grow when its table references are expanded. This
 /// allows a block to refer to every table entry twice.
-const TABLE_SAYS_BYTES: usize = 2 * TABLE_BYTES;
+const TABLE_EXPANSION_BYTES: usize = 2 * TABLE_BYTES;
 /// The number of decoded bytes allowed for each compressed byte. The ratio leaves room for the
 /// fixed overhead of short fields.
 const BYTES_PER_PACKED: usize = 4;
@@ -58,7 +58,7 @@ impl Fields {
     /// check, one byte could expand to thousands of bytes that stay in memory while the request is
     /// pending.
     pub(crate) fn repeat_themselves(&self, packed_bytes: usize) -> bool {
-        self.cost() > TABLE_SAYS_BYTES + BYTES_PER_PACKED * packed_bytes
+        self.cost() > TABLE_EXPANSION_BYTES + BYTES_PER_PACKED * packed_bytes
     }
 
     /// The total size of the fields, including 32 bytes of overhead for each one.

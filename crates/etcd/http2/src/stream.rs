@@ -54,7 +54,7 @@ impl Window {
     /// Subtracts received bytes from the window. Returns false if the peer has sent more than the
     /// window allows.
     #[must_use]
-    pub(crate) fn came(&mut self, bytes: usize) -> bool {
+    pub(crate) fn consume(&mut self, bytes: usize) -> bool {
         self.left -= bytes as i64;
         self.left >= 0
     }
@@ -140,10 +140,10 @@ mod tests {
     #[test]
     fn a_window_update_is_due_once_half_the_window_is_consumed() {
         let mut window = Window::new(100);
-        assert!(window.came(100));
+        assert!(window.consume(100));
         assert_eq!(window.taken(49), None);
         assert_eq!(window.taken(1), Some(50));
-        assert!(window.came(50));
-        assert!(!window.came(1), "more than was allowed");
+        assert!(window.consume(50));
+        assert!(!window.consume(1), "more than was allowed");
     }
 }

@@ -16,12 +16,12 @@ impl Pair {
     fn new(server: Limits) -> Self {
         let mut pair =
             Self { client: Connection::client(LIMITS), server: Connection::server(server) };
-        pair.settle();
+        pair.run_until_idle();
         pair
     }
 
     /// Transfers bytes in both directions until neither side has output.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         while carry(&mut self.client, &mut self.server) + carry(&mut self.server, &mut self.client)
             > 0
         {}
@@ -29,7 +29,7 @@ impl Pair {
 
     fn ask(&mut self, path: &str) -> StreamId {
         let stream = self.client.open(&request(path), false).expect("there is room for a stream");
-        self.settle();
+        self.run_until_idle();
         stream
     }
 }
@@ -49,7 +49,7 @@ fn request(path: &str) -> [Field<'_>; 3] {
     ]
 }
 
-fn told(end: &mut Connection) -> Vec<String> {
+fn take_events(end: &mut Connection) -> Vec<String> {
     std::iter::from_fn(|| end.next_event()).map(|event| words(&event)).collect()
 }
 
@@ -83,17 +83,17 @@ fn a_request_and_its_response_arrive_and_close_the_stream() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/a.B/C");
     pair.client.send_data(stream, Bytes::from("hello"), true);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(
-        told(&mut pair.server),
+        take_events(&mut pair.server),
         ["1: :method=POST :scheme=http :path=/a.B/C", "1: \"hello\", the last"]
     );
     pair.server.send_head(stream, &[Field::new(":status", b"200")], false);
     pair.server.send_data(stream, Bytes::from("hi"), false);
     pair.server.send_trailers(stream, &[Field::new("grpc-status", b"0")]);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(
-        told(&mut pair.client),
+        take_events(&mut pair.client),
         ["1: :status=200", "1: \"hi\"", "1: at the end grpc-status=0"]
     );
     assert_eq!((pair.client.streams(), pair.server.streams()), (0, 0));
@@ -107,7 +107,7 @@ fn repeated_header_blocks_decode_correctly_after_the_table_changes() {
     for path in ["/a", "/a", "/a", "/b", "/b", "/b", "/a"] {
         let stream = pair.ask(path);
         let asked = format!("{}: :method=POST :scheme=http :path={path}", stream.0);
-        assert_eq!(told(&mut pair.server), [asked]);
+        assert_eq!(take_events(&mut pair.server), [asked]);
     }
 }
 
@@ -117,11 +117,11 @@ fn an_early_answer_ends_the_stream() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/a.B/C");
     pair.server.send_head(stream, &[Field::new(":status", b"404")], true);
-    pair.settle();
-    assert_eq!(told(&mut pair.client), ["1: :status=404, the last"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.client), ["1: :status=404, the last"]);
     assert_eq!((pair.client.streams(), pair.server.streams()), (0, 0));
     pair.client.send_data(stream, Bytes::from("late"), true);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.server.is_over(), None);
 }
 
@@ -132,18 +132,18 @@ fn data_is_held_back_until_the_flow_control_window_opens() {
     let mut pair = Pair::new(Limits { stream_window_bytes: 20_000, ..LIMITS });
     let stream = pair.ask("/");
     pair.client.send_data(stream, Bytes::from(vec![b'x'; 50_000]), false);
-    pair.settle();
-    assert_eq!(told(&mut pair.server)[1..], ["1: 16384 bytes", "1: 3616 bytes"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.server)[1..], ["1: 16384 bytes", "1: 3616 bytes"]);
     assert_eq!(pair.client.queued_bytes(), 30_000);
     assert_eq!(pair.client.held_back_bytes(stream), 30_000);
     assert!(!pair.client.has_room(stream));
     pair.server.taken(stream, 20_000);
-    pair.settle();
-    assert_eq!(told(&mut pair.server), ["1: 16384 bytes", "1: 3616 bytes"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.server), ["1: 16384 bytes", "1: 3616 bytes"]);
     pair.server.taken(stream, 20_000);
-    pair.settle();
-    assert_eq!(told(&mut pair.server), ["1: 10000 bytes"]);
-    assert_eq!(told(&mut pair.client), ["1: room"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.server), ["1: 10000 bytes"]);
+    assert_eq!(take_events(&mut pair.client), ["1: room"]);
     assert_eq!(pair.client.queued_bytes(), 0);
 }
 
@@ -155,12 +155,12 @@ fn trailers_come_last() {
     pair.server.send_head(stream, &[Field::new(":status", b"200")], false);
     pair.server.send_data(stream, Bytes::from(vec![b'x'; 70_000]), false);
     pair.server.send_trailers(stream, &[Field::new("grpc-status", b"0")]);
-    pair.settle();
-    let before = told(&mut pair.client);
+    pair.run_until_idle();
+    let before = take_events(&mut pair.client);
     assert_eq!(before.len(), 5, "{before:?}");
     pair.client.taken(stream, 65_535);
-    pair.settle();
-    assert_eq!(told(&mut pair.client), ["1: 4465 bytes", "1: at the end grpc-status=0"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.client), ["1: 4465 bytes", "1: at the end grpc-status=0"]);
 }
 
 /// While the peer is not reading, data stays in the stream queues. When the peer resumes reading,
@@ -180,8 +180,9 @@ fn the_output_buffer_stays_bounded_when_the_peer_stops_reading() {
     );
     assert!(pair.server.queued_bytes() > 0);
     assert!(many.iter().all(|stream| pair.server.held_back_bytes(*stream) == 0), "by no window");
-    pair.settle();
-    let ends = told(&mut pair.client).iter().filter(|event| event.ends_with("the last")).count();
+    pair.run_until_idle();
+    let ends =
+        take_events(&mut pair.client).iter().filter(|event| event.ends_with("the last")).count();
     assert_eq!(ends, 8, "the rest follows as it reads");
 }
 
@@ -190,12 +191,12 @@ fn a_reset_reaches_the_peer_and_a_late_response_is_harmless() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/");
     pair.client.reset(stream, ErrorCode::CANCEL);
-    pair.settle();
-    assert_eq!(told(&mut pair.server)[1..], ["1: reset 8"]);
-    assert_eq!(told(&mut pair.client), [""; 0]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.server)[1..], ["1: reset 8"]);
+    assert_eq!(take_events(&mut pair.client), [""; 0]);
     // A late response to a reset stream is ignored.
     pair.server.send_head(stream, &[Field::new(":status", b"200")], true);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.client.is_over(), None);
 }
 
@@ -207,7 +208,7 @@ fn the_concurrent_stream_limit_is_enforced() {
     let second = pair.ask("/");
     assert_eq!(pair.client.open(&request("/"), false), None);
     pair.server.send_head(second, &[Field::new(":status", b"200")], true);
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.client.open(&request("/"), false).is_some());
 }
 
@@ -217,12 +218,12 @@ fn goaway_blocks_new_streams_and_lets_open_ones_finish() {
     let mut pair = Pair::new(LIMITS);
     let stream = pair.ask("/");
     pair.server.leave();
-    pair.settle();
-    assert_eq!(told(&mut pair.client), ["go away 0"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.client), ["go away 0"]);
     assert_eq!(pair.client.open(&request("/"), false), None);
     pair.server.send_head(stream, &[Field::new(":status", b"200")], true);
-    pair.settle();
-    assert_eq!(told(&mut pair.client), ["1: :status=200, the last"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.client), ["1: :status=200, the last"]);
 }
 
 /// The output of a client that opens several streams, sends data and resets one.
@@ -243,12 +244,12 @@ fn fragmented_input_produces_the_same_events() {
     let bytes = conversation();
     let mut whole = Connection::server(LIMITS);
     whole.receive(&bytes);
-    let expected = told(&mut whole);
+    let expected = take_events(&mut whole);
     assert_eq!(expected.len(), 7);
     for size in 1..40 {
         let mut server = Connection::server(LIMITS);
         bytes.chunks(size).for_each(|piece| server.receive(piece));
-        assert_eq!(told(&mut server), expected, "pieces of {size}");
+        assert_eq!(take_events(&mut server), expected, "pieces of {size}");
         assert_eq!(server.pending(), whole.pending());
     }
 }
@@ -308,9 +309,9 @@ fn empty_data_frames_produce_no_event_unless_they_end_the_stream() {
     let stream = pair.ask("/");
     for end in [false, false, true] {
         pair.client.send_data(stream, Bytes::new(), end);
-        pair.settle();
+        pair.run_until_idle();
     }
-    assert_eq!(told(&mut pair.server)[1..], ["1: \"\", the last"]);
+    assert_eq!(take_events(&mut pair.server)[1..], ["1: \"\", the last"]);
 }
 
 /// Section 6.9.2: changes to the initial window size are limited, because they are cheap to send but affect every
@@ -343,13 +344,13 @@ fn an_hpack_bomb_resets_the_stream() {
     for _ in 0..3 {
         pair.client.open(&with_tokens(1), true).expect("there is room for a stream");
     }
-    pair.settle();
-    assert_eq!(told(&mut pair.server).len(), 3);
-    assert_eq!(told(&mut pair.client), [""; 0]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.server).len(), 3);
+    assert_eq!(take_events(&mut pair.client), [""; 0]);
     pair.client.open(&with_tokens(15), true).expect("there is room for a stream");
-    pair.settle();
-    assert_eq!(told(&mut pair.server), [""; 0]);
-    assert_eq!(told(&mut pair.client), ["7: reset 11"]);
+    pair.run_until_idle();
+    assert_eq!(take_events(&mut pair.server), [""; 0]);
+    assert_eq!(take_events(&mut pair.client), ["7: reset 11"]);
 }
 
 proptest! {
@@ -386,7 +387,7 @@ proptest! {
         }
         let mut heard = std::collections::BTreeMap::new();
         loop {
-            pair.settle();
+            pair.run_until_idle();
             let mut any = false;
             while let Some(event) = pair.server.next_event() {
                 if let Event::Data { stream, data, .. } = event {

@@ -16,7 +16,7 @@ use quorate_etcd::{Held, Refusal};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::{Arrival, Bell, GroupQueue, Incoming, Inspect, Movable};
+use quorate_runtime::groups::{Arrival, GroupQueue, GroupWaker, Incoming, Inspect, Movable};
 use quorate_runtime::query::{LISTED_MAX, PendingQuery, Query};
 use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
 use quorate_runtime::threads::{Remote, ask_all};
@@ -36,7 +36,7 @@ use super::{dashboard, outage, passwords};
 
 /// What the adapter has of the node. All of it can move to the group's thread.
 pub(super) struct Parts {
-    pub(super) bell: Bell,
+    pub(super) group_waker: GroupWaker,
     pub(super) from_node: GroupQueue<NodeMessage>,
     /// The JWT verifier, if one is configured.
     pub(super) signed: Option<Signed>,
@@ -77,7 +77,7 @@ pub(super) struct EtcdAdapter {
 impl EtcdAdapter {
     pub(crate) fn new(parts: Parts, waiting: Option<Waiting>) -> Self {
         Self {
-            queue: parts.bell.local_queue(),
+            queue: parts.group_waker.local_queue(),
             parts,
             waiting,
             serving: Rc::default(),

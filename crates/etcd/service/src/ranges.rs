@@ -38,19 +38,19 @@ enum RangeReply {
     /// A complete message.
     Whole(Reply),
     /// The first chunk of the frame, and the rest of the range.
-    Pieces(Bytes, Rest, ReplyPermit),
+    Pieces(Bytes, UnreadRange, ReplyPermit),
 }
 
 /// The unread part of a range.
 #[derive(Clone)]
-struct Rest {
+struct UnreadRange {
     request: pb::RangeRequest,
     next: Bytes,
     /// How many more keys may be returned; `None` means no limit.
     limit: Option<i64>,
 }
 
-impl Rest {
+impl UnreadRange {
     /// Builds the request for the next chunk, which is read locally at the same revision as the
     /// rest of the range.
     fn request(&self) -> pb::RangeRequest {
@@ -106,7 +106,7 @@ pub(super) async fn stream(
     let revision = if request.revision > 0 { request.revision } else { seen };
     let limit = (request.limit > 0).then_some(request.limit);
     let request = pb::RangeRequest { revision, ..request };
-    let mut rest = Rest { request, next: Bytes::new(), limit };
+    let mut rest = UnreadRange { request, next: Bytes::new(), limit };
     let pb::RangeResponse { mut kvs, ref header, more, count } = first;
     let mut next = next;
     while rest.advance(kvs.len(), next) {
@@ -190,11 +190,11 @@ async fn in_pieces(
     request: pb::RangeRequest,
     first: pb::RangeResponse,
     next: Bytes,
-) -> Result<(Bytes, Rest), Status> {
+) -> Result<(Bytes, UnreadRange), Status> {
     let seen = first.header.map_or(0, |header| header.revision);
     let revision = if request.revision > 0 { request.revision } else { seen };
     let limit = (request.limit > 0).then(|| request.limit - first.kvs.len() as i64);
-    let rest = Rest { request: pb::RangeRequest { revision, ..request }, next, limit };
+    let rest = UnreadRange { request: pb::RangeRequest { revision, ..request }, next, limit };
     let encoded = api.memory.replies.hold(0).attach(first.encode_to_vec().into());
     drop(first);
     let bytes = measure(api, context, &rest).await? + encoded.len() as u64;
@@ -214,7 +214,7 @@ fn head(bytes: u64, first: &[u8]) -> Result<Bytes, Status> {
     Ok(head.freeze())
 }
 
-async fn measure(api: &Api, context: &Context, rest: &Rest) -> Result<u64, Status> {
+async fn measure(api: &Api, context: &Context, rest: &UnreadRange) -> Result<u64, Status> {
     let (mut rest, mut bytes) = (rest.clone(), 0);
     loop {
         let request = Request::RangeBytes(rest.request(), KEYS_PER_STEP);
@@ -230,7 +230,7 @@ async fn measure(api: &Api, context: &Context, rest: &Rest) -> Result<u64, Statu
     }
 }
 
-async fn send(api: &Api, context: &Context, mut rest: Rest, head: Bytes, out: Outgoing) {
+async fn send(api: &Api, context: &Context, mut rest: UnreadRange, head: Bytes, out: Outgoing) {
     let mut ready = head;
     while out.send_piece(ready).await.is_ok() {
         let (read, next) = match piece(api, context, rest.request(), false).await {

@@ -20,7 +20,7 @@ type RelayedMessage = GroupMessage<u64, ()>;
 
 /// A relay that has not yet been attached to its connection thread.
 pub(super) struct Relay {
-    entrance: Remote<RelayReceiver>,
+    receiver_handle: Remote<RelayReceiver>,
     answers: Jobs<RefCell<Destinations>>,
 }
 
@@ -46,7 +46,10 @@ impl Relay {
         let answers = destinations
             .reply_queue(|destinations, answer| destinations.borrow_mut().deliver(answer));
         Self {
-            entrance: Remote::new(Rc::new(RelayReceiver { adapter, answers: Rc::new(answers) })),
+            receiver_handle: Remote::new(Rc::new(RelayReceiver {
+                adapter,
+                answers: Rc::new(answers),
+            })),
             answers: jobs,
         }
     }
@@ -56,8 +59,9 @@ impl Relay {
     pub(super) fn attach(self) -> RequestQueue<GroupMessage> {
         let destinations = Rc::new(RefCell::default());
         spawn_local(self.answers.serve(destinations.clone()));
-        let send =
-            self.entrance.request_sender(|entrance, group_message| entrance.admit(group_message));
+        let send = self
+            .receiver_handle
+            .request_sender(|receiver_handle, group_message| receiver_handle.admit(group_message));
         RequestQueue::with_handler(move |batch: VecDeque<GroupMessage>| {
             let mut destinations = destinations.borrow_mut();
             send(batch.into_iter().map(|message| destinations.register(message)).collect());
@@ -111,9 +115,9 @@ impl Destinations {
                     caller.answer(answer, held);
                 }
             }
-            Relayed::StreamResponse(stream, told) => {
+            Relayed::StreamResponse(stream, response) => {
                 if let Some(listener) = self.streams.get(&stream) {
-                    listener.send(told, &mut self.packed);
+                    listener.send(response, &mut self.packed);
                 }
             }
         }

@@ -22,7 +22,7 @@ use quorate_runtime::config::{ConfigError, MemberAddress};
 use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::{Bell, GroupQueue, first_request};
+use quorate_runtime::groups::{GroupQueue, GroupWaker, first_request};
 use quorate_runtime::level::{BOUNDED_WORK, ClusterLevel, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
@@ -76,7 +76,7 @@ fn restore(
     options: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
     let mut store: Store = read_snapshot(snapshot)?;
-    store.begin_anew();
+    store.reset_for_new_cluster();
     store.skip_revisions(options.gap.0);
     Ok(Box::new(store))
 }
@@ -152,8 +152,8 @@ fn start(
     port: Option<Port>,
     signed: Option<Signed>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let bell = node.groups.bell(GroupId::KEY_VALUE);
-    let queue = bell.queue();
+    let group_waker = node.groups.group_waker(GroupId::KEY_VALUE);
+    let queue = group_waker.queue();
     let server = Server::new(server_config(node, config, budget)?, random_u64()?);
     let memory = Memory {
         requests: Buffers::new(budget.request_memory_bytes),
@@ -168,7 +168,7 @@ fn start(
     let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
     let control = Remote::new(Rc::new(Control { inbox, membership, apis: apis.clone() }));
     let parts = Parts {
-        bell: bell.clone(),
+        group_waker: group_waker.clone(),
         from_node: queue.clone(),
         signed,
         control: control.clone(),
@@ -176,7 +176,8 @@ fn start(
         meters,
         refusals: node.users.refusals().clone(),
     };
-    let (watcher, (open, closed)) = (bell.start_thread_for_client(&port), oneshot::channel());
+    let (watcher, (open, closed)) =
+        (group_waker.start_thread_for_client(&port), oneshot::channel());
     let waiting = Waiting {
         port,
         info: NodeInfo::new(node, config, budget, control),
@@ -201,7 +202,7 @@ fn start(
     }));
     let (budgets, open) = (node.budgets.clone(), Cell::new(Some(open)));
     Ok(Box::new(RunningEtcd {
-        bell,
+        group_waker,
         apis,
         group_handle,
         watcher,
@@ -241,7 +242,7 @@ fn server_config(
 
 /// The running service.
 struct RunningEtcd {
-    bell: Bell,
+    group_waker: GroupWaker,
     /// They answer only once the group has its thread.
     apis: Vec<Remote<Api>>,
     group_handle: GroupHandle,
@@ -256,7 +257,7 @@ struct RunningEtcd {
 impl RunningEtcd {
     /// Runs a step of the shutdown on each thread that serves connections.
     async fn ask_apis<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<Api>) -> F) {
-        if self.bell.has_thread() {
+        if self.group_waker.has_thread() {
             _ = tokio::time::timeout(SHUTDOWN_STEP_MAX, ask_all::<_, _, ()>(&self.apis, task))
                 .await;
         }

@@ -99,7 +99,7 @@ fn make(taken: File, origin: &Origin, log: &Path) -> io::Result<(File, u64)> {
 fn members(members: &[pb::Member]) -> Vec<(u64, Vec<u8>)> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Kept<'a> {
+    struct StoredMember<'a> {
         id: u64,
         #[serde(rename = "peerURLs")]
         peer_urls: &'a [String],
@@ -109,7 +109,7 @@ fn members(members: &[pb::Member]) -> Vec<(u64, Vec<u8>)> {
     }
     let kept = |member: &pb::Member| {
         let (peer_urls, client_urls) = (&member.peer_ur_ls, &member.client_ur_ls);
-        let kept = Kept { id: member.id, peer_urls, name: &member.name, client_urls };
+        let kept = StoredMember { id: member.id, peer_urls, name: &member.name, client_urls };
         (member.id, serde_json::to_vec(&kept).unwrap_or_default())
     };
     members.iter().map(kept).collect()

@@ -142,7 +142,7 @@ pub(super) async fn serve<S>(
     let mut reading = pin!(read_messages(source, client, pieces));
     let sending = async {
         let response = gateway::answer(api, upgrade.method, request).await;
-        tell(&mut sink, response.into_body()).await?;
+        send_chunks(&mut sink, response.into_body()).await?;
         sink.close().await
     };
     let sent = tokio::select! {
@@ -177,7 +177,7 @@ async fn read_messages<S>(
 }
 
 /// Sends each chunk of the response as a WebSocket message.
-async fn tell<S>(
+async fn send_chunks<S>(
     sink: &mut SplitSink<WebSocketStream<S>, Message>,
     answer: Body,
 ) -> Result<(), Error>

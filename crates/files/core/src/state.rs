@@ -95,9 +95,9 @@ impl State {
     }
 
     /// Prepares the snapshot of a backup for a new cluster. Returns the namespace for further changes.
-    pub fn begin_anew(&mut self, backup: u64) -> &mut Namespace {
+    pub fn reset_for_new_cluster(&mut self, backup: u64) -> &mut Namespace {
         self.tables.servers.clear();
-        self.namespace.begin_anew(backup);
+        self.namespace.reset_for_new_cluster(backup);
         &mut self.namespace
     }
 
@@ -224,7 +224,7 @@ impl StateMachine for State {
     type Event = ChunkId;
 
     fn apply(&mut self, _: LogIndex, entry: &[u8], changed: &mut Vec<ChunkId>) -> Option<Applied> {
-        // Changes from `begin_anew` belong to no entry.
+        // Changes from `reset_for_new_cluster` belong to no entry.
         self.namespace.take_changed_chunks().for_each(drop);
         let applied = self.apply_entry(entry);
         changed.extend(self.namespace.take_changed_chunks());

@@ -74,10 +74,10 @@ pub(super) fn open_link(
     shared: Arc<Shared>,
     mut from_data_thread: FromDataThread,
 ) -> GroupLink {
-    let (own, bell) = (Rc::new(OnceCell::<Link>::new()), node.groups.bell(GROUP));
+    let (own, group_waker) = (Rc::new(OnceCell::<Link>::new()), node.groups.group_waker(GROUP));
     let for_events = own.clone();
     let (for_group, link) =
-        GroupLink::open(&node.links, (GROUP, bell.clone()), move |event| match *event {
+        GroupLink::open(&node.links, (GROUP, group_waker.clone()), move |event| match *event {
             LinkEvent::Connected(worker) => {
                 shared.redirects().linked.insert(worker);
                 if let Some(link) = for_events.get().filter(|_| shared.is_started()) {
@@ -92,10 +92,10 @@ pub(super) fn open_link(
         while let Some(message) = from_data_thread.recv().await {
             match message {
                 ToControl::Started => {
-                    bell.start_thread();
+                    group_waker.start_thread();
                     link.peers().into_iter().for_each(|it| _ = link.send(it, &FromVoter::START));
                 }
-                ToControl::Closed => bell.ring(),
+                ToControl::Closed => group_waker.wake(),
                 ToControl::Voter(..) => {}
             }
         }

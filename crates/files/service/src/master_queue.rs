@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use quorate_files::{Error, Reply, Request, TurnedAway};
-use quorate_runtime::groups::{Bell, GroupQueue};
+use quorate_runtime::groups::{GroupQueue, GroupWaker};
 use quorate_runtime::sync::lock;
 
 /// A master that takes no requests for this long counts as stalled.
@@ -17,8 +17,8 @@ pub(super) struct MasterQueue {
 }
 
 impl MasterQueue {
-    pub(super) fn new(bell: &Bell) -> Self {
-        Self { batches: bell.queue(), since: Mutex::default() }
+    pub(super) fn new(group_waker: &GroupWaker) -> Self {
+        Self { batches: group_waker.queue(), since: Mutex::default() }
     }
 
     /// Adds requests. While the master is stalled, only those that must wait are added, and the

@@ -76,7 +76,7 @@ pub fn first_state(
     backup: u64,
 ) -> Result<(State, Vec<quorate_s3::Paused>), LoadError> {
     let mut state = load_snapshot(snapshot)?;
-    let paused = quorate_s3::pause_all(state.begin_anew(backup));
+    let paused = quorate_s3::pause_all(state.reset_for_new_cluster(backup));
     Ok((state, paused))
 }
 
@@ -182,7 +182,8 @@ fn start(
     port: Option<Port>,
     s3_port: Option<Port>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let queue = (!node.is_worker()).then(|| Arc::new(MasterQueue::new(&node.groups.bell(GROUP))));
+    let queue =
+        (!node.is_worker()).then(|| Arc::new(MasterQueue::new(&node.groups.group_waker(GROUP))));
     let (shared, commands) = Shared::new(queue.clone());
     let (file_system, calls) = FileSystem::new(shared.clone());
     let files = config.is_on().then(|| file_system.clone());

@@ -14,7 +14,7 @@ use crate::registry::{Action, Command};
 const REPEAT: Duration = Duration::from_millis(500);
 /// How long the first target gets. Each further one gets twice as long, because the guest's state may
 /// be large.
-const PATIENCE: Duration = Duration::from_secs(5);
+const FIRST_TARGET_TIMEOUT: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 6;
 
 /// The leader's moves in progress, by guest.
@@ -43,8 +43,12 @@ impl Drains {
         for (name, guest @ Hosted { record, .. }) in guests {
             let mut replicas = record.view.members.iter();
             let action = if record.has_replicas() && replicas.any(|it| hosts.is_draining(it.node)) {
-                let new =
-                    Drain { target: None, failures: 0, give_up_at: now + PATIENCE, check_at: now };
+                let new = Drain {
+                    target: None,
+                    failures: 0,
+                    give_up_at: now + FIRST_TARGET_TIMEOUT,
+                    check_at: now,
+                };
                 self.0.entry(name.clone()).or_insert(new).advance(now, guest, hosts)
             } else {
                 let own = self.0.remove(name).and_then(|drain| drain.target);
@@ -64,7 +68,7 @@ impl Drain {
         self.check_at = now + REPEAT;
         if self.give_up_at <= now {
             self.failures += u32::from(guest.record.target.is_some());
-            self.give_up_at = now + PATIENCE * (1 << self.failures.min(DOUBLINGS_MAX));
+            self.give_up_at = now + FIRST_TARGET_TIMEOUT * (1 << self.failures.min(DOUBLINGS_MAX));
         } else if guest.record.target.is_some() {
             return None;
         }

@@ -54,7 +54,7 @@ pub struct Registrar {
     feeds: Feeds,
     drains: Drains,
     /// Whether the nodes or the leader have changed. A batch of such changes is handled once.
-    has_news: bool,
+    has_changes: bool,
 }
 
 /// Each change copies all records. After this many strings, the next entry waits for a later round, so
@@ -66,8 +66,8 @@ const UNAWAITED: RequestId = RequestId(0);
 impl Registrar {
     /// Creates the service of a node.
     pub fn new(node: NodeId) -> Self {
-        let (copied, hosts, feeds, drains, has_news) = Default::default();
-        Self { node, copied, hosts, feeds, drains, has_news }
+        let (copied, hosts, feeds, drains, has_changes) = Default::default();
+        Self { node, copied, hosts, feeds, drains, has_changes }
     }
 
     fn propose(&self, id: RequestId, command: &Command) -> ServiceOutput<Self> {
@@ -85,12 +85,12 @@ impl Registrar {
                 self.feeds.set_linked(node, is_linked);
             }
         }
-        self.has_news = true;
+        self.has_changes = true;
     }
 
     /// Brings the node, the workers and the drains up to date.
     fn publish(&mut self, now: Time, registry: &Registry, out: &mut Outputs) {
-        self.has_news = false;
+        self.has_changes = false;
         let guests = self.hosts.place(registry.records());
         out.extend(self.feeds.take_barrier(now).map(|id| ServiceOutput::ReadBarrier { id }));
         let excerpts = self.feeds.take_excerpts(&guests).into_iter();
@@ -126,7 +126,7 @@ impl Service for Registrar {
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let deadlines = [
-            (self.has_news.then_some(Time::ZERO), "news of nodes"),
+            (self.has_changes.then_some(Time::ZERO), "news of nodes"),
             (self.feeds.deadline(), "first excerpts for workers"),
             (self.drains.deadline(), "guests on draining nodes"),
         ];
@@ -156,12 +156,12 @@ impl Service for Registrar {
                 out.push(answer(id, Err(Rejection::Unavailable)));
             }
             ServiceInput::ReadReady { id } => {
-                self.has_news |= self.feeds.confirm(id);
+                self.has_changes |= self.feeds.confirm(id);
                 out.push(answer(id, Ok(())));
             }
             ServiceInput::Leader { leader, term } => {
                 self.feeds.change_leader((leader == Some(self.node)).then_some(term));
-                (self.drains, self.has_news) = (Drains::default(), true);
+                (self.drains, self.has_changes) = (Drains::default(), true);
                 out.extend(leader.map(|_| ServiceOutput::Reply(Notice::NewLeader)));
             }
             ServiceInput::Wake | ServiceInput::Restored | ServiceInput::Members { .. } => {

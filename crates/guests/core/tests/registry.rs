@@ -30,9 +30,9 @@ fn change(from: u64, nodes: &[u64]) -> Action {
 }
 
 /// A sequence of commands, each with its expected outcome. The first command has log index 1.
-type Story = Vec<(Command, Result<(), Rejection>)>;
+type Script = Vec<(Command, Result<(), Rejection>)>;
 
-fn story() -> Story {
+fn script() -> Script {
     let steps = [
         ("chat", Action::Create(spec(1)), Ok(())),
         ("chat", change(1, &[1]), Ok(())),
@@ -61,8 +61,8 @@ fn observe(at: (u64, u64), phase: Phase, upgraded: Option<u64>) -> Action {
     Action::Observe(Observation { at: (Epoch(at.0), at.1), is_durable: true, condition }.into())
 }
 
-/// Like `story`, for a guest in format 2.
-fn supervised_story() -> Story {
+/// Like `script`, for a guest in format 2.
+fn supervised_script() -> Script {
     let (image, tls) = (Some(([1; 32], 2)), Some("node".into()));
     let options = Options { durability: Durability::Always, image, tls, ..Options::default() };
     let member = Member { node: NodeId(1), incarnation: Incarnation(10), role: Role::Serving };
@@ -91,7 +91,7 @@ fn supervised_story() -> Story {
 #[test]
 fn the_record_follows_the_primary_through_an_end_a_recovery_and_an_upgrade() {
     let Record { spec, run, restarts, ended, supervision, .. } =
-        play(supervised_story()).records()["shop"].clone();
+        play(supervised_script()).records()["shop"].clone();
     assert_eq!((spec.module, run, restarts, ended), ([7; 32], Epoch(3), 0, None));
     assert_eq!(
         (supervision.upgrade, supervision.interrupt, supervision.recoveries),
@@ -99,9 +99,9 @@ fn the_record_follows_the_primary_through_an_end_a_recovery_and_an_upgrade() {
     );
 }
 
-fn play(story: Story) -> Registry {
+fn play(script: Script) -> Registry {
     let mut registry = Registry::default();
-    for ((command, outcome), at) in story.into_iter().zip(1..) {
+    for ((command, outcome), at) in script.into_iter().zip(1..) {
         assert_eq!(
             registry.apply(LogIndex(at), &command.encoded(), &mut Vec::new()),
             outcome,
@@ -115,7 +115,7 @@ fn play(story: Story) -> Registry {
 /// same name.
 #[test]
 fn one_change_wins_each_epoch() {
-    let registry = play(story());
+    let registry = play(script());
     let record = &registry.records()["chat"];
     assert_eq!((record.primary().map(|it| it.node), record.backup()), (Some(NodeId(2)), None));
     assert_eq!(
@@ -124,16 +124,16 @@ fn one_change_wins_each_epoch() {
     );
 }
 
-/// The fixtures hold the encoded commands from `story` and the resulting snapshot.
+/// The fixtures hold the encoded commands from `script` and the resulting snapshot.
 #[test]
 fn all_formats_stay_readable() {
-    check_fixtures(1, story());
-    check_fixtures(2, supervised_story());
+    check_fixtures(1, script());
+    check_fixtures(2, supervised_script());
 }
 
-fn check_fixtures(format: u8, story: Story) {
-    let commands: Vec<Command> = story.iter().map(|(command, _)| command.clone()).collect();
-    let (mut registry, mut snapshot) = (play(story), Vec::new());
+fn check_fixtures(format: u8, script: Script) {
+    let commands: Vec<Command> = script.iter().map(|(command, _)| command.clone()).collect();
+    let (mut registry, mut snapshot) = (play(script), Vec::new());
     registry.begin_snapshot();
     registry.snapshot_slice(usize::MAX, &mut snapshot);
     let fixture =
@@ -149,7 +149,7 @@ fn check_fixtures(format: u8, story: Story) {
 
 #[test]
 fn a_damaged_record_is_refused_or_decodes_consistently() {
-    let (good, mut random) = (play(story()).records()["chat"].encoded(), Random::new(1));
+    let (good, mut random) = (play(script()).records()["chat"].encoded(), Random::new(1));
     assert!((0..good.len()).all(|length| Record::from_slice(&good[..length]).is_err()));
     for _ in 0..5_000 {
         let mut bytes = good.clone();

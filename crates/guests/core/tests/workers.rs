@@ -107,7 +107,7 @@ impl Leader {
     }
 
     /// Whether the last excerpt for a worker lists the guest.
-    fn has_told(&self, worker: NodeId) -> bool {
+    fn has_sent(&self, worker: NodeId) -> bool {
         !Follower::default().receive(LEADER, self.sent[&worker].clone()).unwrap().is_empty()
     }
 }
@@ -124,7 +124,7 @@ fn a_leader_sends_nothing_before_its_read_barrier() {
 fn only_the_hosts_of_a_guest_hear_of_it() {
     let mut leader = Leader::confirmed(1);
     let hosts = leader.workers();
-    assert!((4..=33).map(NodeId).filter(|node| leader.has_told(*node)).eq(hosts));
+    assert!((4..=33).map(NodeId).filter(|node| leader.has_sent(*node)).eq(hosts));
     leader.sent.clear();
     leader.set_view(&hosts[..1]);
     assert!(leader.sent.keys().eq(&hosts));
@@ -145,7 +145,7 @@ fn a_worker_without_a_link_is_replaced_as_a_spare_but_keeps_its_replica() {
 #[test]
 fn a_deposed_leader_cannot_take_a_replica_from_a_worker() {
     let [old, mut new] = [1, 2].map(Leader::confirmed);
-    let worker = (4..=33).map(NodeId).find(|node| !new.has_told(*node)).unwrap();
+    let worker = (4..=33).map(NodeId).find(|node| !new.has_sent(*node)).unwrap();
     new.act(Action::Move(Some(worker)));
     new.set_view(&[worker]);
     let mut follower = Follower::default();
@@ -163,9 +163,9 @@ fn a_draining_primary_hands_over_to_its_backup_and_then_stops_hosting() {
     let [primary, backup, _] = leader.workers();
     leader.set_view(&[primary, backup]);
     leader.drain(&[primary]);
-    assert!(leader.guest.record.target == Some(backup) && leader.has_told(primary));
+    assert!(leader.guest.record.target == Some(backup) && leader.has_sent(primary));
     leader.set_view(&[backup]);
-    assert!(leader.guest.record.target.is_none() && !leader.has_told(primary));
+    assert!(leader.guest.record.target.is_none() && !leader.has_sent(primary));
     assert_eq!(leader.registrar.deadline(), None);
 }
 
@@ -206,5 +206,5 @@ fn a_restarted_leader_keeps_the_hosts_and_tells_them_only_after_a_new_barrier() 
     leader.step(ServiceInput::Leader { leader: Some(LEADER), term: Term(2) });
     assert!(leader.guest.hosts == hosts && leader.sent.is_empty());
     leader.step(ServiceInput::ReadReady { id: leader.barrier.unwrap() });
-    assert!(leader.has_told(worker));
+    assert!(leader.has_sent(worker));
 }

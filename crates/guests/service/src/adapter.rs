@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::messages;
 
 /// A message from the group to the control thread.
-pub(super) enum News {
+pub(super) enum RegistryEvent {
     Guests(Guests),
     Outcome(RequestId, Result<(), Rejection>),
     NewLeader,
@@ -28,7 +28,7 @@ pub(super) enum News {
 pub(super) struct GuestsAdapter {
     queue: GroupQueue<Request>,
     link: GroupLink,
-    control: mpsc::UnboundedSender<News>,
+    control: mpsc::UnboundedSender<RegistryEvent>,
     /// The newest list of guests, if the control thread lacks it. A replay produces many in a row.
     guests: Option<Guests>,
     /// During an outage, no list is passed on. The node would delete the guests that it lacks.
@@ -40,7 +40,7 @@ impl GuestsAdapter {
     pub(super) fn new(
         queue: GroupQueue<Request>,
         link: GroupLink,
-        control: mpsc::UnboundedSender<News>,
+        control: mpsc::UnboundedSender<RegistryEvent>,
         demand: DemandGauge,
     ) -> Self {
         Self { queue, link, control, guests: None, is_down: false, demand }
@@ -48,14 +48,14 @@ impl GuestsAdapter {
 
     fn send_guests(&mut self) {
         if let Some(guests) = self.guests.take_if(|_| !self.is_down) {
-            _ = self.control.send(News::Guests(guests));
+            _ = self.control.send(RegistryEvent::Guests(guests));
         }
     }
 
     /// Sends news after the list of guests that preceded them.
-    fn send(&mut self, news: News) {
+    fn send(&mut self, event: RegistryEvent) {
         self.send_guests();
-        _ = self.control.send(news);
+        _ = self.control.send(event);
     }
 }
 
@@ -80,8 +80,8 @@ impl ClientAdapter<Registrar> for GuestsAdapter {
             Notice::Guests(guests) => self.guests = Some(guests),
             Notice::Send(worker, excerpt) => self.link.send(worker, &messages::encode(&excerpt)),
             Notice::Outcome(..) | Notice::NewLeader if self.is_down => {}
-            Notice::Outcome(id, outcome) => self.send(News::Outcome(id, outcome)),
-            Notice::NewLeader => self.send(News::NewLeader),
+            Notice::Outcome(id, outcome) => self.send(RegistryEvent::Outcome(id, outcome)),
+            Notice::NewLeader => self.send(RegistryEvent::NewLeader),
         }
     }
 
@@ -91,19 +91,19 @@ impl ClientAdapter<Registrar> for GuestsAdapter {
     }
 
     fn open(&mut self) {
-        self.send(News::Open);
+        self.send(RegistryEvent::Open);
     }
 
     fn set_outage(&mut self, outage: Option<Outage>) {
         self.is_down = outage.is_some();
         self.link.set_paused(self.is_down);
-        self.send(News::Outage(outage));
+        self.send(RegistryEvent::Outage(outage));
     }
 
     fn turn_away(&mut self, request: Request, _: Outage) -> Option<Request> {
         match request {
             Request::Propose(id, _) | Request::CatchUp(id) => {
-                self.send(News::Outcome(id, Err(Rejection::Unavailable)));
+                self.send(RegistryEvent::Outcome(id, Err(Rejection::Unavailable)));
                 None
             }
             Request::Forwarded(_) => None,
@@ -130,6 +130,6 @@ impl Inspect<Registrar> for GuestsAdapter {
     }
 
     fn query(&mut self, _: &Replica<Registrar>, pending: PendingQuery) {
-        self.send(News::Query(pending));
+        self.send(RegistryEvent::Query(pending));
     }
 }

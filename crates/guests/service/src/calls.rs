@@ -19,7 +19,7 @@ use quorate_runtime::tasks::spawn_local;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
-use super::adapter::News;
+use super::adapter::RegistryEvent;
 use super::api::{Call, Transfer, refusal, respond, take_call};
 use super::local_guests::{Guest, LocalGuests};
 use super::source::Source;
@@ -75,11 +75,14 @@ impl Shared {
 }
 
 /// Handles the news of the registry's group, until the node stops.
-pub(super) async fn serve(local_guests: Rc<LocalGuests>, mut news: mpsc::UnboundedReceiver<News>) {
+pub(super) async fn serve(
+    local_guests: Rc<LocalGuests>,
+    mut events: mpsc::UnboundedReceiver<RegistryEvent>,
+) {
     let (supervisors, shared) = (Supervisors::new(local_guests.clone()), Rc::default());
     let mut member = Member { local_guests, is_open: false, supervisors, shared };
-    while let Some(news) = news.recv().await {
-        member.handle(news);
+    while let Some(events) = events.recv().await {
+        member.handle(events);
     }
 }
 
@@ -93,28 +96,28 @@ struct Member {
 }
 
 impl Member {
-    fn handle(&mut self, news: News) {
-        match news {
-            News::Guests(guests) => {
+    fn handle(&mut self, events: RegistryEvent) {
+        match events {
+            RegistryEvent::Guests(guests) => {
                 self.shared.guests.replace(guests);
                 self.follow();
             }
-            News::Outcome(id, outcome) => {
+            RegistryEvent::Outcome(id, outcome) => {
                 _ = self.shared.waiting.borrow_mut().remove(&id).map(|it| it.send(outcome))
             }
-            News::NewLeader => self.end_lost_requests(),
-            News::Open => {
+            RegistryEvent::NewLeader => self.end_lost_requests(),
+            RegistryEvent::Open => {
                 self.is_open = self.local_guests.config.listen.is_some();
                 self.follow();
             }
-            News::Outage(outage) => {
+            RegistryEvent::Outage(outage) => {
                 self.shared.outage.set(outage);
                 if outage.is_some() {
                     self.shared.outage_count.update(|count| count + 1);
                     self.shared.waiting.borrow_mut().clear();
                 }
             }
-            News::Query(pending) => self.query(pending),
+            RegistryEvent::Query(pending) => self.query(pending),
         }
     }
 

@@ -107,7 +107,7 @@ fn start(
 ) -> Result<Box<dyn Running>, ServeError> {
     let waker = Rc::new(Notify::new());
     let for_queue = waker.clone();
-    let to_group = (!node.is_worker()).then(|| node.groups.bell(GROUP).queue());
+    let to_group = (!node.is_worker()).then(|| node.groups.group_waker(GROUP).queue());
     let queue = match to_group.clone() {
         None => RequestQueue::new(move || for_queue.notify_one()),
         Some(group) => RequestQueue::with_handler(move |batch| {
@@ -151,9 +151,9 @@ fn host(
     queue: GroupQueue<Request>,
 ) -> Result<(), ServeError> {
     spawn_essential("guests topology", follow_placement(node.placement.clone(), queue.clone()));
-    let (link, _) = GroupLink::open(&node.links, (GROUP, node.groups.bell(GROUP)), |_| {});
-    let (control, news) = mpsc::unbounded_channel();
-    spawn_essential("guests calls", calls::serve(local_guests.clone(), news));
+    let (link, _) = GroupLink::open(&node.links, (GROUP, node.groups.group_waker(GROUP)), |_| {});
+    let (control, events) = mpsc::unbounded_channel();
+    spawn_essential("guests calls", calls::serve(local_guests.clone(), events));
     node.groups.report_locally(move |status| status.services.set(local_guests.status()));
     let parts = (Registry::default(), Registrar::new(node.node()));
     let adapter = GuestsAdapter::new(queue, link, control, node.budgets.demand(DESCRIPTOR.name));

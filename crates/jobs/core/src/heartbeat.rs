@@ -70,7 +70,7 @@ impl Workers {
     }
 
     /// Whether a heartbeat offers slots that the scheduler does not know of.
-    pub(crate) fn is_news(&self, now: Time, beat: &Heartbeat) -> bool {
+    pub(crate) fn is_new(&self, now: Time, beat: &Heartbeat) -> bool {
         self.heard.get(&beat.worker.node).is_none_or(|(at, last)| {
             (last.worker, last.slots) != (beat.worker, beat.slots) || !self.is_recent(now, *at)
         })

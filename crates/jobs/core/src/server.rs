@@ -59,7 +59,7 @@ pub struct Server {
     /// pending at a time, because each depends on the result of the previous one.
     decision: Option<(RequestId, Time)>,
     heartbeat_at: Option<Time>,
-    has_news: bool,
+    has_changes: bool,
     /// The earliest time at which news start another pass.
     rested_at: Time,
     memory_limit: Option<u64>,
@@ -85,7 +85,7 @@ impl Server {
             scheduler: None,
             decision: None,
             heartbeat_at: None,
-            has_news: false,
+            has_changes: false,
             rested_at: Time::ZERO,
             memory_limit: None,
             distrusted: BTreeSet::new(),
@@ -148,20 +148,20 @@ impl Server {
         match input {
             LinkInput::Connected => {
                 self.feeds.connect(node);
-                self.has_news |= self.is_leader;
+                self.has_changes |= self.is_leader;
             }
             LinkInput::Lost => {
                 self.feeds.disconnect(node);
                 self.workers.disconnect(now, node.0);
             }
             LinkInput::Message(WorkerMessage(Body::Received)) => {
-                self.has_news |= self.feeds.acknowledge(node);
+                self.has_changes |= self.feeds.acknowledge(node);
             }
             LinkInput::Message(WorkerMessage(Body::Heartbeat(beat))) => {
-                self.has_news |= self.is_leader && self.workers.is_news(now, &beat);
+                self.has_changes |= self.is_leader && self.workers.is_new(now, &beat);
                 // Learners have no links, and they too report progress.
                 let learners = self.learners.iter().filter(|_| self.is_leader);
-                out.extend(learners.map(|&to| ServiceOutput::Tell { to, message: beat.clone() }));
+                out.extend(learners.map(|&to| ServiceOutput::Send { to, message: beat.clone() }));
                 self.workers.receive(now, beat, jobs.applied());
             }
             LinkInput::Message(WorkerMessage(Body::Propose(mut command))) => {
@@ -177,7 +177,7 @@ impl Server {
     }
 
     fn act(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
-        self.has_news = false;
+        self.has_changes = false;
         let items = (jobs.running_tasks() + self.feeds.count()) as u64;
         self.rested_at = now + Duration::from_millis(items * REST_PER_ITEM_US / 1_000);
         self.work(now, jobs, out);
@@ -212,7 +212,7 @@ impl Server {
             self.heartbeat_at = Some(now + heartbeat::INTERVAL);
             let beat = self.worker.heartbeat(now, jobs.applied());
             let others = self.members.iter().filter(|to| **to != self.node);
-            out.extend(others.map(|&to| ServiceOutput::Tell { to, message: beat.clone() }));
+            out.extend(others.map(|&to| ServiceOutput::Send { to, message: beat.clone() }));
             self.workers.receive(now, beat, jobs.applied());
         }
     }
@@ -274,7 +274,7 @@ impl Service for Server {
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let deadlines = [
-            (self.has_news.then_some(self.rested_at), "news of jobs"),
+            (self.has_changes.then_some(self.rested_at), "news of jobs"),
             (self.feeds.deadline(), "first updates of workers"),
             (self.heartbeat_at, "worker's heartbeat"),
             (self.scheduler.as_ref().and_then(Scheduler::deadline), "first attempts"),
@@ -294,7 +294,7 @@ impl Service for Server {
                 return self.refused(now, id);
             }
             ServiceInput::Received { message, .. } => {
-                self.has_news |= self.is_leader;
+                self.has_changes |= self.is_leader;
                 return self.workers.receive(now, message, jobs.applied());
             }
             ServiceInput::Requested(Request::Call(number, call)) => {
@@ -331,7 +331,7 @@ impl Service for Server {
             }
             ServiceInput::Restored => {}
         }
-        self.has_news = true;
+        self.has_changes = true;
     }
 }
 

@@ -37,12 +37,12 @@ pub(super) enum JobsQuery {
     OwnCall(Call, Caller),
     RunningUsers(oneshot::Sender<Vec<RunningJob>>),
     Log(LogRequest),
-    Room(oneshot::Sender<Room>),
+    HandlerLimits(oneshot::Sender<HandlerLimits>),
 }
 
 /// What the HTTP handlers share.
 #[derive(Clone)]
-pub(super) struct Room {
+pub(super) struct HandlerLimits {
     /// The memory of submissions and of large replies.
     pub(super) memory: Meter,
     /// Only one list of attempts is built at a time, because it is as large as its job.
@@ -58,7 +58,7 @@ pub(super) struct JobsAdapter {
     calls: u64,
     state_memory: Meter,
     demand: DemandGauge,
-    room: Room,
+    room: HandlerLimits,
     users: UserWatch,
     /// Whether the group has been parked during the current outage.
     was_parked: bool,
@@ -77,7 +77,7 @@ impl JobsAdapter {
         meters: Meters,
         users: UserWatch,
     ) -> Self {
-        let room = Room { memory: meters.requests, listing: Arc::default() };
+        let room = HandlerLimits { memory: meters.requests, listing: Arc::default() };
         Self {
             queue,
             link,
@@ -205,7 +205,7 @@ impl Inspect<Server> for JobsAdapter {
                 _ = answer.send(running.collect());
             }
             JobsQuery::Log(request) => self.worker.send(Command::Log(request)),
-            JobsQuery::Room(answer) => _ = answer.send(self.room.clone()),
+            JobsQuery::HandlerLimits(answer) => _ = answer.send(self.room.clone()),
         }
     }
 }

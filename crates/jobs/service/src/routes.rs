@@ -30,7 +30,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use super::adapter::{GROUP, JobsQuery, OUTAGE, Room};
+use super::adapter::{GROUP, HandlerLimits, JobsQuery, OUTAGE};
 use super::budget::SUBMISSION_COPIES;
 use super::worker::LogRequest;
 
@@ -187,7 +187,7 @@ impl Client {
         if bytes <= SMALL_BYTES {
             return Ok(None);
         }
-        let Room { memory, .. } = self.ask(JobsQuery::Room).await?;
+        let HandlerLimits { memory, .. } = self.ask(JobsQuery::HandlerLimits).await?;
         memory.try_take(bytes.min(memory.limit())).map(Some).ok_or_else(|| {
             memory.count_refusal();
             let cause = "other requests and unread replies fill `request_memory_bytes` of `[jobs]`; try again later";
@@ -198,7 +198,9 @@ impl Client {
     async fn respond(&self, call: Call) -> Result<Response, Error> {
         let is_write = matches!(call, Call::Submit(_) | Call::Kill(_));
         let _turn = match call {
-            Call::Attempts(_) => Some(self.ask(JobsQuery::Room).await?.listing.lock_owned().await),
+            Call::Attempts(_) => {
+                Some(self.ask(JobsQuery::HandlerLimits).await?.listing.lock_owned().await)
+            }
             _ => None,
         };
         let shows_attempts = match call {
@@ -302,7 +304,7 @@ async fn status(
 async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result<Response, Error> {
     client.require_control(job).await?;
     let id: AttemptId = name.parse().map_err(Rejection::Invalid)?;
-    let turn = client.ask(JobsQuery::Room).await?.listing.lock_owned().await;
+    let turn = client.ask(JobsQuery::HandlerLimits).await?.listing.lock_owned().await;
     let attempt = match client.call(Call::Attempts(job)).await? {
         Answer::Attempts(all) => all.into_iter().find(|attempt| attempt.id == id),
         _ => None,

@@ -53,7 +53,7 @@ fn restore(
     _: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
     let mut jobs: Jobs = read_snapshot(snapshot)?;
-    jobs.begin_anew();
+    jobs.reset_for_new_cluster();
     Ok(Box::new(jobs))
 }
 
@@ -145,15 +145,15 @@ fn host(
     slots: Option<u32>,
     meters: Meters,
 ) -> Result<Arc<WorkerThread>, ServeError> {
-    let bell = node.groups.bell(GROUP);
-    let queue = bell.queue();
+    let group_waker = node.groups.group_waker(GROUP);
+    let queue = group_waker.queue();
     let (level, requests, limit) = (node.level.clone(), queue.clone(), meters.state.limit());
     spawn_essential("jobs memory limit", async move {
         level.reached(BOUNDED_WORK).await;
         requests.push(Request::LimitMemory(limit));
     });
     spawn_essential("jobs topology", links::follow_table(node.placement.clone(), queue.clone()));
-    let (link, _) = GroupLink::open(&node.links, (GROUP, bell), |_| {});
+    let (link, _) = GroupLink::open(&node.links, (GROUP, group_waker), |_| {});
     let for_worker = queue.clone();
     let worker = Arc::new(WorkerThread::new(setup, move |request| match request {
         Request::Event(_, Event::Progress(_)) if for_worker.len() >= QUEUED_MAX => {}

@@ -39,12 +39,12 @@ pub(crate) enum ToReplica {
     /// The answer to [`ToGateway::AwaitWritable`].
     Writable,
     /// Limits the large replies on this link. A replica that never gets it sends all replies at once.
-    Room(Room),
+    OutputWindow(OutputWindow),
 }
 
 /// How much output a gateway can hold for its clients.
 #[derive(Clone, Copy)]
-pub(crate) struct Room {
+pub(crate) struct OutputWindow {
     /// The offset in the link's output up to which it has room.
     pub(crate) until: u64,
     /// A larger reply needs only this much room, because more may never be free.
@@ -59,7 +59,7 @@ pub(crate) enum ToGateway {
     AwaitWritable,
     /// Ends the connection without further output.
     Close,
-    /// Large replies wait for the next [`ToReplica::Room`].
+    /// Large replies wait for the next [`ToReplica::OutputWindow`].
     AwaitRoom,
 }
 
@@ -152,13 +152,13 @@ pub(crate) struct State {
 
 wire_format!(enum ToReplica {
     1 => Heartbeat, 2 => Open(open), 3 => Input { received, bytes }, 4 => Ended, 5 => Closed,
-    6 => Writable, 7 => Room(room),
+    6 => Writable, 7 => OutputWindow(room),
 });
 wire_format!(enum ToGateway {
     1 => Heartbeat(serving), 2 => Output(output), 3 => AwaitWritable, 4 => Close,
     5 => AwaitRoom,
 });
-wire_format!(struct Room { until, needed_max });
+wire_format!(struct OutputWindow { until, needed_max });
 wire_format!(struct Received { outputs, answered });
 wire_format!(struct Open { peer, guards, attempt, checkpoint, state, subscriptions, input });
 wire_format!(struct Guards { needs_tls, needs_password, allows_anonymous });
@@ -247,7 +247,11 @@ mod tests {
         push_frame(7, &ToReplica::Input { received, bytes: "a".into() }, &mut out);
         assert_eq!(hex(&out), format!("00000016{:016x}03{:016x}{:016x}0000000161", 7, 1, 2));
         out.clear();
-        push_frame(NO_CLIENT, &ToReplica::Room(Room { until: 9, needed_max: 8 }), &mut out);
+        push_frame(
+            NO_CLIENT,
+            &ToReplica::OutputWindow(OutputWindow { until: 9, needed_max: 8 }),
+            &mut out,
+        );
         assert_eq!(hex(&out), format!("00000011{:016x}07{:016x}{:016x}", 0, 9, 8));
     }
 

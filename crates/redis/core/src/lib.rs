@@ -44,7 +44,7 @@ pub use quorate_keyspace::{Defragmentation, Granted, POLICIES, Slots, slot_of};
 pub use router::{Router, ShardNodes, SlotMap};
 pub use server::{
     Accounts, Announcement, Config, ConnectionId, Counters, DEFAULT_INSTANCE, InstanceConfig,
-    LOADER, Limits, Master, Message, Peer, Port, Position, ProcessUsage, RELIEF_PERCENT, Request,
+    LOADER, LOW_PERCENT, Limits, Master, Message, Peer, Port, Position, ProcessUsage, Request,
     Response, SentinelAccess, SentinelConfig, Server, split_login,
 };
 pub use skipping::{EntryText, NotSkipped, describe_entry, skip_operations};

@@ -22,12 +22,12 @@ const NOT_KEPT: &[u8] = b"-ERR the command has run, but its reply was too large 
 
 #[derive(Default)]
 pub(crate) struct Tags {
-    clients: BTreeMap<Vec<u8>, Last>,
+    clients: BTreeMap<Vec<u8>, LastReply>,
     by_age: BTreeSet<(i64, Vec<u8>)>,
     bytes: usize,
 }
 
-struct Last {
+struct LastReply {
     sequence: i64,
     at_ms: i64,
     reply: Vec<u8>,
@@ -51,7 +51,7 @@ impl Tags {
         let reply = if reply.len() > REPLY_BYTES_MAX { NOT_KEPT } else { reply }.to_vec();
         self.bytes += OVERHEAD_BYTES + client.len() + reply.len();
         self.by_age.insert((at_ms, client.to_vec()));
-        self.clients.insert(client.to_vec(), Last { sequence, at_ms, reply });
+        self.clients.insert(client.to_vec(), LastReply { sequence, at_ms, reply });
     }
 
     pub(crate) fn expire(&mut self, now_ms: i64) {

@@ -79,12 +79,12 @@ impl Bounds {
 
 /// The memory that a command may still take.
 #[derive(Clone, Copy)]
-pub(crate) struct Room {
+pub(crate) struct MemoryAllowance {
     pub(crate) bytes: usize,
     hard_stop: usize,
 }
 
-impl Room {
+impl MemoryAllowance {
     pub(crate) const UNLIMITED: Self = Self { bytes: usize::MAX, hard_stop: usize::MAX };
 
     /// Fails if `bytes` do not fit.
@@ -153,18 +153,18 @@ impl Keyspace {
     }
 
     /// The memory that is left before the hard stop.
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> MemoryAllowance {
         if self.bounds.ceiling().is_none() {
-            return Room::UNLIMITED;
+            return MemoryAllowance::UNLIMITED;
         }
         let hard_stop = self.bounds.hard_stop();
-        Room { bytes: hard_stop.saturating_sub(self.used_memory() as usize), hard_stop }
+        MemoryAllowance { bytes: hard_stop.saturating_sub(self.used_memory() as usize), hard_stop }
     }
 
     /// The room for memory that is freed before the command ends.
-    pub(crate) fn scratch_room(&self) -> Room {
+    pub(crate) fn scratch_room(&self) -> MemoryAllowance {
         let room = self.room();
-        Room { bytes: room.bytes.max(SCRATCH_BYTES_MIN), ..room }
+        MemoryAllowance { bytes: room.bytes.max(SCRATCH_BYTES_MIN), ..room }
     }
 
     /// Fails if a command would read so many bytes that it must be repeating itself.

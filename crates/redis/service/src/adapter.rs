@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_chain::Replica;
 use quorate_contracts::Time;
 use quorate_redis::{
-    Accounts, Config, Defragmentation, RELIEF_PERCENT, Request, Response, Server, Store,
+    Accounts, Config, Defragmentation, LOW_PERCENT, Request, Response, Server, Store,
 };
 use quorate_runtime::chains::{ChainAdapter, Operation};
 use quorate_runtime::level::{BOUNDED_WORK, INSTANCES, USERS_AND_OBJECTS};
@@ -182,7 +182,7 @@ impl ChainAdapter for RedisAdapter {
     }
 
     fn set_memory_used(&mut self, percent: u64) {
-        let percent = if percent > RELIEF_PERCENT { percent } else { 0 };
+        let percent = if percent > LOW_PERCENT { percent } else { 0 };
         if std::mem::replace(&mut self.memory_percent, percent) != percent {
             self.connections.sockets.push(Request::MemoryUsed { percent });
         }
@@ -193,7 +193,8 @@ impl ChainAdapter for RedisAdapter {
         let report =
             Report::new(now, replica, (unsent_bytes, self.connections.output.disconnected()));
         let has_users = self.config.accounts.is_some();
-        let denials = if has_users { self.denials.news(replica.service()) } else { Vec::new() };
+        let denials =
+            if has_users { self.denials.unreported(replica.service()) } else { Vec::new() };
         serde_json::to_vec(&report.with(denials)).unwrap_or_default()
     }
 }

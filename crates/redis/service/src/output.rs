@@ -106,8 +106,9 @@ impl OutputBudget {
     /// Tells the server how much more output fits. Call this only between rounds.
     pub(super) fn report_room(&self, sockets: &Sockets) {
         self.unreported.set(0);
-        sockets
-            .push(Request::Room((self.limit.get() / 8 * 7).saturating_sub(self.enforce(sockets))));
+        sockets.push(Request::OutputWindow(
+            (self.limit.get() / 8 * 7).saturating_sub(self.enforce(sockets)),
+        ));
     }
 
     /// Reports the room if the server has used much of what it knows of.

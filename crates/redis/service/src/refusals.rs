@@ -28,21 +28,21 @@ pub(super) struct Reported(RefCell<BTreeMap<i64, i64>>);
 
 impl Reported {
     /// The denials that have not been reported yet.
-    pub(super) fn news(&self, server: &Server) -> Vec<Denied> {
+    pub(super) fn unreported(&self, server: &Server) -> Vec<Denied> {
         let old = self.0.take();
-        let mut news = Vec::new();
+        let mut unreported = Vec::new();
         // A wrong password proves no user.
         for (id, count, what) in server.denials().filter(|(.., what)| what[0] != b"auth") {
             let mut reported = old.get(&id).copied().unwrap_or(0);
-            if count > reported && news.len() < REPORTED_MAX {
+            if count > reported && unreported.len() < REPORTED_MAX {
                 let [reason, _, object, user] =
                     what.each_ref().map(|text| String::from_utf8_lossy(text).into_owned());
-                news.push(Denied { user, reason, object, count: count.abs_diff(reported) });
+                unreported.push(Denied { user, reason, object, count: count.abs_diff(reported) });
                 reported = count;
             }
             self.0.borrow_mut().insert(id, reported);
         }
-        news
+        unreported
     }
 }
 

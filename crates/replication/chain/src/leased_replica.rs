@@ -29,7 +29,7 @@ pub(crate) enum LeasedRequest<R> {
     /// A request to the replica itself.
     Replica(ChainRequest<R>),
     /// An update from the configuration service.
-    News(ViewUpdate),
+    Update(ViewUpdate),
     /// Removes a member from the chain. The member will rejoin if it has `Config::joins` set.
     Remove(NodeId, Reason),
 }
@@ -71,13 +71,13 @@ impl<S: Service> LeasedReplica<S> {
 
     /// Passes a configuration update to the replica before the lease holder acknowledges the
     /// update.
-    fn receive(&mut self, now: Time, news: ViewUpdate, out: &mut Vec<Output<Self>>) {
-        self.holder.receive(news);
+    fn receive(&mut self, now: Time, update: ViewUpdate, out: &mut Vec<Output<Self>>) {
+        self.holder.receive(update);
         match self.holder.views().get(&self.name).cloned() {
             Some(view) => {
                 let (silent, lease_until) = (self.holder.silent().clone(), self.holder.until());
                 let leased_view = LeasedView { view, silent, lease_until };
-                self.drive(now, Input::Requested(ChainRequest::Outlook(leased_view)), out);
+                self.drive(now, Input::Requested(ChainRequest::ViewChanged(leased_view)), out);
             }
             // The chain has been deleted. The replica's lease runs out.
             None if self.replica.view().epoch > Epoch(0) => {}
@@ -149,7 +149,9 @@ impl<S: Service> Process for LeasedReplica<S> {
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Vec<Output<Self>>) {
         let input = match input {
-            Input::Requested(LeasedRequest::News(news)) => return self.receive(now, news, out),
+            Input::Requested(LeasedRequest::Update(update)) => {
+                return self.receive(now, update, out);
+            }
             Input::Requested(LeasedRequest::Remove(node, why)) => {
                 return self.remove(node, why, out);
             }
@@ -167,8 +169,8 @@ impl<S: Service> Process for LeasedReplica<S> {
             Input::MemberLost { member } => Input::MemberLost { member },
             Input::Persisted { mark } => Input::Persisted { mark },
             Input::Read { from, entries } => Input::Read { from, entries },
-            Input::Snapshot(news) => Input::Snapshot(news),
-            Input::Room(room) => Input::Room(room),
+            Input::Snapshot(update) => Input::Snapshot(update),
+            Input::DiskSpace(room) => Input::DiskSpace(room),
             Input::CompactionRequest { through, is_urgent } => {
                 Input::CompactionRequest { through, is_urgent }
             }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! [`Replica`] hosts the same [`Service`](quorate_contracts::Service) and state machine as a Raft replica.
-//! `quorate_views` decides membership and grants leases. Its decisions arrive as [`ChainRequest::Outlook`], and a
+//! `quorate_views` decides membership and grants leases. Its decisions arrive as [`ChainRequest::ViewChanged`], and a
 //! replica proposes a view with [`ChainReply::Change`].
 //!
 //! | file | what it does | source |
@@ -92,6 +92,6 @@ pub use reason::{CopyCause, Reason, Transfer};
 pub use replica::Replica;
 pub use request::{ChainReply, ChainRequest, LeasedView, Status};
 pub use supervision::{
-    ChainRoute, Chore, Deletion, Exit, Needs, Path, Placer, PlacerConfig, Supervisor, Verdict,
-    ViewKnowledge,
+    ChainRoute, Deletion, Exit, Needs, Path, Placer, PlacerConfig, Supervisor, SupervisorAction,
+    Verdict, ViewKnowledge,
 };

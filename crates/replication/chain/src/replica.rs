@@ -111,7 +111,7 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ChainRequest::Client(request)) => {
                 self.serve(now, ServiceInput::Requested(request));
             }
-            Input::Requested(ChainRequest::Outlook(leased_view)) => {
+            Input::Requested(ChainRequest::ViewChanged(leased_view)) => {
                 self.look(now, leased_view, out)
             }
             Input::Requested(ChainRequest::Busy(member)) => self.member_is_busy(now, member),
@@ -119,15 +119,15 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ChainRequest::WritesMin(count)) => self.config.set_writes_min(count),
             Input::Requested(ChainRequest::Assign(assignment)) => self.assignment = assignment,
             Input::Persisted { mark } => self.persisted(mark, out),
-            Input::Snapshot(news) => self.snapshot_news(now, news, out),
-            Input::Room(room) => self.room = room,
+            Input::Snapshot(event) => self.handle_snapshot(now, event, out),
+            Input::DiskSpace(room) => self.room = room,
             Input::CompactionRequest { .. } => self.files.want(),
             Input::DiskFailed { .. } => self.disk_failed = true,
             Input::Read { entries, .. } => self.take_read(entries, out),
             // Lost connections are ignored, because failures are detected through leases.
             Input::MemberLost { .. } => {}
         }
-        self.settle(now, known_commit, out);
+        self.finish_step(now, known_commit, out);
     }
 }
 
@@ -348,7 +348,7 @@ impl<S: Service> Replica<S> {
     /// If the commit index has passed `known_commit` and no read is waiting, a replica below the
     /// head leaves the new entries to the next step. Its acknowledgement then goes out first, so
     /// that all replicas apply the entries in parallel.
-    fn settle(&mut self, now: Time, known_commit: LogIndex, out: &mut Vec<Output<Self>>) {
+    fn finish_step(&mut self, now: Time, known_commit: LogIndex, out: &mut Vec<Output<Self>>) {
         self.keep_pace(now);
         loop {
             self.handle_outputs(now, out);
@@ -415,10 +415,10 @@ impl<S: Service> Replica<S> {
                         self.reads.add(now, id, self.service.read_options(id));
                     }
                     ServiceOutput::Reply(reply) => out.push(now_reply(ChainReply::Client(reply))),
-                    ServiceOutput::Tell { to, message } if to == self.config.node => {
+                    ServiceOutput::Send { to, message } if to == self.config.node => {
                         self.serve(now, ServiceInput::Received { from: to, message });
                     }
-                    ServiceOutput::Tell { to, message } => {
+                    ServiceOutput::Send { to, message } => {
                         self.send(to, Body::Service(message), out);
                     }
                 }
@@ -428,7 +428,7 @@ impl<S: Service> Replica<S> {
 
     /// Notifies the service of the current head and members. Earlier proposals may have been lost,
     /// so the service retries those that it can deduplicate.
-    pub(crate) fn tell_head(&mut self, now: Time) {
+    pub(crate) fn announce_head(&mut self, now: Time) {
         if !self.files.is_usable() {
             return;
         }

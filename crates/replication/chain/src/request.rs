@@ -24,7 +24,7 @@ pub enum ChainRequest<R> {
     /// A client request.
     Client(R),
     /// A new view or lease. The node must pass this to the replica before it acknowledges the view.
-    Outlook(LeasedView),
+    ViewChanged(LeasedView),
     /// This member is working on a slow command, and answers nothing until it ends.
     Busy(NodeId),
     /// Every member of the cluster understands all messages of this build.

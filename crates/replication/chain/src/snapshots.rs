@@ -178,14 +178,14 @@ impl<S: Service> Replica<S> {
         out.push(Output::Snapshot(SnapshotOutput::Write { offset, bytes: bytes.into() }));
     }
 
-    pub(crate) fn snapshot_news(
+    pub(crate) fn handle_snapshot(
         &mut self,
         now: Time,
-        news: SnapshotInput,
+        event: SnapshotInput,
         out: &mut Vec<Output<Self>>,
     ) {
-        self.files.receiving &= matches!(news, SnapshotInput::Loaded { .. });
-        match news {
+        self.files.receiving &= matches!(event, SnapshotInput::Loaded { .. });
+        match event {
             SnapshotInput::Written { end } if self.files.is_taking() => self.write_slice(end, out),
             SnapshotInput::Written { end } => self.piece_written(end, out),
             SnapshotInput::Finished { meta, .. } => self.finished(now, meta.last, out),
@@ -267,6 +267,6 @@ impl<S: Service> Replica<S> {
     /// Tells the service that the state changes by other means than the entries that it is told of.
     fn announce_state(&mut self, now: Time) {
         self.serve(now, ServiceInput::Restored);
-        self.tell_head(now);
+        self.announce_head(now);
     }
 }

@@ -167,7 +167,7 @@ impl<S: Service> Replica<S> {
             self.begin_replay(now);
         }
         self.want_copy(out);
-        self.tell_head(now);
+        self.announce_head(now);
         // Ask the predecessor to resend missing entries.
         self.acknowledge(true, out);
     }

@@ -80,7 +80,7 @@ pub enum Input<P: Process> {
     Snapshot(SnapshotInput),
     /// The disk space available for the log has changed. At startup, the process should assume that
     /// there is enough space. A record that does not fit may be delayed until space is freed.
-    Room(DiskSpace),
+    DiskSpace(DiskSpace),
     /// This process's log entries are preventing too many old segments from being deleted. The
     /// process should compact its log up to `through`, taking a snapshot first if necessary.
     CompactionRequest {

@@ -287,7 +287,7 @@ pub enum ServiceOutput<S: Service> {
     },
     /// Send a message to another server's service. The message may be lost. A message that a server
     /// sends to itself is delivered immediately.
-    Tell {
+    Send {
         /// The receiver.
         to: NodeId,
         /// The message.

@@ -91,7 +91,7 @@ impl Controller {
         let view = survey.view;
         // A restarted node can win an election before it has replayed its log. Its table then lacks
         // the workers, which would look removed.
-        if !survey.is_through(view.node) {
+        if !survey.has_converged(view.node) {
             return Vec::new();
         }
         let decision = |change, summary: &str| Decision { change, summary: summary.to_owned() };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_contracts::NodeId;
 use thiserror::Error;
 
-use crate::{Sickness, Survey};
+use crate::{Impairment, Survey};
 
 /// With fewer voters, the others are no majority.
 const VOTERS_MIN: usize = 3;
@@ -33,7 +33,7 @@ pub enum Obstacle {
     #[error("{0} does not answer")]
     Silent(NodeId),
     #[error("{0} {1}")]
-    Sick(NodeId, Sickness),
+    Impaired(NodeId, Impairment),
     #[error("{0} does not hear {1}")]
     Cut(NodeId, NodeId),
     #[error("{0} has not caught up")]
@@ -71,7 +71,7 @@ pub(crate) fn check_voters(
 fn keeps_majority(survey: Survey<'_>, node: NodeId) -> Result<(), Obstacle> {
     let mut staying = survey.view.placement.roster.voters();
     staying.remove(&node);
-    let is_well = |id: &&NodeId| survey.reports.get(id).is_some_and(|it| it.sickness.is_none());
+    let is_well = |id: &&NodeId| survey.reports.get(id).is_some_and(|it| it.impairment.is_none());
     let mut well = BTreeSet::from_iter(staying.iter().filter(is_well).copied());
     let is_majority = |well: &BTreeSet<_>| well.len() > staying.len() / 2 || staying.is_empty();
     if !is_majority(&well) {
@@ -108,12 +108,14 @@ pub(crate) fn is_whole(survey: Survey<'_>, except: Option<NodeId>) -> Result<(),
         if Some(node) == except {
             continue;
         }
-        if let Some(sickness) = report.sickness {
-            return Err(Obstacle::Sick(node, sickness));
+        if let Some(impairment) = report.impairment {
+            return Err(Obstacle::Impaired(node, impairment));
         }
         // The last change of the records is the write by which a node shows that its disk works.
         let is_member = placement.roster.members.contains_key(&node);
-        if report.records < survey.view.records.version() || is_member && !survey.is_through(node) {
+        if report.records < survey.view.records.version()
+            || is_member && !survey.has_converged(node)
+        {
             return Err(Obstacle::Behind(node));
         }
     }

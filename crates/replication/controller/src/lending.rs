@@ -34,7 +34,7 @@ pub struct Pool(pub BTreeMap<String, Terms>);
 
 /// What a service's leader asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Wish {
+pub struct LoanRequest {
     /// The memory for its data and its room to grow.
     pub bytes: u64,
     /// The memory that a limit set by an operator would take.
@@ -123,29 +123,30 @@ impl Pool {
     }
 
     /// Whether a wish is so far below the claim that memory should be given back.
-    pub fn has_excess(&self, claims: &Claims, service: &str, wish: Wish) -> bool {
+    pub fn has_excess(&self, claims: &Claims, service: &str, request: LoanRequest) -> bool {
         let Some((terms, claim)) = self.0.get(service).zip(claims.0.get(service)) else {
             return false;
         };
-        wish.bytes.max(terms.floor) < claim.bytes / 8 * 7 || (claim.keeps_share && !wish.is_used)
+        request.bytes.max(terms.floor) < claim.bytes / 8 * 7
+            || (claim.keeps_share && !request.is_used)
     }
 
     /// Adapts a service's claim to its wish. The claim moves in steps, and falls only if `may_fall`.
-    pub fn claim(&self, claims: &mut Claims, service: &str, wish: Wish, may_fall: bool) {
+    pub fn claim(&self, claims: &mut Claims, service: &str, request: LoanRequest, may_fall: bool) {
         let Some(terms) = self.0.get(service) else { return };
-        let wanted = wish.bytes.min(self.most(claims, service)).max(terms.floor);
+        let wanted = request.bytes.min(self.most(claims, service)).max(terms.floor);
         let mut claim = match claims.0.get(service) {
-            None => Claim { bytes: wanted, keeps_share: wish.is_used, ..Claim::default() },
-            Some(&old) if may_fall && self.has_excess(claims, service, wish) => {
-                let keeps_share = old.keeps_share && wish.is_used;
+            None => Claim { bytes: wanted, keeps_share: request.is_used, ..Claim::default() },
+            Some(&old) if may_fall && self.has_excess(claims, service, request) => {
+                let keeps_share = old.keeps_share && request.is_used;
                 Claim { bytes: wanted.min(old.bytes), keeps_share, ..old }
             }
-            Some(&old) if wish.bytes > old.bytes + old.bytes / 16 && wanted > old.bytes => {
+            Some(&old) if request.bytes > old.bytes + old.bytes / 16 && wanted > old.bytes => {
                 Claim { bytes: wanted, ..old }
             }
             Some(&old) => old,
         };
-        (claim.promised, claim.borrows) = (wish.promised, claim.bytes > terms.share);
+        (claim.promised, claim.borrows) = (request.promised, claim.bytes > terms.share);
         claims.0.insert(service.to_owned(), claim);
     }
 

@@ -53,4 +53,4 @@ mod survey;
 pub use controller::{Controller, Decision, Step};
 pub use replacer::Policy;
 pub use silence::Silences;
-pub use survey::{Refusal, ReplicaReport, Report, RosterReport, RunId, Sickness, Survey, View};
+pub use survey::{Impairment, Refusal, ReplicaReport, Report, RosterReport, RunId, Survey, View};

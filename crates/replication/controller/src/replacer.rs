@@ -102,7 +102,7 @@ impl Replacer {
         if replaces.is_some_and(is_needless) || view.placement.is_draining(candidate) {
             return Some(RoleChange::Abandon(candidate));
         }
-        let is_ready = survey.is_through(candidate);
+        let is_ready = survey.has_converged(candidate);
         let is_upgrading = replaces.is_some() && common_build(view.placement).is_none();
         (is_ready && !is_upgrading && has_majority_after(survey, promotion))
             .then_some(RoleChange::Finish(candidate))

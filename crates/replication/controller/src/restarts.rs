@@ -26,7 +26,7 @@ const CALM: Duration = Duration::from_secs(1);
 /// What an operator asks for.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Wish {
+pub struct RestartRequest {
     /// The nodes to restart. Empty means all.
     pub only: BTreeSet<u64>,
     /// How long to wait for one node, or for the cluster to become whole.
@@ -45,7 +45,7 @@ pub struct Restart {
     /// The cluster's id. A recovery ends the restart.
     pub cluster: u64,
     /// What was asked for.
-    pub wish: Wish,
+    pub wish: RestartRequest,
     /// The nodes that have not had their turn.
     pub waiting: BTreeSet<u64>,
     /// The node that may be down.
@@ -90,7 +90,7 @@ fn current(view: View<'_>) -> Option<Restart> {
 }
 
 /// Decides about a wish. Returns the restart's id, and no change if the same one is under way.
-pub fn begin(survey: Survey<'_>, wish: Wish) -> Result<(u64, Option<Change>), Refusal> {
+pub fn begin(survey: Survey<'_>, wish: RestartRequest) -> Result<(u64, Option<Change>), Refusal> {
     let view = survey.view;
     if let Some(same) = current(view).filter(|restart| restart.wish == wish) {
         return Ok((same.id, None));
@@ -145,7 +145,7 @@ impl Restart {
         let nodes = self.waiting.iter().map(|node| NodeId(*node));
         nodes.filter(|node| placement.role(*node).is_some()).min_by_key(|node| {
             let report = survey.reports.get(node);
-            let is_well = report.is_none_or(|it| it.sickness.is_none());
+            let is_well = report.is_none_or(|it| it.impairment.is_none());
             let is_member = placement.role(*node) != Some(Role::Worker);
             (is_well, is_member, report.map(|it| it.leaderships))
         })

@@ -49,7 +49,7 @@ pub struct RosterReport {
     /// The version of its roster.
     pub version: RosterVersion,
     /// Whether it has caught up in every group, and each group has committed that roster.
-    pub is_through: bool,
+    pub has_converged: bool,
     /// How long each member that it does not hear has been silent.
     pub silent_ms: BTreeMap<NodeId, u64>,
 }
@@ -57,7 +57,7 @@ pub struct RosterReport {
 /// Why a node that answers counts as lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[expect(missing_docs, reason = "the messages say it")]
-pub enum Sickness {
+pub enum Impairment {
     #[error("is stopping")]
     Stopping,
     #[error("has a disk that does not finish its writes")]
@@ -109,7 +109,7 @@ pub struct Report {
     /// The CA that has signed the certificate of its member port.
     pub issuer: String,
     /// What is wrong with the node itself.
-    pub sickness: Option<Sickness>,
+    pub impairment: Option<Impairment>,
     /// Data that lacks replicas, as far as the node knows, in words for an operator.
     pub shortfall: Option<String>,
     /// Its replicas. Only [`Self::to_full_bytes`] encodes them, because builds of level 6 refuse
@@ -121,8 +121,8 @@ impl Report {
     /// The report with only what a build of level 6 can decode.
     #[must_use]
     pub fn for_level_6(self) -> Self {
-        let known = |it| if it == Sickness::ReplicaFailed { Sickness::NotServing } else { it };
-        Self { sickness: self.sickness.map(known), replicas: BTreeMap::new(), ..self }
+        let known = |it| if it == Impairment::ReplicaFailed { Impairment::NotServing } else { it };
+        Self { impairment: self.impairment.map(known), replicas: BTreeMap::new(), ..self }
     }
 
     /// Encodes the report with its replicas.
@@ -148,9 +148,10 @@ pub struct Survey<'a> {
 
 impl Survey<'_> {
     /// Whether a member has caught up with the view's roster in every group.
-    pub(crate) fn is_through(self, node: NodeId) -> bool {
+    pub(crate) fn has_converged(self, node: NodeId) -> bool {
         let report = self.reports.get(&node).map(|it| &it.roster);
-        report.is_some_and(|it| it.is_through && it.version == self.view.placement.roster.version)
+        report
+            .is_some_and(|it| it.has_converged && it.version == self.view.placement.roster.version)
     }
 
     /// Whether the surveying node hears another one.
@@ -184,8 +185,8 @@ pub(crate) fn names(nodes: &[NodeId]) -> String {
 }
 
 wire_format!(struct RunId { 0 });
-wire_format!(struct RosterReport { version, is_through, silent_ms });
-wire_format!(enum Sickness {
+wire_format!(struct RosterReport { version, has_converged, silent_ms });
+wire_format!(enum Impairment {
     1 => Stopping,
     2 => DiskHangs,
     3 => DiskFull,
@@ -195,6 +196,6 @@ wire_format!(enum Sickness {
 });
 wire_format!(struct ReplicaReport { applied, stuck_at, has_promised });
 wire_format!(struct Report {
-    run, build_level, holds_level, roster, records, hears, leaderships, issuer, sickness, shortfall;
+    run, build_level, holds_level, roster, records, hears, leaderships, issuer, impairment, shortfall;
     replicas
 });

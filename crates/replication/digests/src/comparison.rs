@@ -63,7 +63,7 @@ pub struct Contradiction {
 }
 
 /// This replica's newest digest.
-enum Own {
+enum LocalDigest {
     None,
     Computing {
         at: EntryId,
@@ -93,7 +93,7 @@ pub struct Comparison {
     is_wanted: bool,
     /// The index at which to take the next digest.
     target: Option<LogIndex>,
-    own: Own,
+    own: LocalDigest,
     /// The newest report of each other replica.
     reports: BTreeMap<NodeId, Report>,
     /// The last index at which this replica was part of a majority.
@@ -111,7 +111,7 @@ impl Comparison {
             settled: EntryId::ZERO,
             is_wanted: false,
             target: None,
-            own: Own::None,
+            own: LocalDigest::None,
             reports: BTreeMap::new(),
             confirmed: None,
             findings: Findings::default(),
@@ -131,7 +131,7 @@ impl Comparison {
 
     /// Whether a digest is in progress. The comparison must not change threads meanwhile.
     pub fn is_computing(&self) -> bool {
-        matches!(self.own, Own::Computing { .. })
+        matches!(self.own, LocalDigest::Computing { .. })
     }
 
     /// Whether a majority has had this replica's state, at `index` or later.
@@ -141,19 +141,19 @@ impl Comparison {
 
     /// Whether the newest digests of this replica and of `node` are equal, at `index` or later.
     pub fn agrees_with(&self, node: NodeId, index: LogIndex) -> bool {
-        let Own::Reported(own) = &self.own else { return false };
+        let LocalDigest::Reported(own) = &self.own else { return false };
         own.at.index >= index && self.reports.get(&node) == Some(own)
     }
 
     /// Asks for a comparison as soon as one may begin.
     pub fn want(&mut self) {
         self.is_wanted = true;
-        self.schedule.iter_mut().for_each(Schedule::hurry);
+        self.schedule.iter_mut().for_each(Schedule::expedite);
     }
 
     /// When [`advance`](Self::advance) must be called, even if nothing else happens.
     pub fn deadline(&self) -> Option<Time> {
-        if let Own::Computing { slice_at, .. } = self.own {
+        if let LocalDigest::Computing { slice_at, .. } = self.own {
             return Some(slice_at);
         }
         let is_needed = self.is_wanted || self.settled != self.executed;
@@ -167,14 +167,14 @@ impl Comparison {
         self.executed = at;
         if self.target.take_if(|index| *index <= at.index) == Some(at.index) {
             let pending = SendWrapper::new(machine.begin_digest());
-            self.own = Own::Computing { at, pending, began: None, slice_at: Time::ZERO };
+            self.own = LocalDigest::Computing { at, pending, began: None, slice_at: Time::ZERO };
         }
     }
 
     /// Must be called when the state machine has been replaced by one that ends with `at`.
     pub fn restored(&mut self, now: Time, at: EntryId) {
         (self.executed, self.settled) = (at, EntryId::ZERO);
-        (self.own, self.confirmed, self.findings.contradiction) = (Own::None, None, None);
+        (self.own, self.confirmed, self.findings.contradiction) = (LocalDigest::None, None, None);
         self.schedule.iter_mut().for_each(|schedule| schedule.soon(now));
     }
 
@@ -213,7 +213,8 @@ impl Comparison {
     ) -> Outbox {
         let mut out = Outbox::new();
         self.executed = state.map_or(self.executed, |(at, _)| at);
-        if !matches!(self.own, Own::Computing { .. }) && self.deadline().is_some_and(|at| at <= now)
+        if !matches!(self.own, LocalDigest::Computing { .. })
+            && self.deadline().is_some_and(|at| at <= now)
         {
             self.begin(now, group, &mut out);
         }
@@ -221,7 +222,7 @@ impl Comparison {
             self.executed(at, machine);
         }
         self.compute_slice(now, M::DIGEST_VERSION);
-        if let Own::Computed(report) = self.own
+        if let LocalDigest::Computed(report) = self.own
             && report.at.index <= group.commit_index()
         {
             self.report(report, group, &mut out);
@@ -255,9 +256,9 @@ impl Comparison {
     /// Arranges for a report about `index`, and returns whether that is still possible.
     fn take_at(&mut self, index: LogIndex) -> bool {
         match self.own {
-            Own::Computing { at, .. } => return at.index == index,
-            Own::Computed(own) | Own::Reported(own) if own.at.index == index => {
-                self.own = Own::Computed(own);
+            LocalDigest::Computing { at, .. } => return at.index == index,
+            LocalDigest::Computed(own) | LocalDigest::Reported(own) if own.at.index == index => {
+                self.own = LocalDigest::Computed(own);
             }
             _ if index < self.executed.index || self.findings.contradiction.is_some() => {
                 return false;
@@ -269,20 +270,20 @@ impl Comparison {
     }
 
     fn compute_slice(&mut self, now: Time, version: u32) {
-        let Own::Computing { at, pending, began, slice_at } = &mut self.own else { return };
+        let LocalDigest::Computing { at, pending, began, slice_at } = &mut self.own else { return };
         if now < *slice_at {
             return;
         }
         let took = now.since(*began.get_or_insert(now));
         *slice_at = now + SLICE_PAUSE;
         if let Some(digest) = pending() {
-            self.own = Own::Computed(Report { at: *at, version, digest });
+            self.own = LocalDigest::Computed(Report { at: *at, version, digest });
             self.schedule.iter_mut().for_each(|schedule| schedule.computed(now, took));
         }
     }
 
     fn report(&mut self, report: Report, group: &impl ReplicaSet, out: &mut Outbox) {
-        self.own = Own::Reported(report);
+        self.own = LocalDigest::Reported(report);
         self.broadcast(DigestMessage::Report(report), group, out);
         let replicas = group.replicas();
         self.reports.retain(|node, _| replicas.contains(node));
@@ -297,7 +298,7 @@ impl Comparison {
 
     /// Compares this replica's newest digest with the reports about the same entry.
     fn judge(&mut self, group: &impl ReplicaSet) {
-        let Own::Reported(own) = self.own else { return };
+        let LocalDigest::Reported(own) = self.own else { return };
         let mut answered = BTreeSet::from([self.node]);
         let mut by_digest = BTreeMap::from([(own.digest, answered.clone())]);
         for (node, report) in &self.reports {

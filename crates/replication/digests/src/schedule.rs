@@ -45,7 +45,7 @@ impl Schedule {
     }
 
     /// Makes a comparison due as soon as one may begin.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn expedite(&mut self) {
         self.due_at = self.due_at.min(self.earliest);
     }
 

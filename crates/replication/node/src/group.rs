@@ -206,7 +206,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         self.probe.stepping();
         let (replica, mut ways) = self.ways(environment);
         replica.step(now, input, &mut ways);
-        self.settle(now, environment);
+        self.finish_step(now, environment);
     }
 
     fn persisted<E: Environment>(&mut self, now: Time, mark: WriteMark, environment: &mut E)
@@ -218,7 +218,7 @@ impl<S: Service, F, P> Group<S, F, P> {
         self.probe.stepping();
         let (replica, mut ways) = self.ways(environment);
         replica.persisted(now, mark, &mut ways);
-        self.settle(now, environment);
+        self.finish_step(now, environment);
     }
 
     fn ways<'a, E>(
@@ -231,7 +231,7 @@ impl<S: Service, F, P> Group<S, F, P> {
 
     /// Notifies the probe after a step, and starts accepting clients once the replica can serve
     /// them.
-    fn settle<E: Environment>(&mut self, now: Time, environment: &mut E)
+    fn finish_step<E: Environment>(&mut self, now: Time, environment: &mut E)
     where
         F: ClientAdapter<S>,
         P: Probe<S, E>,
@@ -370,12 +370,12 @@ where
             }
             Event::MemberLost(member) => Input::MemberLost { member },
             Event::Read { from, entries } => Input::Read { from, entries },
-            Event::Snapshot(news) => {
-                self.probe.snapshot(&news);
-                Input::Snapshot(news)
+            Event::Snapshot(result) => {
+                self.probe.snapshot(&result);
+                Input::Snapshot(result)
             }
             Event::TakeSnapshot => Input::Requested(ReplicaRequest::TakeSnapshot),
-            Event::Room(room) => Input::Room(room),
+            Event::DiskSpace(room) => Input::DiskSpace(room),
             Event::CompactionRequest { through, is_urgent } => {
                 Input::CompactionRequest { through, is_urgent }
             }
@@ -427,7 +427,7 @@ where
         if settled { convergence(&self.group_members(), wanted) } else { Convergence::Unsettled }
     }
 
-    fn is_through(&self, wanted: &Roster) -> bool {
+    fn has_converged(&self, wanted: &Roster) -> bool {
         let settled = || Hosted::<E>::convergence(self, wanted) > Convergence::Unsettled;
         Hosted::<E>::is_waiting(self) || (self.is_caught_up() && settled())
     }

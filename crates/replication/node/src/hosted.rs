@@ -39,7 +39,7 @@ pub enum Event {
     /// Take a snapshot of the current state.
     TakeSnapshot,
     /// The available disk space has changed.
-    Room(DiskSpace),
+    DiskSpace(DiskSpace),
     /// The group should release its old entries, because they prevent too much of the shared log
     /// from being deleted.
     CompactionRequest {
@@ -103,7 +103,7 @@ pub trait Hosted<E> {
 
     /// Whether this group has finished removing the members that are no longer in the roster. A
     /// lagging replica returns false, because its membership may be out of date.
-    fn is_through(&self, _wanted: &Roster) -> bool {
+    fn has_converged(&self, _wanted: &Roster) -> bool {
         true
     }
 

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `gated_process` | executes a process's outputs once the writes they depend on are durable |
 //! | `group` | one Raft group: a replica behind its gate, and its client-facing front |
-//! | `surroundings` | what a driver provides around a group |
+//! | `environment` | what a driver provides around a group |
 //! | `hosted` | what the node sees of a group |
 //! | `proxy` | stands for a group that runs on another thread, and notices when it stalls |
 //! | `node` | routes events and timers to a node's groups |
@@ -26,6 +26,7 @@
 
 mod deadlines;
 mod detector;
+mod environment;
 mod gated_process;
 mod group;
 mod group_bootstrap;
@@ -33,13 +34,12 @@ mod hosted;
 mod membership_tracker;
 mod node;
 mod proxy;
-mod surroundings;
 
 pub use detector::Detector;
+pub use environment::{ClientAdapter, Environment, Probe};
 pub use gated_process::{GatedProcess, OutputSink};
 pub use group::Group;
 pub use hosted::{Event, Hosted};
 pub use membership_tracker::{Due, MembershipTracker, RosterComparison};
 pub use node::Node;
-pub use proxy::{Delivery, Post, Proxy, Summary};
-pub use surroundings::{ClientAdapter, Environment, Probe};
+pub use proxy::{Delivery, DeliveryQueue, Proxy, Summary};

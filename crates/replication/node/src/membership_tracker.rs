@@ -20,7 +20,7 @@ const REVIEW: Duration = Duration::from_secs(1);
 /// If a removed node knows of no leader, it assumes after this long that its removal is complete.
 /// The timeout is needed because the other nodes may have finished the change and stopped
 /// contacting it.
-const PARTING: Duration = Duration::from_secs(5);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a received roster compares with the known one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +40,7 @@ pub struct Due {
     /// of the change.
     pub confirm: bool,
     /// Whether to notify each group's client adapter that the roster has taken effect.
-    pub tell: bool,
+    pub notify_adapters: bool,
 }
 
 /// The newest roster that a node knows of, and the node's progress in applying it.
@@ -120,7 +120,7 @@ impl MembershipTracker {
     /// Records the groups' progress and returns the actions that are due. `is_led` says whether any
     /// group has a known leader.
     pub fn reached(&mut self, now: Time, convergence: Convergence, is_led: bool) -> Due {
-        let parted = !is_led && !self.is_member() && self.taken_at + PARTING <= now;
+        let parted = !is_led && !self.is_member() && self.taken_at + REMOVAL_TIMEOUT <= now;
         self.convergence = if parted { Convergence::Complete } else { convergence };
         let mut due = Due::default();
         if self.convergence == Convergence::Complete {
@@ -132,7 +132,7 @@ impl MembershipTracker {
         }
         if self.convergence >= Convergence::Settled && self.announced < self.roster.version {
             self.announced = self.roster.version;
-            due.tell = true;
+            due.notify_adapters = true;
         }
         self.check();
         due
@@ -181,7 +181,7 @@ mod tests {
         let mut tracker = MembershipTracker::new(NodeId(1), list(0, &[1]));
         assert!(!tracker.is_due(at(0)));
         tracker.take(at(0), list(1, &[1, 2]));
-        let due = |confirm, tell| Due { confirm, tell };
+        let due = |confirm, notify_adapters| Due { confirm, notify_adapters };
         assert_eq!(tracker.reached(at(0), Convergence::Unsettled, true), due(true, false));
         assert_eq!(tracker.reached(at(10), Convergence::Unsettled, true), due(false, false));
         assert_eq!(tracker.reached(at(60), Convergence::Settled, true), due(true, true));

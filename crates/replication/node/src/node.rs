@@ -117,19 +117,19 @@ impl<G: ?Sized> Node<G> {
     }
 
     /// Routes a storage event to the affected groups.
-    pub fn tell<E>(&mut self, now: Time, event: StorageEvent, environment: &mut E)
+    pub fn route_storage_event<E>(&mut self, now: Time, event: StorageEvent, environment: &mut E)
     where
         G: Hosted<E>,
     {
         let (group, event) = match event {
             StorageEvent::Persisted { group, mark } => (group, Event::Persisted(mark)),
             StorageEvent::Read { group, from, entries } => (group, Event::Read { from, entries }),
-            StorageEvent::Snapshot { group, news } => (group, Event::Snapshot(news)),
+            StorageEvent::Snapshot { group, result } => (group, Event::Snapshot(result)),
             StorageEvent::CompactionRequest { group, through, is_urgent } => {
                 (group, Event::CompactionRequest { through, is_urgent })
             }
-            StorageEvent::Room { room, .. } => {
-                return self.step_all(now, || Event::Room(room), environment);
+            StorageEvent::DiskSpace { room, .. } => {
+                return self.step_all(now, || Event::DiskSpace(room), environment);
             }
             StorageEvent::Failed { reason } => {
                 return self.step_all(now, || Event::DiskFailed(reason.clone()), environment);
@@ -206,7 +206,7 @@ impl<G: ?Sized> Node<G> {
     {
         let newest = self.tracker.roster();
         let mut others = self.groups.iter().filter(|group| group.id() != GroupId::SYSTEM);
-        let others_are_through = others.all(|group| group.is_through(newest));
+        let others_are_through = others.all(|group| group.has_converged(newest));
         for slot in 0..self.groups.len() {
             self.touch(slot);
             let group = &mut self.groups[slot];
@@ -223,7 +223,7 @@ impl<G: ?Sized> Node<G> {
         let roster = self.tracker.roster();
         let groups = self.groups.iter().map(|group| match group.convergence(roster) {
             // A lagging replica may see an older membership that happens to match the roster.
-            Convergence::Complete if !group.is_through(roster) => Convergence::Settled,
+            Convergence::Complete if !group.has_converged(roster) => Convergence::Settled,
             convergence => convergence,
         });
         groups.min().unwrap_or(Convergence::Complete)
@@ -231,11 +231,11 @@ impl<G: ?Sized> Node<G> {
 
     /// Whether this node has caught up in every group, and each has committed the roster's members.
     /// A new voter may still be a learner there.
-    pub fn is_through<E>(&self) -> bool
+    pub fn has_converged<E>(&self) -> bool
     where
         G: Hosted<E>,
     {
-        self.groups.iter().all(|group| group.is_through(self.tracker.roster()))
+        self.groups.iter().all(|group| group.has_converged(self.tracker.roster()))
     }
 
     /// Checks the groups' progress. Returns true if the caller must ask the system group to confirm
@@ -247,7 +247,7 @@ impl<G: ?Sized> Node<G> {
         let convergence = self.convergence();
         let is_led = self.groups.iter().any(|group| group.is_led());
         let due = self.tracker.reached(now, convergence, is_led);
-        if due.tell {
+        if due.notify_adapters {
             let roster = Arc::new(self.tracker.roster().clone());
             self.step_all(now, || Event::Members(roster.clone()), environment);
         }

@@ -43,7 +43,7 @@ pub struct Follow {
 }
 
 /// The queue to a group's thread.
-pub trait Post {
+pub trait DeliveryQueue {
     /// Adds a delivery. This must not block.
     fn post(&mut self, delivery: Delivery);
 
@@ -88,7 +88,7 @@ pub struct Proxy<P> {
     shutdown_steps: u32,
 }
 
-impl<P: Post> Proxy<P> {
+impl<P: DeliveryQueue> Proxy<P> {
     /// Takes the place of a group on `node`. `may_report` says whether the group has been given
     /// [`Event::ReportFailures`].
     pub fn new((id, node): (GroupId, NodeId), summary: Summary, may_report: bool, post: P) -> Self {
@@ -163,7 +163,7 @@ impl<P: Post> Proxy<P> {
     }
 }
 
-impl<P: Post, E: Environment> Hosted<E> for Proxy<P> {
+impl<P: DeliveryQueue, E: Environment> Hosted<E> for Proxy<P> {
     fn id(&self) -> GroupId {
         self.id
     }
@@ -205,7 +205,7 @@ impl<P: Post, E: Environment> Hosted<E> for Proxy<P> {
         if *is_settled { convergence(members, wanted) } else { Convergence::Unsettled }
     }
 
-    fn is_through(&self, wanted: &Roster) -> bool {
+    fn has_converged(&self, wanted: &Roster) -> bool {
         self.summary.is_caught_up
             && self.stalled_since().is_none()
             && Hosted::<E>::convergence(self, wanted) > Convergence::Unsettled

@@ -98,12 +98,12 @@ impl Group {
         self.step(0, Input::Wake);
         self.now += Duration::from_secs(3);
         self.step(0, Input::Wake);
-        self.settle();
+        self.run_until_idle();
         assert!(self.servers[0].raft.is_leader(), "the first one leads");
         // Let the leader detect the servers that are down.
         for _ in 0..20 {
             self.now += Duration::from_millis(100);
-            self.settle();
+            self.run_until_idle();
         }
     }
 
@@ -114,11 +114,11 @@ impl Group {
             assert_eq!(self.servers[0].raft.proposal_refusal(), None);
             self.step(0, Input::Requested(Request::Propose(command)));
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Fires timers, completes writes and delivers messages until the group is idle.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             self.work();
             let Some((from, to, message)) = self.in_flight.pop_front() else { return };

@@ -44,7 +44,7 @@ impl Raft {
         to.into_iter().for_each(|node| self.send(out, When::Now, node, Body::Awake));
     }
 
-    pub(crate) fn hear_announcement(&mut self, now: Time, from: NodeId) {
+    pub(crate) fn handle_announcement(&mut self, now: Time, from: NodeId) {
         if !self.has_begun() {
             self.announced.insert(from, now);
         }

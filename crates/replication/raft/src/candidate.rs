@@ -64,7 +64,7 @@ impl Raft {
         self.leader = None;
         self.sleeping = false;
         self.hard_state = HardState { term: self.term().next(), voted_for: Some(self.config.node) };
-        self.vote_told = None;
+        self.vote_since_start = None;
         self.durability.mark_hard_state_dirty();
         self.persist(Record::default(), out);
         let own_vote = self.durability.mark();
@@ -151,13 +151,13 @@ impl Raft {
         out: &mut Outputs,
     ) {
         let candidate = Some((from, incarnation));
-        let free = (self.hard_state.voted_for.is_none() || self.vote_told == candidate)
+        let free = (self.hard_state.voted_for.is_none() || self.vote_since_start == candidate)
             && self.leader.is_none()
             && (transfer || !self.refuses_vote_for(now, from));
         let granted = free && self.log_repair.may_vote() && self.is_up_to_date(last);
         if granted && self.hard_state.voted_for.is_none() {
             self.hard_state.voted_for = Some(from);
-            self.vote_told = candidate;
+            self.vote_since_start = candidate;
             self.durability.mark_hard_state_dirty();
         }
         if granted {

@@ -246,7 +246,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Ends the pauses between rebuilds, because an operator has acted.
-    pub(crate) fn hurry_recovery(&mut self, now: Time) {
+    pub(crate) fn expedite_recovery(&mut self, now: Time) {
         self.failures.in_a_row = 0;
         self.recovery.iter_mut().for_each(|it| it.begins_at = it.begins_at.min(Some(now)));
     }
@@ -264,7 +264,7 @@ impl<S: Service> Replica<S> {
         (self.raft.lacks_state, self.raft.wanted_snapshot) = (false, None);
         self.snapshot_progress.postpone();
         self.parking.note_change(now);
-        (self.told, self.announced_members) = ((None, Term(0)), None);
+        (self.announced_leader, self.announced_members) = ((None, Term(0)), None);
         if let Some((unix_ms, at)) = self.wall_clock {
             let unix_ms = unix_ms + now.since(at).as_millis() as i64;
             self.serve(now, ServiceInput::WallClock { unix_ms });

@@ -153,7 +153,7 @@ impl<S: Service> Replica<S> {
         if room < DiskSpace::Enough {
             self.snapshot_progress.want_for_room();
         }
-        self.raft_step(now, Input::Room(room));
+        self.raft_step(now, Input::DiskSpace(room));
     }
 
     /// The reason why this server cannot append the command, if any.

@@ -36,7 +36,7 @@ pub(crate) struct Durability {
 /// The acknowledgements sent in one round.
 #[derive(Clone, Copy, Debug)]
 struct SentAcks {
-    asked: Asked,
+    asked: AckedRound,
     /// The lowest and highest index acknowledged.
     least: LogIndex,
     most: LogIndex,
@@ -45,7 +45,7 @@ struct SentAcks {
 /// Identifies a heartbeat round and records this server's disk space level when it acknowledged
 /// that round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct AckedRound {
     pub(crate) term: Term,
     pub(crate) round: u64,
     pub(crate) room: DiskSpace,
@@ -71,7 +71,7 @@ impl Durability {
     /// leader anything new. If it tells the leader nothing new and the index is already durable,
     /// the caller can skip it, because an equivalent acknowledgement for this round is sent at
     /// least as early.
-    pub(crate) fn record_ack(&mut self, asked: Asked, matched: LogIndex) -> bool {
+    pub(crate) fn record_ack(&mut self, asked: AckedRound, matched: LogIndex) -> bool {
         let sent = self.sent_acks.filter(|sent| sent.asked == asked);
         let (least, most) = sent.map_or((matched, matched), |sent| (sent.least, sent.most));
         let (least, most) = (least.min(matched), most.max(matched));

@@ -9,7 +9,7 @@ use quorate_contracts::{
 };
 
 use crate::Body;
-use crate::durability::Asked;
+use crate::durability::AckedRound;
 use crate::node::{Outputs, Raft, decode_membership};
 
 /// A snapshot that is being received.
@@ -77,7 +77,7 @@ impl Raft {
         round: u64,
         out: &mut Outputs,
     ) {
-        self.hear_leader(now, from);
+        self.accept_leader(now, from);
         self.leader_commit = commit;
         if self.request_repair(from, prev, round, out) {
             return;
@@ -100,7 +100,7 @@ impl Raft {
         // A heartbeat response acknowledges only durable entries, so it never waits for the disk.
         let matched = if heartbeat { agreed.min(self.durability.index()) } else { agreed };
         let when = self.gate_on_log(matched, out);
-        let asked = Asked { term: self.term(), round, room: self.room };
+        let asked = AckedRound { term: self.term(), round, room: self.room };
         // Answer an empty append only if the response carries new information. Under light load,
         // the leader sends the commit index after every write, and answering those messages would
         // double the packet count. The next heartbeat makes up for a lost response, because a new
@@ -111,7 +111,7 @@ impl Raft {
     }
 
     /// Accepts `from` as the leader of this term and resets the election timer.
-    pub(crate) fn hear_leader(&mut self, now: Time, from: NodeId) {
+    pub(crate) fn accept_leader(&mut self, now: Time, from: NodeId) {
         assert!(
             !self.is_leader() && self.leader.is_none_or(|leader| leader == from),
             "Election Safety: {from} leads term {} and so does {:?}",
@@ -197,7 +197,7 @@ impl Raft {
         round: u64,
         out: &mut Outputs,
     ) {
-        self.hear_leader(now, from);
+        self.accept_leader(now, from);
         if self.is_replacement(&meta) {
             self.postpone_rebuild_request(now);
         } else if meta.last.index <= self.commit {
@@ -259,8 +259,8 @@ impl Raft {
     }
 
     /// Handles a completed read or write of a snapshot file.
-    pub(crate) fn handle_snapshot(&mut self, now: Time, news: SnapshotInput, out: &mut Outputs) {
-        match news {
+    pub(crate) fn handle_snapshot(&mut self, now: Time, event: SnapshotInput, out: &mut Outputs) {
+        match event {
             SnapshotInput::Written { end } => self.handle_piece_written(end, out),
             SnapshotInput::Finished { meta, .. } => self.adopt_snapshot(now, meta, out),
             SnapshotInput::Piece { .. } if self.is_quarantined() => {}

@@ -67,7 +67,7 @@ pub(crate) enum Sleep {
         idle_since: Time,
     },
     /// The followers have been asked to hibernate.
-    Asked {
+    AckedRound {
         /// The heartbeat round in which the request was sent.
         round: u64,
     },
@@ -85,7 +85,7 @@ impl Leader {
 
     /// Records activity and schedules an immediate wake-up, which ends hibernation.
     pub(crate) fn record_activity(&mut self) {
-        self.stirred = true;
+        self.was_active = true;
         self.feed_due = true;
     }
 
@@ -108,7 +108,7 @@ impl Leader {
     /// is due immediately.
     pub(crate) fn reset_idle_timer(&mut self, cx: &Context<'_>, now: Time) {
         let timing = cx.config.timing;
-        if !std::mem::take(&mut self.stirred) {
+        if !std::mem::take(&mut self.was_active) {
             return;
         }
         if let Sleep::Asleep { .. } = self.sleep {
@@ -138,7 +138,7 @@ impl Leader {
                 self.ask_to_sleep(cx, now, out);
                 Vec::new()
             }
-            (Sleep::Asked { .. }, _) => {
+            (Sleep::AckedRound { .. }, _) => {
                 // At least one follower did not confirm that it is hibernating. Stay awake and try
                 // again later.
                 self.sleep = Sleep::Awake { idle_since: now };
@@ -163,7 +163,7 @@ impl Leader {
     fn ask_to_sleep(&mut self, cx: &Context<'_>, now: Time, out: &mut Outputs) {
         let last = cx.log.last();
         let round = self.rounds.begin(now);
-        self.sleep = Sleep::Asked { round };
+        self.sleep = Sleep::AckedRound { round };
         for to in self.others() {
             cx.send(out, to, Body::Hibernate { last, round });
         }
@@ -179,7 +179,7 @@ impl Leader {
         round: u64,
         out: &mut Outputs,
     ) {
-        if self.sleep == (Sleep::Asked { round })
+        if self.sleep == (Sleep::AckedRound { round })
             && let Some(progress) = self.progress.get_mut(&from)
         {
             progress.asleep = true;
@@ -191,8 +191,8 @@ impl Leader {
     fn sleep_if_all_do(&mut self, cx: &Context<'_>, now: Time) {
         let timing = cx.config.timing;
         let awake = |p: &Progress| !p.asleep && !p.is_away(now, timing.election_max);
-        let Sleep::Asked { .. } = self.sleep else { return };
-        if !self.stirred && !self.progress.values().any(awake) {
+        let Sleep::AckedRound { .. } = self.sleep else { return };
+        if !self.was_active && !self.progress.values().any(awake) {
             let some_away = self.progress.values().any(|progress| !progress.asleep);
             self.sleep = Sleep::Asleep { some_away };
             self.heartbeat_at = now + SLOWER * timing.heartbeat;
@@ -306,7 +306,7 @@ impl Raft {
         round: u64,
         out: &mut Outputs,
     ) {
-        self.hear_leader(now, from);
+        self.accept_leader(now, from);
         if self.log.last() != last || self.durability.index() < last.index || !self.is_whole() {
             return;
         }

@@ -38,7 +38,7 @@ pub(crate) struct Leader {
     /// The hibernation state.
     pub(crate) sleep: Sleep,
     /// Whether there was activity since the last wake-up.
-    pub(crate) stirred: bool,
+    pub(crate) was_active: bool,
     /// Whether entries may be ready to send to a follower.
     pub(crate) feed_due: bool,
     /// The log's last index at the time of the previous broadcast. A follower that still needs
@@ -112,7 +112,7 @@ impl Leader {
                 round
             }
             Body::Rejected { prev, round, .. } if self.has_reverted(from, prev, round) => {
-                self.tell_reverted(cx, from, round, out);
+                self.send_reverted(cx, from, round, out);
                 round
             }
             Body::Rejected { prev, hint, round } => {
@@ -155,11 +155,11 @@ impl Leader {
     }
 
     pub(crate) fn deadline(&self, commit: LogIndex) -> Option<(Time, &'static str)> {
-        let untold = |p: &Progress| p.wants_commit(commit);
+        let unannounced = |p: &Progress| p.wants_commit(commit);
         if self.feed_due {
             return Some((Time::ZERO, "entries to replicate"));
         }
-        if self.progress.values().any(untold) {
+        if self.progress.values().any(unannounced) {
             return Some((Time::ZERO, "commit index to send"));
         }
         if self.confirming.has_new() && commit >= self.first {
@@ -265,7 +265,7 @@ impl Raft {
             heartbeat_at: now + self.config.timing.heartbeat,
             quorum_check_at: now + self.config.timing.election_max,
             sleep: Sleep::Awake { idle_since: now },
-            stirred: false,
+            was_active: false,
             feed_due: true,
             offered: last,
             feed_again_at: None,

@@ -17,7 +17,7 @@ pub(crate) enum Loading<M> {
     /// A snapshot must be requested from the disk.
     Wanted,
     /// The snapshot has been requested, but the disk has not opened it yet.
-    Asked,
+    AckedRound,
     /// The snapshot is open and being read.
     Reading(Box<Reading<M>>),
 }
@@ -47,7 +47,7 @@ impl<S: Service> Replica<S> {
     pub(crate) fn load(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         match self.loading {
             Loading::Wanted => {
-                self.loading = Loading::Asked;
+                self.loading = Loading::AckedRound;
                 out.push(Output::Snapshot(SnapshotOutput::Load));
             }
             Loading::Reading(_) if self.go_on_at <= now => self.read_slice(now),
@@ -91,7 +91,8 @@ impl<S: Service> Replica<S> {
         reader: Box<dyn Read + Send>,
     ) {
         // Ignore a superseded snapshot. Its replacement has been requested separately.
-        if matches!(self.loading, Loading::Asked) && meta.last.index >= self.raft.base().index {
+        if matches!(self.loading, Loading::AckedRound) && meta.last.index >= self.raft.base().index
+        {
             if !self.has_room_for_both_states() {
                 self.make_room(now);
             }

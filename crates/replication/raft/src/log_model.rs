@@ -95,14 +95,14 @@ fn entry(index: u64, term: u64) -> Entry {
 }
 
 /// The real log and the model. Every operation is applied to both.
-struct Both {
+struct LogAndModel {
     real: Log,
     naive: Naive,
     /// The current term, which increases with each new leader.
     term: u64,
 }
 
-impl Both {
+impl LogAndModel {
     fn execute(&mut self, operation: &Operation) {
         let (base, last) = (self.naive.base.index.0, self.naive.last().index.0);
         match *operation {
@@ -205,7 +205,7 @@ proptest! {
     #[test]
     fn the_log_matches_a_naive_model(operations in prop::collection::vec(operation(), 1..60)) {
         let real = Log::new(EntryId::ZERO, EntryId::ZERO, Vec::new(), Vec::new());
-        let mut both = Both { real, naive: Naive::default(), term: 1 };
+        let mut both = LogAndModel { real, naive: Naive::default(), term: 1 };
         for operation in &operations {
             both.execute(operation);
             both.compare();

@@ -190,7 +190,7 @@ impl Raft {
         round: u64,
         out: &mut Outputs,
     ) {
-        self.hear_leader(now, from);
+        self.accept_leader(now, from);
         if last.index <= self.log.base().index || self.log.holds(last) {
             return;
         }

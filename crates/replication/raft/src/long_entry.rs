@@ -59,7 +59,7 @@ impl<S: Service> Replica<S> {
     /// Passes the inputs that have waited for an entry to the service. A new leader is reported
     /// first, so that the service repeats its old proposals before it makes new ones.
     pub(crate) fn serve_deferred(&mut self, now: Time, long_entry: LongEntry<S>) {
-        self.tell_leader(now);
+        self.announce_leader(now);
         for deferred in long_entry.deferred {
             let input = match deferred {
                 Deferred::Requested(request) => ServiceInput::Requested(request),

@@ -64,7 +64,7 @@ pub struct Raft {
     /// The candidate that this server voted for in this term, if the vote was cast since startup.
     /// Unlike `voted_for`, this includes the incarnation, so that another server with the same id
     /// cannot get the same vote.
-    pub(crate) vote_told: Option<(NodeId, Incarnation)>,
+    pub(crate) vote_since_start: Option<(NodeId, Incarnation)>,
     pub(crate) log: Log,
     pub(crate) memberships: Memberships,
     pub(crate) durability: Durability,
@@ -215,8 +215,8 @@ impl Process for Raft {
             Input::Read { from, entries } => {
                 self.lead(|leader, cx| leader.handle_entries_read(cx, from, &entries, out));
             }
-            Input::Snapshot(news) => self.handle_snapshot(now, news, out),
-            Input::Room(room) => self.set_room(now, room, out),
+            Input::Snapshot(event) => self.handle_snapshot(now, event, out),
+            Input::DiskSpace(room) => self.set_room(now, room, out),
             Input::CompactionRequest { through, is_urgent } => {
                 self.handle_compaction_request(now, through, is_urgent, out)
             }
@@ -250,7 +250,7 @@ impl Raft {
             reads: Reads::new(random.next_u64()),
             random,
             hard_state: recovered.hard_state,
-            vote_told: None,
+            vote_since_start: None,
             log: Log::new(base, last, term_starts, tail),
             memberships,
             durability: Durability::new(
@@ -520,7 +520,7 @@ impl Raft {
                 self.install_snapshot(now, from, meta, offset, bytes, done, round, out);
             }
             Body::TimeoutNow => self.campaign_for_transfer(now, out),
-            Body::Awake => self.hear_announcement(now, from),
+            Body::Awake => self.handle_announcement(now, from),
             Body::Stale => {}
             Body::ReadAnswer { attempt, index } => {
                 self.answers.extend(self.reads.complete(attempt, index));
@@ -542,7 +542,7 @@ impl Raft {
     pub(crate) fn become_follower(&mut self, now: Time, term: Term, leader: Option<NodeId>) {
         if term > self.term() {
             self.hard_state = HardState { term, voted_for: None };
-            self.vote_told = None;
+            self.vote_since_start = None;
             self.durability.mark_hard_state_dirty();
             self.leader = None;
             if std::mem::take(&mut self.sleeping) {

@@ -72,7 +72,7 @@ impl Parking {
 }
 
 impl<S: Service> Replica<S> {
-    pub(crate) fn hear_condition(&mut self, now: Time, from: NodeId, condition: Condition) {
+    pub(crate) fn handle_condition(&mut self, now: Time, from: NodeId, condition: Condition) {
         match condition {
             Condition::Stalled => self.raft_step(now, Input::MemberLost { member: from }),
             Condition::Well => _ = self.parking.failed.remove(&from),
@@ -103,7 +103,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Does what is due while this replica or another has failed.
-    pub(crate) fn tend_failures(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn handle_failures(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.parking.failed.retain(|_, (_, until)| now < *until);
         if self.parking.report_at.is_some_and(|at| at <= now) {
             self.parking.report_at = self.recovery.as_ref().map(|_| now + REPEAT_EVERY);

@@ -149,7 +149,7 @@ impl Progress {
     }
 
     /// Whether a rejection at `prev` tells the leader anything new.
-    pub(crate) fn is_news(&self, prev: LogIndex) -> bool {
+    pub(crate) fn is_new(&self, prev: LogIndex) -> bool {
         match self.feed {
             Feed::Probe { .. } => prev.next() == self.next,
             Feed::Replicate => prev > self.matched,
@@ -175,10 +175,10 @@ impl Progress {
                 self.in_flight_bytes -= bytes;
             }
         }
-        let news = index > self.matched;
+        let input = index > self.matched;
         self.matched = self.matched.max(index);
         self.next = self.next.max(index.next());
-        news
+        input
     }
 
     /// Records that the follower lost the entries from `next` onwards. Acknowledgements from before

@@ -229,8 +229,9 @@ impl Leader {
     /// read round began.
     pub(crate) fn announce_read_round(&mut self, cx: &mut Context<'_>, out: &mut Outputs) {
         let Some(Round { round, .. }) = self.confirming.rounds.back() else { return };
-        let untold = self.progress.iter().filter(|(_, progress)| progress.announced_round < *round);
-        for to in untold.map(|(node, _)| *node).collect::<Vec<_>>() {
+        let unannounced =
+            self.progress.iter().filter(|(_, progress)| progress.announced_round < *round);
+        for to in unannounced.map(|(node, _)| *node).collect::<Vec<_>>() {
             if cx.membership().is_voter(to) {
                 self.send_heartbeat(cx, to, out);
             }

@@ -58,7 +58,7 @@ pub struct Replica<S: Service> {
     /// The reads that are waiting for their read index to be applied.
     reads: Vec<(LogIndex, Vec<RequestId>)>,
     /// The leader and term last reported to the service.
-    pub(crate) told: (Option<NodeId>, Term),
+    pub(crate) announced_leader: (Option<NodeId>, Term),
     /// The index of the membership last reported to the service.
     pub(crate) announced_members: Option<LogIndex>,
     serving: bool,
@@ -142,14 +142,14 @@ impl<S: Service> Process for Replica<S> {
             Input::Requested(ReplicaRequest::Fail(cause)) => self.fail(now, None, Box::new(cause)),
             Input::Persisted { mark } => self.raft_step(now, Input::Persisted { mark }),
             Input::Read { from, entries } => self.handle_entries_read(now, from, entries),
-            Input::Snapshot(news) => self.handle_snapshot(now, news, out),
-            Input::Room(room) => self.set_room(now, room),
+            Input::Snapshot(event) => self.handle_snapshot(now, event, out),
+            Input::DiskSpace(room) => self.set_room(now, room),
             Input::CompactionRequest { through, is_urgent } => {
                 self.raft_step(now, Input::CompactionRequest { through, is_urgent })
             }
             Input::DiskFailed { reason } => self.raft_step(now, Input::DiskFailed { reason }),
         }
-        self.settle(now, out);
+        self.finish_step(now, out);
     }
 }
 
@@ -189,7 +189,7 @@ impl<S: Service> Replica<S> {
             forward: Vec::new(),
             leader_full: None,
             reads: Vec::new(),
-            told: (None, Term(0)),
+            announced_leader: (None, Term(0)),
             announced_members: None,
             serving: false,
             raft_out: Vec::new(),
@@ -365,7 +365,7 @@ impl<S: Service> Replica<S> {
                 self.serve(now, ServiceInput::Received { from, message });
             }
             ReplicaMessage::Digest(message) => self.digests.receive(now, from, message, &self.raft),
-            ReplicaMessage::Condition(condition) => self.hear_condition(now, from, condition),
+            ReplicaMessage::Condition(condition) => self.handle_condition(now, from, condition),
             ReplicaMessage::Rebuild { since, at_least } => {
                 self.handle_rebuild_request(now, from, (since, at_least));
             }
@@ -417,14 +417,14 @@ impl<S: Service> Replica<S> {
 
     /// Processes the outputs of the last step, along with any further outputs that result from
     /// them.
-    fn settle(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+    fn finish_step(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.pass_on_raft(now, out);
-        self.tell_leader(now);
+        self.announce_leader(now);
         self.apply_committed(now, out);
         if !self.parking.is_quiet() {
             self.handle_failures(now, out);
         }
-        self.tell_members(now);
+        self.announce_members(now);
         self.serve_reads(now);
         self.execute(now, out);
         // Process the outputs again, because Raft may have answered the service's requests
@@ -438,11 +438,11 @@ impl<S: Service> Replica<S> {
     #[cold]
     fn handle_failures(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.recover(now);
-        self.tell_leader(now);
+        self.announce_leader(now);
         self.apply_committed(now, out);
         self.recover(now);
-        self.tell_leader(now);
-        self.tend_failures(now, out);
+        self.announce_leader(now);
+        self.handle_failures(now, out);
     }
 
     /// Passes Raft's outputs to the driver, in order.
@@ -459,7 +459,7 @@ impl<S: Service> Replica<S> {
                 }
                 Output::ReadLog { from, to, bytes_max } => Output::ReadLog { from, to, bytes_max },
                 Output::Snapshot(SnapshotOutput::Load) => {
-                    self.loading = Loading::Asked;
+                    self.loading = Loading::AckedRound;
                     Output::Snapshot(SnapshotOutput::Load)
                 }
                 Output::Snapshot(SnapshotOutput::Read { offset, to, .. })
@@ -511,26 +511,26 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    pub(crate) fn tell_leader(&mut self, now: Time) {
+    pub(crate) fn announce_leader(&mut self, now: Time) {
         let current = (self.raft.leader(), self.raft.term());
-        if current != self.told {
+        if current != self.announced_leader {
             // Drop the queued proposals, because they would overtake those already sent to the old
             // leader. The service proposes all of them again when it is notified of the change
             // below.
             self.forward.clear();
             self.leader_full = None;
             if self.long_entry.is_none() {
-                self.told = current;
+                self.announced_leader = current;
                 let (leader, term) = current;
                 self.serve(now, ServiceInput::Leader { leader, term });
             } else {
-                self.told = (None, Term(0));
+                self.announced_leader = (None, Term(0));
             }
         }
     }
 
     /// Reports the applied membership to the service. Joint memberships are skipped.
-    fn tell_members(&mut self, now: Time) {
+    fn announce_members(&mut self, now: Time) {
         let since = self.raft.memberships.since(self.applied.index);
         let is_between_entries = !self.loading.is_on() && self.long_entry.is_none();
         if !is_between_entries || self.announced_members == Some(since) {
@@ -673,10 +673,10 @@ impl<S: Service> Replica<S> {
                         let reply = ReplicaReply::Client(reply);
                         out.push(Output::Reply { when: When::Now, reply });
                     }
-                    ServiceOutput::Tell { to, message } if to == self.raft.node() => {
+                    ServiceOutput::Send { to, message } if to == self.raft.node() => {
                         self.serve(now, ServiceInput::Received { from: to, message });
                     }
-                    ServiceOutput::Tell { to, message } => {
+                    ServiceOutput::Send { to, message } => {
                         let message = ReplicaMessage::Service(message);
                         out.push(Output::Send { when: When::Now, to, message });
                     }
@@ -713,16 +713,16 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    fn handle_snapshot(&mut self, now: Time, news: SnapshotInput, out: &mut Vec<Output<Self>>) {
-        if let SnapshotInput::Loaded { meta, reader } = news {
+    fn handle_snapshot(&mut self, now: Time, event: SnapshotInput, out: &mut Vec<Output<Self>>) {
+        if let SnapshotInput::Loaded { meta, reader } = event {
             return self.begin_reading(now, meta, reader);
         }
-        if matches!(news, SnapshotInput::Finished { .. }) && self.loading.is_reading() {
+        if matches!(event, SnapshotInput::Finished { .. }) && self.loading.is_reading() {
             // Restart loading, because the new snapshot replaces the file that is being read.
             self.loading = Loading::Wanted;
         }
-        self.handle_own_snapshot(&news, out);
-        self.raft_step(now, Input::Snapshot(news));
+        self.handle_own_snapshot(&event, out);
+        self.raft_step(now, Input::Snapshot(event));
     }
 }
 

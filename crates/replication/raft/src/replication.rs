@@ -53,7 +53,7 @@ impl Leader {
                 Slice::Compacted => return self.start_snapshot(cx, now, to, out),
             }
         }
-        self.tell_commit(cx, to, out);
+        self.send_commit(cx, to, out);
     }
 
     /// Sends entries to a follower and returns their size in bytes.
@@ -97,7 +97,7 @@ impl Leader {
 
     /// Sends a new commit index promptly, because the follower's clients are waiting for it (RAFT-8). The message
     /// reuses the latest round, so a follower that has acknowledged that round need not respond.
-    fn tell_commit(&mut self, cx: &Context<'_>, to: NodeId, out: &mut Outputs) {
+    fn send_commit(&mut self, cx: &Context<'_>, to: NodeId, out: &mut Outputs) {
         let commit = *cx.commit;
         let Some(progress) = self.progress.get_mut(&to) else { return };
         if progress.wants_commit(commit) {
@@ -167,12 +167,12 @@ impl Leader {
         let last = cx.log.last().index;
         let Some(progress) = self.progress.get_mut(&from) else { return };
         assert!(matched <= last, "{from} has {matched}, which the leader never had (last {last})");
-        let news = progress.record_match(matched);
+        let has_advanced = progress.record_match(matched);
         if progress.may_stream(matched) {
             progress.replicate();
         }
         progress.is_catching_up &= progress.feed != Feed::Replicate || progress.next <= last;
-        if news {
+        if has_advanced {
             progress.proven_in = self.rounds.newest();
             self.advance_commit(cx);
         }
@@ -192,7 +192,7 @@ impl Leader {
         let Some(progress) = self.progress.get_mut(&from) else { return };
         // After a gap, the follower rejects the rest of the window. Act only on the first
         // rejection. Otherwise the leader would resend the window for each one.
-        if progress.is_news(prev) && round >= progress.probing_since {
+        if progress.is_new(prev) && round >= progress.probing_since {
             progress.probing_since = self.rounds.begin(now);
             progress.probe(next);
             self.feed_due = true;
@@ -206,7 +206,7 @@ impl Leader {
 
     /// Tells a follower that it has lost acknowledged entries. The leader resends them only after
     /// the follower confirms that it has stopped voting.
-    pub(crate) fn tell_reverted(
+    pub(crate) fn send_reverted(
         &self,
         cx: &Context<'_>,
         to: NodeId,

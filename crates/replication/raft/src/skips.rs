@@ -42,14 +42,14 @@ impl<S: Service> Replica<S> {
             && self.skips.get(&entry) != before.get(&entry)
         {
             recovery.is_stuck = self.skips.get(&entry) == Some(&Skip::Proposed);
-            self.hurry_recovery(now);
+            self.expedite_recovery(now);
         }
         // A replica that was given up may have applied the entry while it was away.
-        let is_news = |(entry, skip): &(&EntryId, &Skip)| {
+        let is_new = |(entry, skip): &(&EntryId, &Skip)| {
             **skip == Skip::Decided && before.get(entry) != Some(&Skip::Decided)
         };
         let is_applied = |index: &LogIndex| self.loaded < *index && *index <= self.applied.index;
-        let applied = self.skips.iter().filter(is_news).map(|it| it.0.index).find(is_applied);
+        let applied = self.skips.iter().filter(is_new).map(|it| it.0.index).find(is_applied);
         if let Some(index) = applied.filter(|_| !self.raft.is_quarantined()) {
             self.raft.enter_quarantine(now, index);
         }

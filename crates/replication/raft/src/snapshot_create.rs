@@ -268,10 +268,10 @@ impl<S: Service> Replica<S> {
     /// event, and compacts the log once the snapshot is durable.
     pub(crate) fn handle_own_snapshot(
         &mut self,
-        news: &SnapshotInput,
+        event: &SnapshotInput,
         out: &mut Vec<Output<Self>>,
     ) {
-        match (news, self.snapshot_progress.stage) {
+        match (event, self.snapshot_progress.stage) {
             (SnapshotInput::Written { end: written }, Stage::Writing { end, done })
                 if *written == end =>
             {

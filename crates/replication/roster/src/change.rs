@@ -175,7 +175,7 @@ pub struct Registry {
     /// The proposer and nonce of recent edits of the table and the records, and whether each was accepted.
     recent_edits: Vec<((NodeId, RequestId), bool)>,
     /// The content of the snapshot in progress.
-    aside: Option<Bytes>,
+    pending_snapshot: Option<Bytes>,
 }
 
 impl Registry {
@@ -359,11 +359,11 @@ impl StateMachine for Registry {
     }
 
     fn begin_snapshot(&mut self) {
-        self.aside = Some(self.to_bytes());
+        self.pending_snapshot = Some(self.to_bytes());
     }
 
     fn snapshot_slice(&mut self, _bytes: usize, out: &mut Vec<u8>) -> Progress {
-        out.extend_from_slice(&self.aside.take().unwrap_or_default());
+        out.extend_from_slice(&self.pending_snapshot.take().unwrap_or_default());
         Progress::Done
     }
 
@@ -428,7 +428,7 @@ impl WireFormat for Registry {
             initial_members,
             table: Arc::new(table),
             recent_edits,
-            aside: None,
+            pending_snapshot: None,
         })
     }
 }

@@ -44,14 +44,14 @@ pub enum RegistrarReply {
         outcome: Result<Roster, NotChanged>,
     },
     /// The roster has changed.
-    News(Roster),
+    RosterChanged(Roster),
     /// The placement table has changed.
     Table(Arc<Table>),
     /// The records have changed.
     Records(Arc<Records>),
     /// A group was added. The value lists all groups added so far, including those that were
     /// reported earlier.
-    Younger(InitialMembers),
+    AddedGroups(InitialMembers),
     /// The reply to [`RegistrarRequest::Confirm`]. The roster reflects every change that was
     /// acknowledged before that request. It is `None` if no change has been made yet.
     Confirmed(Option<Roster>),
@@ -155,11 +155,11 @@ impl Registrar {
     }
 
     /// Notifies the node of a new roster, a new table, new records or new groups.
-    fn tell_news(&mut self, registry: &Registry, out: &mut Outputs) {
+    fn announce_changes(&mut self, registry: &Registry, out: &mut Outputs) {
         if registry.roster() != self.announced.as_ref() {
             self.announced = registry.roster().cloned();
-            let news = self.announced.clone().map(RegistrarReply::News);
-            out.extend(news.map(ServiceOutput::Reply));
+            let changed = self.announced.clone().map(RegistrarReply::RosterChanged);
+            out.extend(changed.map(ServiceOutput::Reply));
         }
         if registry.table().version != self.announced_table {
             self.announced_table = registry.table().version;
@@ -172,7 +172,7 @@ impl Registrar {
         // Groups are never removed, so comparing the number of groups is enough to detect a change.
         if registry.initial_members().len() != self.announced_initial_members {
             self.announced_initial_members = registry.initial_members().len();
-            let initial_members = RegistrarReply::Younger(registry.initial_members().clone());
+            let initial_members = RegistrarReply::AddedGroups(registry.initial_members().clone());
             out.push(ServiceOutput::Reply(initial_members));
         }
     }
@@ -205,10 +205,10 @@ impl Service for Registrar {
             ServiceInput::Requested(request) => self.handle_request(now, request, out),
             // Report the roster first, so that it is in effect when the caller gets the result.
             ServiceInput::Applied { id, outcome, .. } => {
-                self.tell_news(registry, out);
+                self.announce_changes(registry, out);
                 self.answer_change(id, outcome, out);
             }
-            ServiceInput::Restored => self.tell_news(registry, out),
+            ServiceInput::Restored => self.announce_changes(registry, out),
             ServiceInput::ReadReady { .. } => {
                 let confirmed = RegistrarReply::Confirmed(registry.roster().cloned());
                 out.push(ServiceOutput::Reply(confirmed));
@@ -264,7 +264,7 @@ mod tests {
                 match output {
                     ServiceOutput::Propose(proposal) => proposals.push(proposal),
                     ServiceOutput::Reply(reply) => replies.push(reply),
-                    ServiceOutput::ReadBarrier { .. } | ServiceOutput::Tell { .. } => {}
+                    ServiceOutput::ReadBarrier { .. } | ServiceOutput::Send { .. } => {}
                 }
             }
             (proposals, replies)
@@ -298,13 +298,13 @@ mod tests {
         let (again, replies) = fixture.pass(AGAIN);
         assert_eq!((again.len(), replies.len()), (1, 0));
         let announced = fixture.commit(&again[0]);
-        let [RegistrarReply::News(news), RegistrarReply::Changed { ticket, outcome }] =
+        let [RegistrarReply::RosterChanged(changed), RegistrarReply::Changed { ticket, outcome }] =
             &announced[..]
         else {
             panic!("{announced:?}");
         };
-        assert_eq!((ticket, outcome), (&Ticket(7), &Ok(news.clone())));
-        assert_eq!((news.version, news.members.len()), (RosterVersion(1), 2));
+        assert_eq!((ticket, outcome), (&Ticket(7), &Ok(changed.clone())));
+        assert_eq!((changed.version, changed.members.len()), (RosterVersion(1), 2));
         assert_eq!(fixture.commit(&again[0]), [], "the lost one arrives late");
         assert_eq!(fixture.pass(TIMEOUT), (vec![], vec![]));
     }

@@ -118,12 +118,12 @@ impl Placement {
         change.apply(LogIndex(0), &mut self.roster.members.clone(), &mut Table::clone(&self.table))
     }
 
-    /// Whether a former member may discard its log and become a worker. `is_through` says whether
+    /// Whether a former member may discard its log and become a worker. `has_converged` says whether
     /// this node has seen every group commit its roster. Until then, a group may need the former
     /// member's vote.
-    pub fn releases(&self, node: NodeId, directory: Incarnation, is_through: bool) -> bool {
+    pub fn releases(&self, node: NodeId, directory: Incarnation, has_converged: bool) -> bool {
         let row = self.table.nodes.get(&node);
-        is_through
+        has_converged
             && self.role(node) == Some(Role::Worker)
             && row.is_some_and(|row| row.registration.incarnation == directory)
     }

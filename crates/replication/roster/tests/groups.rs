@@ -18,7 +18,7 @@ struct Piece {
 }
 
 /// A model of three groups: the system group, which stores the roster, and two others.
-struct Board {
+struct GroupsModel {
     groups: Vec<Piece>,
     wanted: Roster,
     random: Random,
@@ -32,7 +32,7 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-impl Board {
+impl GroupsModel {
     fn new(before: &[u64], after: &[u64], seed: u64) -> Self {
         let member = |id: &u64| (NodeId(*id), Member { votes: true, ..Member::default() });
         let members: List = after.iter().map(member).collect();
@@ -123,7 +123,7 @@ const CHANGES: [(&[u64], &[u64]); 5] = [
 fn every_group_converges_on_the_roster_under_any_leader() {
     for (before, after) in CHANGES {
         for seed in 0..200 {
-            let reached = Board::new(before, after, seed).play();
+            let reached = GroupsModel::new(before, after, seed).play();
             assert_eq!(reached, Convergence::Complete, "{before:?} to {after:?}, seed {seed}");
         }
     }
@@ -134,8 +134,10 @@ fn every_group_converges_on_the_roster_under_any_leader() {
 #[test]
 fn a_holder_that_does_not_wait_strands_other_groups() {
     let stranded = (0..200).filter(|seed| {
-        let mut board =
-            Board { holder_waits: false, ..Board::new(&[1, 2, 3, 4, 5], &[3, 4, 5], *seed) };
+        let mut board = GroupsModel {
+            holder_waits: false,
+            ..GroupsModel::new(&[1, 2, 3, 4, 5], &[3, 4, 5], *seed)
+        };
         // No elections happen during these steps.
         (0..400).for_each(|i| board.step(if i < 20 { HOLDER } else { i % 3 }));
         board.convergence(HOLDER..3) == Convergence::Unsettled

@@ -79,7 +79,7 @@ impl Callee {
     pub fn received(&mut self, from: NodeId, call: Call) -> CallAction {
         let known = self.members.entry(from).or_insert_with(|| Known::new(call.caller));
         if call.incarnation != self.incarnation {
-            known.hear_of(call.caller);
+            known.note_caller(call.caller);
             let verdict = Verdict::OtherIncarnation(self.incarnation);
             return CallAction::Answer(Answer {
                 caller: call.caller,
@@ -90,7 +90,7 @@ impl Callee {
         if !known.admit(call.caller) {
             return CallAction::Nothing;
         }
-        known.settle(call.unacknowledged);
+        known.forget_before(call.unacknowledged);
         known.take(from, call)
     }
 
@@ -126,7 +126,7 @@ impl Known {
         }
     }
 
-    fn hear_of(&mut self, caller: CallerId) {
+    fn note_caller(&mut self, caller: CallerId) {
         if self.incarnations.contains(&caller) {
             return;
         }
@@ -155,7 +155,7 @@ impl Known {
 
     /// Forgets the calls that the caller is no longer waiting for, even if they are still running.
     /// Their sequence numbers are never accepted again.
-    fn settle(&mut self, unacknowledged: Sequence) {
+    fn forget_before(&mut self, unacknowledged: Sequence) {
         if unacknowledged > self.unacknowledged {
             self.unacknowledged = unacknowledged;
             self.calls = self.calls.split_off(&unacknowledged);

@@ -150,8 +150,8 @@ fn a_call_refused_by_the_callee_never_runs() {
     assert_eq!(pair.callee.received(CALLER, other(many + 1, 1)), refused);
 
     pair.answered(2, &CallAction::Answer(Answer { sequence: call.sequence, ..answer }));
-    let told = pair.done.pop().expect("the caller is told");
-    assert!(told == (call, Err(Failure::RefusedThere)) && !Failure::RefusedThere.is_unknown());
+    let outcome = pair.done.pop().expect("the caller is told");
+    assert!(outcome == (call, Err(Failure::RefusedThere)) && !Failure::RefusedThere.is_unknown());
 }
 
 /// RPC-1: a refusal after a restart does not prove that the previous incarnation never ran the call.

@@ -13,7 +13,7 @@ pub trait Disk {
     /// Syncs a file's current content and the directory's entries to disk. This is needed after a
     /// process crash, because the page cache may still hold writes that were never synced
     /// successfully. This call blocks.
-    fn settle(&self, name: &str) -> io::Result<()>;
+    fn sync_existing(&self, name: &str) -> io::Result<()>;
 
     /// The last known free space in bytes. Does not block.
     fn free_bytes(&self) -> io::Result<u64>;
@@ -116,7 +116,7 @@ impl Operation {
     /// Whether the operation only releases space that the log no longer needs. Releasing space can
     /// be slow, so the disk may run such an operation in the background once earlier operations
     /// have completed.
-    pub fn lets_go(&self) -> bool {
+    pub fn frees_space(&self) -> bool {
         match self {
             Self::Remove { .. } | Self::Trim { .. } => true,
             Self::Rename { to, .. } => to.ends_with(".prepared"),
@@ -132,7 +132,7 @@ impl Operation {
 
     /// Whether the operation can run in parallel with log writes. This applies to snapshot I/O and segment
     /// preallocation.
-    pub fn is_aside(&self) -> bool {
+    pub fn is_background(&self) -> bool {
         matches!(self, Self::Create { .. }) || self.file().starts_with("snapshot-")
     }
 }

@@ -33,7 +33,7 @@ pub enum Start {
     Whole,
     /// The node starts and fetches the damaged data from other members. If there are no other
     /// members, it refuses to start.
-    Mends,
+    Repairs,
     /// The node refuses to start, for this reason.
     Refuses(String),
 }
@@ -152,7 +152,7 @@ fn start<D: Disk>(
     match scan.judge(disk, identity, files) {
         Err(error) => Start::Refuses(error.to_string()),
         Ok(_) if scan.groups.values().all(GroupIndex::is_whole) => Start::Whole,
-        Ok(_) => Start::Mends,
+        Ok(_) => Start::Repairs,
     }
 }
 
@@ -170,7 +170,7 @@ impl Inspection {
                 torn: None,
             });
         }
-        if let Step::Unborn { number } = step {
+        if let Step::NeverWritten { number } = step {
             self.leftovers.push(segment::name(*number));
         }
         let Some(segment) = self.segments.last_mut() else { return };
@@ -187,7 +187,7 @@ impl Inspection {
             Step::Torn { offset, what } => {
                 segment.torn = Some(TornReport { byte: *offset, what: what.clone() });
             }
-            Step::Segment(_) | Step::Unborn { .. } | Step::Damage(_) => {}
+            Step::Segment(_) | Step::NeverWritten { .. } | Step::Damage(_) => {}
         }
     }
 

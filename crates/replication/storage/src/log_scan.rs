@@ -31,7 +31,7 @@ pub(crate) enum Step {
     /// A segment begins.
     Segment(segment::Header),
     /// A segment was created but never written.
-    Unborn { number: u64 },
+    NeverWritten { number: u64 },
     /// A batch with valid headers. If payloads are corrupt, a [`Step::Damage`] follows.
     Batch { location: Location, decoded: Decoded },
     /// The mark behind the last batch, which shows that the batches up to `durable` were durable.
@@ -142,11 +142,11 @@ fn needed<D: Disk>(
         return Err(OpenError::MissingSegment { file: segment::name(begun) });
     }
     if let Some(newest) = numbers.last().copied()
-        && is_unborn(disk, identity, newest)?
+        && was_never_written(disk, identity, newest)?
     {
         // The node crashed between renaming the segment and writing to it. The next segment to be
         // started will replace this file.
-        emit(Step::Unborn { number: newest });
+        emit(Step::NeverWritten { number: newest });
         numbers.pop();
         // The previous segment is therefore the newest one, and it must exist.
         if newest > numbers.last().map_or(1, |last| last + 1) {
@@ -204,7 +204,11 @@ pub(crate) fn read_at<D: Disk>(
 
 /// Whether a segment never held durable data. The segment's header and first batch are written
 /// together, so this function looks for proof that this first write completed.
-fn is_unborn<D: Disk>(disk: &D, identity: &Identity, number: u64) -> Result<bool, OpenError> {
+fn was_never_written<D: Disk>(
+    disk: &D,
+    identity: &Identity,
+    number: u64,
+) -> Result<bool, OpenError> {
     let mut pages = Pages::new(disk, number);
     let head = pages.read(0, segment::HEADER_BYTES)?;
     if segment::Header::read(&head, identity, number).is_ok() {
@@ -442,7 +446,7 @@ fn damage(number: u64, what: &str, headers_lost: bool) -> Damage {
 }
 
 /// The result of reading a batch at its expected offset.
-struct Found {
+struct BatchRead {
     /// The error, or `None` if the batch is intact or absent.
     what: Option<String>,
     /// The number of bytes to skip.
@@ -492,22 +496,22 @@ impl<'a, D: Disk> Pages<'a, D> {
     }
 
     /// Reads batch `number` at its expected offset.
-    fn look(&mut self, at: u64, number: u64, seed: u32) -> Result<Found, OpenError> {
+    fn look(&mut self, at: u64, number: u64, seed: u32) -> Result<BatchRead, OpenError> {
         const HEADER: u64 = batch::HEADER_BYTES as u64;
         let head = self.read(at, HEADER)?;
         // Data that is not a valid header is not an error, because a recycled file may still
         // contain data from an older segment.
         let Some(header) = batch::Header::read(&head, seed) else {
-            return Ok(Found { what: None, bytes: HEADER, decoded: None });
+            return Ok(BatchRead { what: None, bytes: HEADER, decoded: None });
         };
         let bytes = header.batch_bytes();
         if header.number != number {
             let what = Some(format!("found batch {} instead of {number}", header.number));
-            return Ok(Found { what, bytes: 0, decoded: None });
+            return Ok(BatchRead { what, bytes: 0, decoded: None });
         }
         if bytes > self.end.saturating_sub(at) && self.end != u64::MAX {
             let what = Some(format!("batch {number}: it is cut short"));
-            return Ok(Found { what, bytes: HEADER, decoded: None });
+            return Ok(BatchRead { what, bytes: HEADER, decoded: None });
         }
         let whole = self.read(at, bytes)?;
         Ok(match batch::decode(&whole, &header, seed) {
@@ -515,14 +519,14 @@ impl<'a, D: Disk> Pages<'a, D> {
                 let what = decoded.bad_bodies.first().map(|(group, id)| {
                     format!("batch {number}: entry {id} of group {group} fails its checksum")
                 });
-                Found { what, bytes, decoded: Some((header, decoded)) }
+                BatchRead { what, bytes, decoded: Some((header, decoded)) }
             }
             Err(what) => {
                 let what = Some(format!("batch {number}: {}", what.0));
                 // Use the length from the valid header to skip to the next batch, unless that would
                 // go past the end of the file.
                 let bytes = if (whole.len() as u64) < bytes { HEADER } else { bytes };
-                Found { what, bytes, decoded: None }
+                BatchRead { what, bytes, decoded: None }
             }
         })
     }

@@ -88,7 +88,7 @@ impl<D: Disk> Storage<D> {
         options: StorageOptions,
     ) -> Result<(Self, BTreeMap<GroupId, Recovered>), OpenError> {
         let files = disk.list().map_err(OpenError::Io)?;
-        settle_newest(&disk, &files)?;
+        sync_newest(&disk, &files)?;
         let mut scan = Scan::default();
         let mut extent = walk(&disk, &identity, &files, &mut |step| scan.take(step))?;
         let (snapshots, unneeded) = scan.judge(&disk, &identity, &files)?;
@@ -119,9 +119,9 @@ impl<D: Disk> Storage<D> {
 }
 
 /// Syncs the newest segment, because recovered data is treated as durable. Older segments are already synced.
-fn settle_newest<D: Disk>(disk: &D, files: &[FileInfo]) -> Result<(), OpenError> {
+fn sync_newest<D: Disk>(disk: &D, files: &[FileInfo]) -> Result<(), OpenError> {
     let Some(newest) = segment::numbers(files, segment::name).pop() else { return Ok(()) };
-    disk.settle(&segment::name(newest)).map_err(OpenError::Io)
+    disk.sync_existing(&segment::name(newest)).map_err(OpenError::Io)
 }
 
 impl DamagedFile {
@@ -145,7 +145,7 @@ pub(crate) struct Scan {
     unsure: BTreeSet<GroupId>,
     /// Groups that may have lost their term and vote. A group is removed from this set when a later
     /// record provides those values.
-    untold: BTreeSet<GroupId>,
+    missing_hard_state: BTreeSet<GroupId>,
     /// Whether all groups are known. A lost batch may have contained the first record of a new
     /// group, so after a loss this is false until a batch lists every group.
     all_named: bool,
@@ -165,13 +165,13 @@ impl Scan {
                     self.headers_lost = true;
                     self.all_named = false;
                     self.unsure.extend(self.groups.keys());
-                    self.untold.extend(self.groups.keys());
+                    self.missing_hard_state.extend(self.groups.keys());
                 }
                 self.damage.push(damage);
             }
             Step::Torn { offset, what } => self.torn = Some(TornReport { byte: offset, what }),
             Step::Segment(_) => self.torn = None,
-            Step::Unborn { .. } => {}
+            Step::NeverWritten { .. } => {}
         }
     }
 
@@ -193,7 +193,7 @@ impl Scan {
         if self.headers_lost && !self.groups.contains_key(&group) {
             self.unsure.insert(group);
         }
-        self.untold.remove(&group);
+        self.missing_hard_state.remove(&group);
         let index = self.groups.entry(group).or_default();
         if !self.unsure.contains(&group) {
             return index.take(record, location);
@@ -266,7 +266,7 @@ impl Scan {
     /// Returns an error if a vote may have been lost, because the server could then vote twice in
     /// the same term.
     fn refuse_lost_votes(&self) -> Result<(), OpenError> {
-        let group = match self.untold.first() {
+        let group = match self.missing_hard_state.first() {
             Some(group) => format!("group {group}"),
             None if self.headers_lost && !self.all_named => "some group".to_string(),
             None => return Ok(()),

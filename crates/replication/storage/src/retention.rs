@@ -113,7 +113,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Asks each group to release its old entries if it pins too much of the log.
-    pub(crate) fn tell_who_holds(&self, out: &mut Vec<StorageEvent>) {
+    pub(crate) fn request_releases(&self, out: &mut Vec<StorageEvent>) {
         for (group, index) in self.groups() {
             if let Some(through) = self.holds_through(*group, index) {
                 let is_urgent = !self.can_afford(*group, index);

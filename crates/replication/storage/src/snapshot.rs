@@ -367,16 +367,18 @@ impl<D: Disk> Storage<D> {
         if let Some(reason) = self.lack_for_snapshot(group, bytes.len() as u64) {
             self.give_back_spares();
             self.discard_unfinished(group);
-            return out
-                .push(StorageEvent::Snapshot { group, news: SnapshotInput::Cancelled { reason } });
+            return out.push(StorageEvent::Snapshot {
+                group,
+                result: SnapshotInput::Cancelled { reason },
+            });
         }
         // Ignore the write if the snapshot was cancelled because the disk is full. The cancellation
         // has already been reported.
         let Some(file) = self.snapshots.unfinished.get_mut(&group) else { return };
         assert_eq!(offset, file.bytes, "the pieces of a snapshot come in order");
         if bytes.is_empty() {
-            let news = SnapshotInput::Written { end: offset };
-            return out.push(StorageEvent::Snapshot { group, news });
+            let result = SnapshotInput::Written { end: offset };
+            return out.push(StorageEvent::Snapshot { group, result });
         }
         let (at, length) = (file.end, bytes.len());
         file.pieces.push(Piece { start: offset, at, length: length as u32 });
@@ -421,8 +423,8 @@ impl<D: Disk> Storage<D> {
         let at = file.pieces.partition_point(|piece| piece.start <= offset).saturating_sub(1);
         let Some(Piece { start, at, length }) = file.pieces.get(at).copied() else {
             let bytes = Bytes::new();
-            let news = SnapshotInput::Piece { meta, offset: 0, bytes, last: true, to };
-            return out.push(StorageEvent::Snapshot { group, news });
+            let result = SnapshotInput::Piece { meta, offset: 0, bytes, last: true, to };
+            return out.push(StorageEvent::Snapshot { group, result });
         };
         // An offset past the end must have been meant for an older snapshot. The caller will notice
         // the new snapshot and restart the transfer.
@@ -454,8 +456,8 @@ impl<D: Disk> Storage<D> {
         match self.disk.open_at(&file.name, start) {
             Ok(input) => {
                 let reader = Box::new(Content { input, piece: Bytes::new(), ended: false });
-                let news = SnapshotInput::Loaded { meta: file.meta.clone(), reader };
-                out.push(StorageEvent::Snapshot { group, news });
+                let result = SnapshotInput::Loaded { meta: file.meta.clone(), reader };
+                out.push(StorageEvent::Snapshot { group, result });
             }
             Err(error) if is_shortage(&error) => {
                 let retry = (self.now + SHORTAGE_DELAY, group, file.name.clone());
@@ -487,8 +489,8 @@ impl<D: Disk> Storage<D> {
                 Pending::Ended { group, file } | Pending::SetAside { group, next: Some(file) },
             ) => self.name_snapshot(group, file),
             Some(Pending::Renamed { group, file }) => {
-                let news = SnapshotInput::Finished { meta: file.meta.clone(), bytes: file.bytes };
-                out.push(StorageEvent::Snapshot { group, news });
+                let result = SnapshotInput::Finished { meta: file.meta.clone(), bytes: file.bytes };
+                out.push(StorageEvent::Snapshot { group, result });
                 self.replace_snapshot(group, file);
             }
             Some(Pending::Piece { group, meta, part, to }) => match read_piece(bytes) {
@@ -497,8 +499,8 @@ impl<D: Disk> Storage<D> {
                     let end = skipped.saturating_add(bytes_max.max(1)).min(piece.len());
                     let bytes = piece.slice(skipped..end);
                     let last = offset + bytes.len() as u64 == total;
-                    let news = SnapshotInput::Piece { meta, offset, bytes, last, to };
-                    out.push(StorageEvent::Snapshot { group, news });
+                    let result = SnapshotInput::Piece { meta, offset, bytes, last, to };
+                    out.push(StorageEvent::Snapshot { group, result });
                 }
                 None => self.fail(format!("snapshot {} fails its checksum", meta.last), out),
             },
@@ -527,7 +529,7 @@ impl<D: Disk> Storage<D> {
         if !self.snapshots.is_current(group, name) {
             return;
         }
-        let event = StorageEvent::Snapshot { group, news: SnapshotInput::Written { end } };
+        let event = StorageEvent::Snapshot { group, result: SnapshotInput::Written { end } };
         let rate = self.options.snapshot_bytes_per_second.max(1) as f64;
         let at = self.snapshots.free_at.max(self.now);
         self.snapshots.free_at = at + Duration::from_secs_f64(f64::from(bytes) / rate);
@@ -538,7 +540,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    pub(crate) fn release_snapshot_news(&mut self, out: &mut Vec<StorageEvent>) {
+    pub(crate) fn release_snapshot_events(&mut self, out: &mut Vec<StorageEvent>) {
         while self.snapshots.paced.front().is_some_and(|(at, _)| *at <= self.now) {
             out.extend(self.snapshots.paced.pop_front().map(|(_, event)| event));
         }
@@ -580,8 +582,8 @@ impl<D: Disk> Storage<D> {
         } else {
             self.submit(Operation::Remove { name: file });
         }
-        let news = SnapshotInput::Cancelled { reason: error.to_string() };
-        out.push(StorageEvent::Snapshot { group, news });
+        let result = SnapshotInput::Cancelled { reason: error.to_string() };
+        out.push(StorageEvent::Snapshot { group, result });
         true
     }
 

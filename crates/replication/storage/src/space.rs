@@ -82,7 +82,7 @@ pub(crate) struct Space {
     least: DiskSpace,
     /// The space level that was last reported, and whether that report included an allocation
     /// error.
-    told: (DiskSpace, bool),
+    reported: (DiskSpace, bool),
 }
 
 /// A disk space report for operators.
@@ -107,7 +107,7 @@ impl Space {
             least: DiskSpace::Enough,
             segment_backoff: Backoff::new(),
             reserve_backoff: Backoff::new(),
-            told: (DiskSpace::Enough, false),
+            reported: (DiskSpace::Enough, false),
         }
     }
 
@@ -263,7 +263,7 @@ impl<D: Disk> Storage<D> {
             }
         }
         self.write();
-        self.tell_room(out);
+        self.report_space(out);
     }
 
     /// Whether an idle log could free at least one old segment by using the reserve as its next
@@ -298,11 +298,11 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Reports the space level if it has changed.
-    pub(crate) fn tell_room(&mut self, out: &mut Vec<StorageEvent>) {
+    pub(crate) fn report_space(&mut self, out: &mut Vec<StorageEvent>) {
         let now = (self.room(), self.space.lack.is_some());
-        if now != self.space.told {
-            (self.space.told, self.space.least) = (now, now.0);
-            out.push(StorageEvent::Room { room: now.0, lack: self.space.lack.clone() });
+        if now != self.space.reported {
+            (self.space.reported, self.space.least) = (now, now.0);
+            out.push(StorageEvent::DiskSpace { room: now.0, lack: self.space.lack.clone() });
         }
     }
 }

@@ -111,11 +111,11 @@ pub enum StorageEvent {
         /// The group.
         group: GroupId,
         /// The operation's result.
-        news: SnapshotInput,
+        result: SnapshotInput,
     },
     /// The available space has changed. While space is low, the storage layer keeps retrying the
     /// allocation with backoff.
-    Room {
+    DiskSpace {
         /// The new level.
         room: DiskSpace,
         /// The reason why the next segment cannot be allocated. The current one may still have space.
@@ -291,10 +291,10 @@ impl<D: Disk> Storage<D> {
         if self.failed {
             return;
         }
-        self.release_snapshot_news(out);
+        self.release_snapshot_events(out);
         self.look_for_room();
         self.write();
-        self.tell_room(out);
+        self.report_space(out);
     }
 
     /// When to call [`flush`](Self::flush) even if nothing was queued.
@@ -384,11 +384,11 @@ impl<D: Disk> Storage<D> {
                 if begins_segment {
                     self.let_old_segments_go();
                     self.trim_segments();
-                    self.tell_who_holds(out);
+                    self.request_releases(out);
                 }
                 self.mark_at = Some(self.now + self.options.idle);
                 self.write();
-                return self.tell_room(out);
+                return self.report_space(out);
             }
             Writing::Segment { ticket: rename } if *rename == ticket => {
                 self.writing = Writing::Nothing;

@@ -64,7 +64,7 @@ pub struct Views {
     /// The index of the latest change.
     as_of: LogIndex,
     /// The content of the snapshot in progress.
-    aside: Option<Bytes>,
+    pending_snapshot: Option<Bytes>,
 }
 
 impl Views {
@@ -104,7 +104,7 @@ impl Views {
 
     /// Records that the given nodes have stopped serving the view. A node is skipped if a later
     /// entry has removed it again.
-    fn settle(&mut self, at: LogIndex, name: &str, left: &BTreeMap<NodeId, LogIndex>) {
+    fn record_stopped(&mut self, at: LogIndex, name: &str, left: &BTreeMap<NodeId, LogIndex>) {
         let Some(view) = self.views.get_mut(name) else { return };
         let before = view.leaving.len();
         view.leaving.retain(|node, since| left.get(node) != Some(since));
@@ -147,7 +147,7 @@ impl StateMachine for Views {
         match command {
             Command::Change(change) => self.change(at, change),
             Command::Settle { name, left } => {
-                self.settle(at, &name, &left);
+                self.record_stopped(at, &name, &left);
                 Ok(self.views.get(&name).map_or(Epoch(0), |view| view.epoch))
             }
             Command::Remove(name) => {
@@ -164,11 +164,11 @@ impl StateMachine for Views {
     }
 
     fn begin_snapshot(&mut self) {
-        self.aside = Some(self.to_bytes());
+        self.pending_snapshot = Some(self.to_bytes());
     }
 
     fn snapshot_slice(&mut self, _bytes: usize, out: &mut Vec<u8>) -> Progress {
-        out.extend_from_slice(&self.aside.take().unwrap_or_default());
+        out.extend_from_slice(&self.pending_snapshot.take().unwrap_or_default());
         Progress::Done
     }
 
@@ -197,7 +197,7 @@ impl WireFormat for Views {
             return Err(Malformed("unknown version of the views"));
         }
         let as_of = LogIndex(input.u64()?);
-        Ok(Self { as_of, views: input.get()?, aside: None })
+        Ok(Self { as_of, views: input.get()?, pending_snapshot: None })
     }
 }
 

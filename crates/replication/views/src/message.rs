@@ -53,7 +53,7 @@ pub enum Message {
     /// A view change, sent to the leader. The result appears in a later update.
     Change(Change),
     /// An update from the leader.
-    News(ViewUpdate),
+    Update(ViewUpdate),
     /// Asks the leader to remove a view.
     Remove(String),
 }
@@ -76,7 +76,7 @@ impl WireFormat for ViewUpdate {
 
 wire_format!(struct Nonce { 0 });
 wire_format!(struct Ask { nonce, seen });
-wire_format!(enum Message { 1 => Ask(ask), 2 => Change(change), 3 => News(update), 4 => Remove(name) });
+wire_format!(enum Message { 1 => Ask(ask), 2 => Change(change), 3 => Update(update), 4 => Remove(name) });
 
 #[cfg(test)]
 mod tests {
@@ -102,8 +102,8 @@ mod tests {
         let encoded = [
             Message::Ask(ask),
             Message::Change(change),
-            Message::News(update(None)),
-            Message::News(update(Some(Nonce(5)))),
+            Message::Update(update(None)),
+            Message::Update(update(Some(Nonce(5)))),
         ]
         .map(|message| {
             let bytes = message.to_bytes();

@@ -129,7 +129,7 @@ impl ViewServer {
         match (&mut self.leader_state, message) {
             (None, message) => {
                 let leader = self.leader.filter(|_| from == self.node);
-                out.extend(leader.map(|to| ServiceOutput::Tell { to, message }));
+                out.extend(leader.map(|to| ServiceOutput::Send { to, message }));
             }
             (Some(leader_state), Message::Ask(ask)) => {
                 leader_state.asked.insert(id, (from, ask));
@@ -137,7 +137,7 @@ impl ViewServer {
             }
             (Some(_), Message::Change(change)) => self.propose(&Command::Change(change), out),
             (Some(_), Message::Remove(name)) => self.propose(&Command::Remove(name), out),
-            (Some(_), Message::News(_)) => {}
+            (Some(_), Message::Update(_)) => {}
         }
     }
 
@@ -175,12 +175,12 @@ impl ViewServer {
         }
     }
 
-    fn tell(&self, to: NodeId, update: ViewUpdate, out: &mut Outputs) {
+    fn send_update(&self, to: NodeId, update: ViewUpdate, out: &mut Outputs) {
         let is_worker = self.leader_state.as_ref().is_some_and(|it| it.workers.contains(&to));
         out.push(if to == self.node || is_worker {
             ServiceOutput::Reply((to, update))
         } else {
-            ServiceOutput::Tell { to, message: Message::News(update) }
+            ServiceOutput::Send { to, message: Message::Update(update) }
         });
     }
 
@@ -192,7 +192,7 @@ impl ViewServer {
         leader_state.leases.grant(now, to, ask.seen);
         let update = ViewUpdate { granted: Some(ask.nonce), ..leader_state.update(now, views) };
         leader_state.check_grant(to, update.as_of);
-        self.tell(to, update, out);
+        self.send_update(to, update, out);
         self.go_on(now, views, out);
     }
 
@@ -209,7 +209,7 @@ impl ViewServer {
             self.propose(&Command::Settle { name, left }, out);
         }
         for (to, update) in holders.into_iter().zip(std::iter::repeat(update)) {
-            update.into_iter().for_each(|update| self.tell(to, update, out));
+            update.into_iter().for_each(|update| self.send_update(to, update, out));
         }
     }
 
@@ -322,7 +322,7 @@ impl Service for ViewServer {
     fn step(&mut self, now: Time, input: ServiceInput<'_, Self>, views: &Views, out: &mut Outputs) {
         match input {
             ServiceInput::Requested(input) => self.request(input, out),
-            ServiceInput::Received { message: Message::News(update), .. } => {
+            ServiceInput::Received { message: Message::Update(update), .. } => {
                 out.push(ServiceOutput::Reply((self.node, update)));
             }
             ServiceInput::Received { from, message } => {
@@ -369,7 +369,7 @@ mod tests {
             let input = ServiceInput::Leader { leader, term: Term(2) };
             fixture.view_server.step(fixture.now, input, &fixture.views, &mut out);
         }
-        let [ServiceOutput::Tell { to, message }] = &out[..] else {
+        let [ServiceOutput::Send { to, message }] = &out[..] else {
             panic!("expected one message")
         };
         assert_eq!((*to, message), (NodeId(2), &Message::Ask(ask)));
@@ -407,11 +407,11 @@ mod tests {
                 match output {
                     ServiceOutput::Propose(proposal) => self.apply(&proposal),
                     ServiceOutput::ReadBarrier { id } => self.step(ServiceInput::ReadReady { id }),
-                    ServiceOutput::Tell { to, message: Message::News(update) }
+                    ServiceOutput::Send { to, message: Message::Update(update) }
                     | ServiceOutput::Reply((to, update)) => {
                         self.announced.push((to, update));
                     }
-                    ServiceOutput::Tell { .. } => {}
+                    ServiceOutput::Send { .. } => {}
                 }
             }
         }

@@ -3,7 +3,7 @@
 //! | request | body | effect |
 //! | --- | --- | --- |
 //! | `GET /backup/schedule` | | the schedule with its last runs, or `null` |
-//! | `PUT /backup/schedule` | a [`Wish`] | stores it, and answers like `GET` |
+//! | `PUT /backup/schedule` | a [`ScheduleRequest`] | stores it, and answers like `GET` |
 //! | `DELETE /backup/schedule` | | removes it with its secrets |
 //! | `POST /backup/schedule/run` | | asks for a run at once, and answers like `GET` |
 //! | `GET /backup/authority` | | the `secret_id` that backups seal the authority to, or `null` |
@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use quorate_management::authority::RecoveryKey;
-use quorate_management::backups::{Schedule, Wish, obstacle};
+use quorate_management::backups::{Schedule, ScheduleRequest, obstacle};
 use quorate_management::calls::schedule_status;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::level::SCHEDULED_BACKUPS;
@@ -116,27 +116,27 @@ async fn give(State(admin): Admin) -> Response {
 }
 
 async fn set(State(admin): Admin, Extension(node): Extension<Node>, body: Bytes) -> Answer {
-    let wish = without_blanks(parse(&body)?);
+    let request = without_blanks(parse(&body)?);
     if let Some(obstacle) = node.obstacle {
         return Err(conflict(obstacle));
     }
-    if node.is_managed && wish.password.is_none() {
+    if node.is_managed && request.password.is_none() {
         return Err(conflict(
             "backups hold the users' access keys, so the repository needs a password",
         ));
     }
     let plan = |records: &Records| {
-        wish.edits(records, unix_ms() / 1_000).map_err(|refusal| Refused(refusal.to_string()))
+        request.edits(records, unix_ms() / 1_000).map_err(|refusal| Refused(refusal.to_string()))
     };
     change(&admin, node, plan).await?;
-    Ok((Extension(AuditDetail(wish.repository)), give(State(admin)).await).into_response())
+    Ok((Extension(AuditDetail(request.repository)), give(State(admin)).await).into_response())
 }
 
 /// A form sends an empty text for a field that was left out.
-fn without_blanks(mut wish: Wish) -> Wish {
-    let of_s3 = wish.s3.iter_mut().flat_map(|s3| [&mut s3.region, &mut s3.ca_pem]);
-    of_s3.chain([&mut wish.password]).for_each(|field| _ = field.take_if(|it| it.is_empty()));
-    wish
+fn without_blanks(mut request: ScheduleRequest) -> ScheduleRequest {
+    let of_s3 = request.s3.iter_mut().flat_map(|s3| [&mut s3.region, &mut s3.ca_pem]);
+    of_s3.chain([&mut request.password]).for_each(|field| _ = field.take_if(|it| it.is_empty()));
+    request
 }
 
 fn existing(records: &Records) -> Result<Schedule, RecordError> {

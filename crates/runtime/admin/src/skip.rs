@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use quorate_contracts::{LogIndex, NodeId};
-use quorate_management::roles::{Operation, SkipWish};
+use quorate_management::roles::{Operation, SkipRequest};
 
 use crate::nodes::operate;
 use crate::{AdminHandle, AuditDetail, error_response};
@@ -25,8 +25,8 @@ async fn skip(
     let Some(give_up) = query.as_deref().map_or(Some(BTreeSet::new()), given_up) else {
         return error_response(StatusCode::BAD_REQUEST, "the only option is lose_writes_of=ID,ID");
     };
-    let wish = SkipWish { group, index: LogIndex(index), give_up };
-    let mut response = operate(admin, Operation::Skip(wish)).await.into_response();
+    let requested = SkipRequest { group, index: LogIndex(index), give_up };
+    let mut response = operate(admin, Operation::Skip(requested)).await.into_response();
     if let Some(query) = query {
         response.extensions_mut().insert(AuditDetail(query));
     }

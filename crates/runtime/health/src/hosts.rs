@@ -1,6 +1,6 @@
 //! Nodes that are down or rejected, and the state of their disks and threads.
 
-use quorate_controller::Sickness;
+use quorate_controller::Impairment;
 use quorate_runtime::status::{
     DiskState, GroupStatus, NodeStatus, ServiceStatuses, bytes, duration, names,
 };
@@ -17,16 +17,16 @@ const SHOWN_FOR_MS: u64 = 24 * 3_600_000;
 
 /// Why a node that answers counts as lost, for the guard of restarts and drains and for the number
 /// of hosts that may fail.
-pub fn sickness<S: ServiceStatuses>(status: &NodeStatus<S>) -> Option<Sickness> {
+pub fn impairment<S: ServiceStatuses>(status: &NodeStatus<S>) -> Option<Impairment> {
     let is_damaged = status.groups.iter().any(|group| group.missing.is_some())
         || status.digests().any(|(_, digests)| digests.contradicted);
     match () {
-        () if status.log_busy_ms >= HANGS_AFTER_MS => Some(Sickness::DiskHangs),
-        () if status.room != DiskState::Enough => Some(Sickness::DiskFull),
-        () if is_damaged => Some(Sickness::Damaged),
+        () if status.log_busy_ms >= HANGS_AFTER_MS => Some(Impairment::DiskHangs),
+        () if status.room != DiskState::Enough => Some(Impairment::DiskFull),
+        () if is_damaged => Some(Impairment::Damaged),
         // A parked group is no reason to keep other nodes running, and a restart may be its cure.
-        () if status.groups.iter().any(GroupStatus::is_sick) => Some(Sickness::ReplicaFailed),
-        () if !status.is_ready() => Some(Sickness::NotServing),
+        () if status.groups.iter().any(GroupStatus::is_impaired) => Some(Impairment::ReplicaFailed),
+        () if !status.is_ready() => Some(Impairment::NotServing),
         () => None,
     }
 }

@@ -24,8 +24,8 @@ use quorate_runtime::status::{Metrics, NodeStatus, ServiceStatuses};
 use serde::Serialize;
 
 pub use finding::{Finding, Findings, Name, Services, Severity};
-pub use hosts::sickness;
-pub use quorate_controller::Sickness;
+pub use hosts::impairment;
+pub use quorate_controller::Impairment;
 pub use quorum::{Tolerance, hears_majority};
 pub use time::clocks;
 

@@ -6,7 +6,7 @@ use std::fmt;
 use quorate_runtime::status::{NodeStatus, ServiceStatuses};
 use serde::Serialize;
 
-use crate::{Cluster, Findings, Name, Node, links, sickness};
+use crate::{Cluster, Findings, Name, Node, impairment, links};
 
 /// How many more hosts may fail at once, whichever they are, without stopping any service.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -87,7 +87,7 @@ fn judged<'c, 'a, S>(cluster: &'c Cluster<'a, S>) -> Vec<&'c Node<'a, S>> {
 
 /// One end of each broken link counts as lost.
 fn spare_voters<S: ServiceStatuses>(cluster: &Cluster<'_, S>, voters: &[u64]) -> usize {
-    let is_well = |id: &&u64| cluster.answer_of(**id).is_some_and(|it| sickness(it).is_none());
+    let is_well = |id: &&u64| cluster.answer_of(**id).is_some_and(|it| impairment(it).is_none());
     let mut well: BTreeSet<_> = voters.iter().filter(is_well).copied().collect();
     for (first, second) in links::broken(cluster).into_keys() {
         if well.contains(&first) {

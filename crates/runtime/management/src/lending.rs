@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_controller::lending::{Claims, Grant, Pool, Terms, Wish};
+use quorate_controller::lending::{Claims, Grant, LoanRequest, Pool, Terms};
 use quorate_roster::{NodeRow, Placement, Replicas, Role};
-use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceRoom, Plan};
+use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceCapacity, Plan};
 use quorate_runtime::chains::Instances;
 use quorate_runtime::config::MemberAddress;
 use quorate_runtime::level::{self, ClusterLevel, MEMORY_POOL};
@@ -50,7 +50,7 @@ impl Lending {
             is_worker: own.worker,
         };
         lending.grant();
-        budgets.set_room_finder(room_for_instances);
+        budgets.set_capacity_finder(capacity_for_instances);
         spawn_essential("grants of memory", lending.clone().follow());
         lending
     }
@@ -127,14 +127,14 @@ impl Lending {
         let earlier = std::mem::take(excess_since);
         for (service, terms) in pool.0.iter().filter(|(name, _)| *name != INSTANCES) {
             let demand = self.budgets.demand(service).get();
-            let wish = wish(own, service, terms.share, demand);
-            if demand.leads && pool.has_excess(&claims, service, wish) {
+            let request = request(own, service, terms.share, demand);
+            if demand.leads && pool.has_excess(&claims, service, request) {
                 let since = earlier.get(service).copied().unwrap_or_else(Instant::now);
                 excess_since.insert(service.clone(), since);
             }
             let may_fall = excess_since.get(service).is_some_and(|it| it.elapsed() >= EXCESS_FOR);
             if demand.leads || demand.stands_in && !claims.contains(service) {
-                pool.claim(&mut claims, service, wish, may_fall);
+                pool.claim(&mut claims, service, request, may_fall);
             }
         }
         (claims != old).then_some(claims)
@@ -175,12 +175,12 @@ fn plan_of(own: &Plan, NodeRow { registration, .. }: &NodeRow) -> Plan {
 
 /// On a member, instances get what no service has claimed. On a worker, they get what the services that
 /// are at their floors can lend there.
-fn room_for_instances(
+fn capacity_for_instances(
     own: &Plan,
     records: &Records,
     placement: &Placement,
     service: &str,
-) -> InstanceRoom {
+) -> InstanceCapacity {
     let claims = Claims::read(records);
     let mut pool = pool(own, placement, &BTreeMap::new());
     pool.0.remove(INSTANCES);
@@ -211,7 +211,7 @@ fn room_for_instances(
         _ => (*node, pool.unclaimed(&claims)),
     });
     let is_final = pool.0.keys().all(|service| claims.contains(service));
-    InstanceRoom { bytes: bytes.collect(), is_final }
+    InstanceCapacity { bytes: bytes.collect(), is_final }
 }
 
 /// Translates a grant on the smallest voter. A larger node has more to lend.
@@ -240,16 +240,16 @@ fn on_worker(own: &Plan, service: &str, pool: &Pool, bytes: u64, reserved: u64) 
 }
 
 /// A service that runs programs wants its share as soon as it is used.
-fn wish(own: &Plan, service: &str, share: u64, demand: Demand) -> Wish {
+fn request(own: &Plan, service: &str, share: u64, demand: Demand) -> LoanRequest {
     let is_used = demand.data_bytes.is_some();
     let Some(sizing) = own.sizing(service) else {
-        return Wish { bytes: if is_used { share } else { 0 }, promised: 0, is_used };
+        return LoanRequest { bytes: if is_used { share } else { 0 }, promised: 0, is_used };
     };
     let data_bytes = demand.data_bytes.map_or(0, |bytes| sizing.with_room(bytes, share));
     let bytes = sizing.grant_for(data_bytes, share);
     match demand.configured_bytes.map(|limit| sizing.grant_for(limit, share)) {
-        Some(promised) => Wish { bytes: bytes.max(share).min(promised), promised, is_used },
-        None => Wish { bytes, promised: 0, is_used },
+        Some(promised) => LoanRequest { bytes: bytes.max(share).min(promised), promised, is_used },
+        None => LoanRequest { bytes, promised: 0, is_used },
     }
 }
 

@@ -47,7 +47,7 @@ use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
 use crate::enrolment::Enrolment;
 use crate::lending::Lending;
 use crate::parts;
-use crate::records::{self, Keeper};
+use crate::records::{self, RecordsDriver};
 use crate::roles::{self, RestartCheck, Restarter, Roles};
 use crate::settings::{self, Settings};
 use crate::timekeeping::{ClusterClock, Timekeeping};
@@ -101,10 +101,10 @@ pub struct NodeHandle {
 pub enum Stop {
     /// The node lets uploads and downloads finish, for at most `shutdown_grace_ms`. It then transfers
     /// leadership and answers pending requests, which takes a second or two.
-    InOrder,
+    Graceful,
     /// The node exits immediately. This is safe because it is equivalent to a crash, and the other
     /// members detect it just as quickly.
-    AtOnce,
+    Immediate,
 }
 
 /// Why a node has stopped running.
@@ -181,21 +181,21 @@ async fn run(
             stop = stop => stop,
             () = restart.notified() => {
                 restarts = Some(Ended::ToRestart);
-                Stop::InOrder
+                Stop::Graceful
             }
             // The node may be unable to finish its transfers.
             _ = restart_requested() => {
                 restarts = Some(Ended::Failed);
-                return Stop::InOrder;
+                return Stop::Graceful;
             }
             // The cluster waits for the new role, so transfers do not delay it.
             roster = switch.wait() => {
                 new_roster = Some(roster);
                 tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
-                return Stop::InOrder;
+                return Stop::Graceful;
             }
         };
-        if stop == Stop::AtOnce {
+        if stop == Stop::Immediate {
             stop
         } else {
             finish_transfers(setup.config.shutdown_grace()).await
@@ -207,7 +207,7 @@ async fn run(
     } else {
         "STOPPING=1"
     });
-    if stop == Stop::InOrder {
+    if stop == Stop::Graceful {
         shut_down(&services, &mut host, EventLoop::new(waker)).await;
     }
     if let Some(ended) = restarts {
@@ -315,7 +315,7 @@ fn start(
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
     let (inbox, events) = (Inbox::new(waker.clone()), Queue::new(waker.clone()));
     let (completions, buffers) = (Mailbox::new(waker.clone()), opened.budgets.buffers());
-    let news = Mailbox::new(waker.clone());
+    let group_events = Mailbox::new(waker.clone());
     let log = (!config.is_worker())
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
@@ -348,7 +348,7 @@ fn start(
     let (links, (records, requests)) = (Links::default(), opened.records);
     let timekeeping = Timekeeping::start(data_dir, level.clone(), known.clone(), &inbox, &links)?;
     let clock = timekeeping.clock.clone();
-    let keeper = Keeper {
+    let keeper = RecordsDriver {
         client: client.clone(),
         membership: membership.clone(),
         links: links.clone(),
@@ -367,7 +367,7 @@ fn start(
             buffers,
             data_dir,
             recovered.unwrap_or_default(),
-            news.clone(),
+            group_events.clone(),
         )?,
         placement: known.watch(),
         budgets: &opened.budgets,
@@ -488,7 +488,7 @@ fn start(
     });
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
-    let inputs = Inputs { inbox, events, completions, news };
+    let inputs = Inputs { inbox, events, completions, group_events };
     let shared = Shared::new(storage, members);
     Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
 }
@@ -545,7 +545,7 @@ fn is_adaptive(config: &NodeConfig) -> bool {
 async fn finish_transfers(grace: Duration) -> Stop {
     let connections = TRANSFERS.stop();
     if connections == 0 {
-        return Stop::InOrder;
+        return Stop::Graceful;
     }
     tracing::info!(connections, ?grace, "waiting for uploads and downloads to finish");
     // The unit's own time limit may be shorter than the setting.
@@ -554,7 +554,7 @@ async fn finish_transfers(grace: Duration) -> Stop {
     let interrupted = async { signal(SignalKind::interrupt()).ok()?.recv().await };
     let connections = tokio::select! {
         open = TRANSFERS.finish(grace) => open,
-        Some(()) = interrupted => return Stop::AtOnce,
+        Some(()) = interrupted => return Stop::Immediate,
     };
     if connections > 0 {
         tracing::warn!(
@@ -562,7 +562,7 @@ async fn finish_transfers(grace: Duration) -> Stop {
             "cutting off transfers that have stalled, or have outlasted `shutdown_grace_ms`"
         );
     }
-    Stop::InOrder
+    Stop::Graceful
 }
 
 /// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.
@@ -590,7 +590,7 @@ async fn run_host(
     let (halt, halted) = oneshot::channel::<()>();
     let mut running = host.spawn(event_loop, halted);
     let (stop, ended) = tokio::select! {
-        ended = &mut running => (Stop::AtOnce, ended),
+        ended = &mut running => (Stop::Immediate, ended),
         stop = stop => {
             drop(halt);
             (stop, running.await)

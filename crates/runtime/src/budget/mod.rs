@@ -79,7 +79,7 @@ pub struct Capacity {
 /// The memory that the nodes have for the replicas of named instances, including what those reserve
 /// already.
 #[derive(Clone, Debug, Default)]
-pub struct InstanceRoom {
+pub struct InstanceCapacity {
     /// The bytes on each node.
     pub bytes: BTreeMap<NodeId, u64>,
     /// Whether every service has said what it needs. In a new cluster, the room grows until then.
@@ -87,7 +87,7 @@ pub struct InstanceRoom {
 }
 
 /// Derives the room for instances from a node's plan, the services' claims and the nodes.
-pub type RoomFinder = fn(&Plan, &Records, &Placement, service: &str) -> InstanceRoom;
+pub type CapacityFinder = fn(&Plan, &Records, &Placement, service: &str) -> InstanceCapacity;
 
 /// The services' shares, and all meters. Clones share the meters.
 #[derive(Clone)]
@@ -100,7 +100,7 @@ struct Registry {
     grants: watch::Sender<BTreeMap<String, Granted>>,
     demands: Mutex<BTreeMap<String, DemandGauge>>,
     demand_changed: Arc<Notify>,
-    find_room: OnceLock<RoomFinder>,
+    find_room: OnceLock<CapacityFinder>,
 }
 
 impl Budgets {
@@ -136,18 +136,18 @@ impl Budgets {
         });
     }
 
-    /// Lets the pool's manager answer [`Self::room_for_instances`].
-    pub fn set_room_finder(&self, find: RoomFinder) {
+    /// Lets the pool's manager answer [`Self::capacity_for_instances`].
+    pub fn set_capacity_finder(&self, find: CapacityFinder) {
         _ = self.0.find_room.set(find);
     }
 
     /// The memory that the pool leaves for a service's named instances.
-    pub fn room_for_instances(
+    pub fn capacity_for_instances(
         &self,
         records: &Records,
         placement: &Placement,
         service: &str,
-    ) -> InstanceRoom {
+    ) -> InstanceCapacity {
         let find = self.0.find_room.get();
         find.map(|find| find(&self.0.plan, records, placement, service)).unwrap_or_default()
     }

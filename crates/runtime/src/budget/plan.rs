@@ -86,12 +86,12 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// The descriptors that any service without a configured number may use.
     pub(super) common_descriptors: usize,
-    shares: Vec<Allotted>,
+    shares: Vec<Allocation>,
     config: BudgetConfig,
 }
 
 #[derive(Clone, Debug)]
-struct Allotted {
+struct Allocation {
     claim: Claim,
     share: Share,
     /// The descriptors that no other service can take.
@@ -122,7 +122,7 @@ impl Plan {
                 descriptors: set.descriptors.unwrap_or(own[at] + common) as usize,
                 disk_bytes: disks.as_ref().map(|disks| disks[at]).or(set.disk_bytes),
             };
-            Allotted { claim: *claim, share, own_descriptors: own[at] as usize }
+            Allocation { claim: *claim, share, own_descriptors: own[at] as usize }
         };
         Self {
             resources,
@@ -147,7 +147,7 @@ impl Plan {
     /// The plan of a node with the same configuration, but with other memory and services.
     pub fn for_node(&self, memory_bytes: u64, is_on: impl Fn(&str) -> bool) -> Self {
         let config = BudgetConfig { memory_bytes: Some(memory_bytes), ..self.config.clone() };
-        let claim = |it: &Allotted| Claim { is_on: is_on(it.claim.service), ..it.claim };
+        let claim = |it: &Allocation| Claim { is_on: is_on(it.claim.service), ..it.claim };
         Self::new(&config, self.resources, &Vec::from_iter(self.shares.iter().map(claim)))
     }
 
@@ -186,7 +186,7 @@ impl Plan {
         self.allotted(service).map(|it| it.own_descriptors)
     }
 
-    fn allotted(&self, service: &str) -> Option<&Allotted> {
+    fn allotted(&self, service: &str) -> Option<&Allocation> {
         self.shares.iter().find(|it| it.claim.service == service)
     }
 }

@@ -135,12 +135,12 @@ impl Directory {
 
     /// Moves the files aside for inspection, replacing any that were moved aside earlier.
     pub(super) fn quarantine(&self, reason: &str) -> io::Result<()> {
-        let aside = self.0.with_extension("discarded");
-        tracing::warn!(reason, kept_in = %aside.display(), "discarding this replica's data; it will copy the state from the chain");
-        if aside.exists() {
-            fs::remove_dir_all(&aside)?;
+        let discarded = self.0.with_extension("discarded");
+        tracing::warn!(reason, kept_in = %discarded.display(), "discarding this replica's data; it will copy the state from the chain");
+        if discarded.exists() {
+            fs::remove_dir_all(&discarded)?;
         }
-        fs::rename(&self.0, aside)
+        fs::rename(&self.0, discarded)
     }
 
     /// Deletes the replica's files. They are renamed first, so a crash leaves all of them or none.
@@ -152,9 +152,9 @@ impl Directory {
 
     /// Deletes all that is left of a deleted chain, including files that were moved aside.
     pub(super) fn delete_all(&self) -> io::Result<()> {
-        let aside = self.0.with_extension("discarded");
-        if aside.exists() {
-            fs::remove_dir_all(aside)?;
+        let discarded = self.0.with_extension("discarded");
+        if discarded.exists() {
+            fs::remove_dir_all(discarded)?;
         }
         if self.exists() { self.delete() } else { self.finish_deleting() }
     }

@@ -97,7 +97,7 @@ async fn run<F: ChainAdapter>(
     adapter: fn(ReplicaContext) -> io::Result<F>,
 ) -> io::Result<()> {
     let (commands, receiver) = Commands::new();
-    commands.heed_signals()?;
+    commands.handle_signals()?;
     let (start, tls, fds) = receive_start(&node).await?;
     confine(name, &start)?;
     let mut fds = fds.into_iter();
@@ -255,7 +255,7 @@ impl Commands {
 
     /// A terminal or a service manager signals the node and its children together. SIGTERM stops the
     /// replica gracefully, and the other signals are left to the node.
-    fn heed_signals(&self) -> io::Result<()> {
+    fn handle_signals(&self) -> io::Result<()> {
         drop((signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?));
         let (mut terminate, commands) = (signal(SignalKind::terminate())?, self.clone());
         spawn_essential("signals", async move {

@@ -13,7 +13,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) use quorate_chain::Supervisor as Lifecycle;
-use quorate_chain::{Assignment, Chore, Deletion, Exit, Needs, Placer, PlacerConfig, Verdict};
+use quorate_chain::{
+    Assignment, Deletion, Exit, Needs, Placer, PlacerConfig, SupervisorAction, Verdict,
+};
 use quorate_clock::{Reading, Source};
 use quorate_contracts::NodeId;
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
@@ -366,19 +368,21 @@ impl Supervisor {
         self.views.ended(&self.chain);
         loop {
             match self.chore() {
-                Chore::Idle => self.wait_until_needed().await,
-                Chore::Start => self.start_and_watch().await,
-                Chore::Watch => unreachable!("a process is reaped before the next chore"),
-                Chore::Pause { until, is_long } => {
+                SupervisorAction::Idle => self.wait_until_needed().await,
+                SupervisorAction::Start => self.start_and_watch().await,
+                SupervisorAction::Watch => {
+                    unreachable!("a process is reaped before the next chore")
+                }
+                SupervisorAction::Pause { until, is_long } => {
                     self.pause(until.since(boot_clock()), is_long).await
                 }
-                Chore::Delete(deletion) => self.delete_files(deletion).await,
-                Chore::Exit => return,
+                SupervisorAction::Delete(deletion) => self.delete_files(deletion).await,
+                SupervisorAction::Exit => return,
             }
         }
     }
 
-    fn chore(&self) -> Chore {
+    fn chore(&self) -> SupervisorAction {
         let must_run = self.placer.borrow().must_run();
         self.lifecycle
             .borrow()
@@ -418,7 +422,9 @@ impl Supervisor {
                 clients.spawn_local(async { port?.wait_for_client().await });
             }
         }
-        while self.chore() == Chore::Idle && self.state.borrow().shares_ports == shares_ports {
+        while self.chore() == SupervisorAction::Idle
+            && self.state.borrow().shares_ports == shares_ports
+        {
             tokio::select! {
                 Some(_) = clients.join_next() => self.tasks.push(Task::MarkUsed),
                 () = self.changed.notified() => {}

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_bad_value_is_refused_with_its_key() {
-        for (text, told) in [
+        for (text, expected) in [
             ("memory_bytes = 500", "`[budget]`: `memory_bytes = 500` is 500 bytes"),
             ("a.disk_bytes = 20", "`[budget.a]`: `disk_bytes = 20` is 20 bytes"),
             ("a.descriptors = 0", "`descriptors` must be at least 4"),
@@ -136,7 +136,7 @@ mod tests {
             ("a.memory = 9", "unknown field `memory`"),
             ("descriptors = 500\na.descriptors = 300\nb.descriptors = 300", "add up to 600"),
         ] {
-            assert!(check(text).unwrap_err().contains(told), "{text}: {:?}", check(text));
+            assert!(check(text).unwrap_err().contains(expected), "{text}: {:?}", check(text));
         }
         assert_eq!(check("descriptors = 900\n[a]\nmemory_bytes = 9_000_000"), Ok(()));
     }

@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_number_outside_its_range_is_refused_with_a_hint() {
-        for (setting, number, told) in [
+        for (setting, number, expected) in [
             (Setting::ms(1_000), 40, Some("`x = 40` is 40 milliseconds")),
             (Setting::ms(1_000), 0, Some("seconds meant?")),
             (Setting::ms(1_000).or_zero(), 0, None),
@@ -185,9 +185,9 @@ mod tests {
             (Setting::count(1).at_most(7), 7, None),
             (Setting::count(1).at_most(7), 8, Some("at most 7")),
         ] {
-            match (setting.named("x").check(number), told) {
-                (Err(error), Some(told)) => assert!(error.contains(told), "{error}"),
-                (result, told) => assert_eq!((result, told), (Ok(()), None)),
+            match (setting.named("x").check(number), expected) {
+                (Err(error), Some(expected)) => assert!(error.contains(expected), "{error}"),
+                (result, expected) => assert_eq!((result, expected), (Ok(()), None)),
             }
         }
     }

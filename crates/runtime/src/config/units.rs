@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_mistake_is_named() {
-        for (unit, text, told) in [
+        for (unit, text, expected) in [
             (Bytes, "7d", "is a duration; expected a size"),
             (Bytes, "1M/s", "is a rate; expected a size"),
             (Bytes, "1BB", "unknown unit"),
@@ -179,7 +179,7 @@ mod tests {
             (Count, "1K", "expected a plain number"),
         ] {
             let error = unit.parse(text).unwrap_err();
-            assert!(error.contains(told), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 

@@ -50,7 +50,7 @@ pub struct DataDir {
 }
 
 /// Each recovery creates a subdirectory whose name starts with this prefix.
-const LIFE: &str = "recovered-";
+const GENERATION_PREFIX: &str = "recovered-";
 const SKIPS: &str = "skips.json";
 
 /// A new incarnation of a data directory that is still being written.
@@ -384,13 +384,13 @@ impl DataDir {
     /// interrupted attempt are removed.
     pub fn next_generation(&self, cluster: ClusterId) -> io::Result<Generation> {
         for entry in fs::read_dir(&self.path)?.flatten() {
-            let left = entry.file_name().to_string_lossy().starts_with(LIFE);
+            let left = entry.file_name().to_string_lossy().starts_with(GENERATION_PREFIX);
             if left && entry.path() != self.home {
                 fs::remove_dir_all(entry.path())?;
             }
         }
         let incarnation = Incarnation(random_u64()?);
-        let name = format!("{LIFE}{:016x}", incarnation.0);
+        let name = format!("{GENERATION_PREFIX}{:016x}", incarnation.0);
         let home = self.path.join(&name);
         fs::create_dir_all(home.join("log"))?;
         let identity = Identity { cluster, node: self.identity.node, incarnation };
@@ -523,14 +523,14 @@ pub fn write_privately(path: &Path, text: &[u8]) -> io::Result<()> {
 }
 
 fn replace(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
-    let aside = path.with_extension(format!("{}.aside", std::process::id()));
+    let temporary = path.with_extension(format!("{}.aside", std::process::id()));
     // Open the directory first, so that a shortage of descriptors leaves the old file in place.
     let directory = path.parent().map(File::open).transpose()?;
     let mut file =
-        File::options().write(true).create(true).truncate(true).mode(mode).open(&aside)?;
+        File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
     file.write_all(text)?;
     file.sync_all()?;
-    fs::rename(&aside, path)?;
+    fs::rename(&temporary, path)?;
     directory.map_or(Ok(()), |directory| directory.sync_all())
 }
 

@@ -41,7 +41,7 @@ pub use quorate_storage::is_shortage;
 pub struct RealDisk {
     directory: PathBuf,
     log: Lane,
-    aside: Lane,
+    background: Lane,
     gauge: DiskGauge,
 }
 
@@ -130,23 +130,23 @@ impl RealDisk {
         completed: impl Fn(Completion) + Clone + Send + 'static,
     ) -> io::Result<Self> {
         let gauge = DiskGauge { directory: directory.to_path_buf(), ..DiskGauge::default() };
-        let spawn = |name: &'static str, aside: Option<Sender<Submitted>>| {
+        let spawn = |name: &'static str, background: Option<Sender<Submitted>>| {
             let (submit, submitted) = channel();
             let mut worker = Worker {
                 directory: directory.to_path_buf(),
                 open: HashMap::new(),
                 gauge: gauge.clone(),
                 delay: delay.map(Path::to_path_buf),
-                aside,
+                background,
                 appender: None,
             };
             let completed = completed.clone();
             let thread = spawn_essential_thread(name, move || worker.run(&submitted, &completed))?;
             Ok::<_, io::Error>(Lane { submit: Some(submit), thread: Some(thread) })
         };
-        let aside = spawn("beside the log", None)?;
-        let log = spawn("log", aside.submit.clone())?;
-        Ok(Self { directory: directory.to_path_buf(), log, aside, gauge })
+        let background = spawn("beside the log", None)?;
+        let log = spawn("log", background.submit.clone())?;
+        Ok(Self { directory: directory.to_path_buf(), log, background, gauge })
     }
 
     /// The disk's statistics.
@@ -169,7 +169,7 @@ impl Disk for RealDisk {
         Ok(files)
     }
 
-    fn settle(&self, name: &str) -> io::Result<()> {
+    fn sync_existing(&self, name: &str) -> io::Result<()> {
         File::open(&self.directory)?.sync_all()?;
         let file = File::open(self.directory.join(name))?;
         file.sync_data()?;
@@ -196,7 +196,7 @@ impl Disk for RealDisk {
     }
 
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
-        let lane = if operation.is_aside() { &self.aside } else { &self.log };
+        let lane = if operation.is_background() { &self.background } else { &self.log };
         if let Some(submit) = &lane.submit {
             // Sending cannot fail, because the thread exits only after this sender is dropped.
             let _ = submit.send((ticket, operation));
@@ -229,25 +229,25 @@ struct Worker {
     /// See `RealDisk::delayed`.
     delay: Option<PathBuf>,
     /// The background worker that frees disk space on behalf of this worker.
-    aside: Option<Sender<Submitted>>,
+    background: Option<Sender<Submitted>>,
     appender: Option<Appender>,
 }
 
 impl Worker {
     fn run(&mut self, operations: &Receiver<Submitted>, completed: &impl Fn(Completion)) {
         while let Ok((ticket, operation)) = operations.recv() {
-            if let Some(aside) = self.aside.as_ref().filter(|_| operation.lets_go()) {
+            if let Some(background) = self.background.as_ref().filter(|_| operation.frees_space()) {
                 // A deleted file's space is freed when its last handle is closed. Close our handle
                 // first, so that the background thread does that work.
                 self.open.remove(operation.file());
-                let _ = aside.send((ticket, operation)); // cannot fail; see `submit`
+                let _ = background.send((ticket, operation)); // cannot fail; see `submit`
                 continue;
             }
             let is_log_append = operation.is_log_append();
             if is_log_append {
                 *lock(&self.gauge.busy_since) = Some(Instant::now());
             }
-            let result = self.execute_patiently(&operation);
+            let result = self.execute_with_retries(&operation);
             if is_log_append {
                 *lock(&self.gauge.busy_since) = None;
             }
@@ -256,7 +256,7 @@ impl Worker {
     }
 
     /// Repeats an operation for as long as descriptors or memory are short.
-    fn execute_patiently(&mut self, operation: &Operation) -> io::Result<Bytes> {
+    fn execute_with_retries(&mut self, operation: &Operation) -> io::Result<Bytes> {
         let mut is_first = true;
         loop {
             match self.execute(operation) {
@@ -423,9 +423,9 @@ mod tests {
     fn a_replaced_file_is_opened_again() {
         let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
-        let (open, gauge, delay, aside, appender) = Default::default();
+        let (open, gauge, delay, background, appender) = Default::default();
         let mut worker =
-            Worker { directory: directory.clone(), open, gauge, delay, aside, appender };
+            Worker { directory: directory.clone(), open, gauge, delay, background, appender };
         for content in ["old", "new"] {
             fs::write(directory.join("a"), content).unwrap();
             worker.execute(&Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();

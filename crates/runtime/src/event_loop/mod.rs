@@ -35,12 +35,12 @@ pub(crate) const WAKES_MAX: usize = 64;
 
 /// Estimates from the replies of the last rounds whether many clients are active.
 #[derive(Debug, Default)]
-pub(crate) struct Crowd {
+pub(crate) struct LoadEstimate {
     /// The moving average of replies per round, multiplied by `ROUNDS`.
     replies: usize,
 }
 
-impl Crowd {
+impl LoadEstimate {
     /// The number of rounds that the average covers.
     const ROUNDS: usize = 4;
     /// The average from which a crowd is large.

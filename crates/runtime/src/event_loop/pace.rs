@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 const PAUSE: Duration = Duration::from_micros(20);
 /// When the CPU is contended, the length of a pause is the duration of the preceding step
 /// multiplied by this factor.
-const RESTRAINT: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 /// The longest pause. Pauses are capped because the node must keep responding to other members.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// After contention is detected, the CPU is treated as contended for this long.
@@ -44,7 +44,7 @@ impl Pace {
             self.crowded_until = now + MEMORY;
         }
         let is_crowded = now < self.crowded_until;
-        let pause = if is_crowded { worked * RESTRAINT } else { PAUSE };
+        let pause = if is_crowded { worked * PAUSE_FACTOR } else { PAUSE };
         pause.clamp(PAUSE, PAUSE_MAX)
     }
 }

@@ -16,8 +16,8 @@ impl Backups {
 
     /// Notifies the waiting callers when their snapshot is finished. If the snapshot was cancelled,
     /// their channels are closed instead.
-    pub(crate) fn notify(&mut self, news: &SnapshotInput) {
-        match news {
+    pub(crate) fn notify(&mut self, event: &SnapshotInput) {
+        match event {
             SnapshotInput::Finished { meta, .. } => {
                 for (_, taken) in self.0.extract_if(.., |(from, _)| *from <= meta.last.index) {
                     let _ = taken.send(meta.last); // the caller may have gone

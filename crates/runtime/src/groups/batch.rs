@@ -17,9 +17,9 @@ use super::Shared;
 use crate::status::NodeStatus;
 
 /// An input of the control thread from another thread.
-pub enum GroupNews {
+pub enum GroupEvent {
     /// Requests wait for a group that had no thread when they came.
-    Rung(GroupId),
+    Woken(GroupId),
     /// A group's thread has finished a round.
     Round(Box<Batch>),
 }

@@ -17,7 +17,7 @@ use crate::config::{ConfigError, NodeConfig};
 use crate::disk::DataDir;
 use crate::error::ServeError;
 use crate::event_loop::Mailbox;
-use crate::groups::{Administered, Bell, GroupNews, Inspect, Movable, SendService};
+use crate::groups::{Administered, GroupEvent, GroupWaker, Inspect, Movable, SendService};
 use crate::os::random_u64;
 use crate::status::NodeStatus;
 use crate::traces::{self, Exporter, Tracer};
@@ -34,8 +34,8 @@ pub struct GroupBuilder<'c> {
     /// The trace exporter, if tracing is on.
     exporter: Option<Exporter>,
     hosted: Vec<Box<dyn Administered>>,
-    news: Mailbox<GroupNews>,
-    bells: BTreeMap<GroupId, Bell>,
+    group_events: Mailbox<GroupEvent>,
+    group_wakers: BTreeMap<GroupId, GroupWaker>,
     local_report: Option<LocalReport>,
     /// The skips that this node has stored. A group must know them before it applies an entry.
     pub skips: BTreeMap<GroupId, Skips>,
@@ -52,7 +52,7 @@ impl<'c> GroupBuilder<'c> {
         buffers: Buffers,
         data_dir: &DataDir,
         recovered: AllRecovered,
-        news: Mailbox<GroupNews>,
+        group_events: Mailbox<GroupEvent>,
     ) -> Result<Self, ServeError> {
         let exporter = match &config.tracing {
             Some(tracing) => {
@@ -65,7 +65,7 @@ impl<'c> GroupBuilder<'c> {
             (config.raft(data_dir.incarnation()), data_dir.identity().cluster.0);
         buffers.fit_raft(&mut raft.limits);
         raft.contains_panics = true;
-        let (hosted, bells, skips, service, rows) = Default::default();
+        let (hosted, group_wakers, skips, service, rows) = Default::default();
         Ok(Self {
             config,
             raft,
@@ -73,8 +73,8 @@ impl<'c> GroupBuilder<'c> {
             recovered,
             exporter,
             hosted,
-            news,
-            bells,
+            group_events,
+            group_wakers,
             local_report: None,
             skips,
             service,
@@ -112,8 +112,11 @@ impl<'c> GroupBuilder<'c> {
     }
 
     /// The bell of a group that [`Self::host_service`] starts.
-    pub fn bell(&mut self, id: GroupId) -> Bell {
-        self.bells.entry(id).or_insert_with(|| Bell::new(id, self.news.clone())).clone()
+    pub fn group_waker(&mut self, id: GroupId) -> GroupWaker {
+        self.group_wakers
+            .entry(id)
+            .or_insert_with(|| GroupWaker::new(id, self.group_events.clone()))
+            .clone()
     }
 
     /// Lets the next group of [`Self::host_service`] add to the status on the control thread, for the
@@ -132,12 +135,12 @@ impl<'c> GroupBuilder<'c> {
         adapter: impl Movable<S>,
         adjust: fn(&mut Timing),
     ) -> io::Result<()> {
-        let bell = self.bell(group.0);
+        let group_waker = self.group_waker(group.0);
         if self.recovered.get(&group.0).is_some_and(is_large) {
-            bell.start_thread();
+            group_waker.start_thread();
         }
         let group = self.build(group, parts, adapter, adjust)?;
-        let mut moving = Moving::new(self.service, bell, Box::new(group));
+        let mut moving = Moving::new(self.service, group_waker, Box::new(group));
         moving.local_report = self.local_report.take();
         self.hosted.push(Box::new(moving));
         Ok(())

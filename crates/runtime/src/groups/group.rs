@@ -79,7 +79,7 @@ impl Environment for Shared {
 }
 
 /// What an operator or the dashboard wants of a group.
-pub enum Order {
+pub enum AdminCommand {
     /// Answer a query about the group's state.
     Query(PendingQuery),
     /// Take a snapshot. Once it is durable, send the id of its last entry.
@@ -99,8 +99,8 @@ pub trait Administered: Hosted<Shared> {
     fn query(&mut self, _looking: PendingQuery) {}
 
     /// Carries out an order. Only Raft groups know others than queries.
-    fn order(&mut self, _now: Time, order: Order, _: &mut Shared) {
-        if let Order::Query(pending) = order {
+    fn order(&mut self, _now: Time, order: AdminCommand, _: &mut Shared) {
+        if let AdminCommand::Query(pending) = order {
             self.query(pending);
         }
     }
@@ -313,8 +313,8 @@ impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
         add_details(self, own, status);
     }
 
-    fn order(&mut self, now: Time, order: Order, shared: &mut Shared) {
-        carry_out(self, now, order, shared);
+    fn order(&mut self, now: Time, order: AdminCommand, shared: &mut Shared) {
+        run_admin_command(self, now, order, shared);
     }
 }
 
@@ -344,19 +344,23 @@ pub(super) fn add_details<S: Service, F>(
     }
 }
 
-pub(super) fn carry_out<S: Service, F: Inspect<S>>(
+pub(super) fn run_admin_command<S: Service, F: Inspect<S>>(
     group: &mut Group<S, F, GroupMonitor>,
     now: Time,
-    order: Order,
+    order: AdminCommand,
     environment: &mut impl Environment,
 ) {
     let event = match order {
-        Order::Query(pending) => {
+        AdminCommand::Query(pending) => {
             group.inspect(now, environment, |front, it| front.query(it, pending));
             return;
         }
-        Order::TakeSnapshot(_) | Order::Export(_) if group.replica().outage().is_some() => return,
-        Order::Export(answer) => {
+        AdminCommand::TakeSnapshot(_) | AdminCommand::Export(_)
+            if group.replica().outage().is_some() =>
+        {
+            return;
+        }
+        AdminCommand::Export(answer) => {
             let GroupMonitor { cluster, id, .. } = *group.probe();
             let file = |(meta, content)| {
                 Box::new(SnapshotFile::new(ClusterId(cluster), id, &meta, content)) as Export
@@ -364,16 +368,16 @@ pub(super) fn carry_out<S: Service, F: Inspect<S>>(
             _ = answer.send(group.replica().export().map(file));
             return;
         }
-        Order::TakeSnapshot(taken) => {
+        AdminCommand::TakeSnapshot(taken) => {
             let applied = group.replica().applied().index;
             group.probe_mut().backups.wait(applied, taken);
             Event::TakeSnapshot
         }
-        Order::Lead(_, answer) if group.probe().transfer.is_some() => {
+        AdminCommand::Lead(_, answer) if group.probe().transfer.is_some() => {
             _ = answer.send(TransferOutcome::Busy);
             return;
         }
-        Order::Lead(to, answer) => {
+        AdminCommand::Lead(to, answer) => {
             group.probe_mut().transfer = Some(answer);
             Event::Transfer(Some(to))
         }

@@ -20,12 +20,12 @@ use quorate_storage::{Completion, Storage, StorageEvent};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::group::Order;
+use super::group::AdminCommand;
 use crate::budget::Budgets;
 use crate::catalog::Catalog;
 use crate::disk::{RealDisk, SECTOR_BYTES};
-use crate::event_loop::{Crowd, Driver, EventLoop, Mailbox, Next, WAKES_MAX};
-use crate::groups::{Administered, GroupNews, Inbox, Incoming, Peers, Shared};
+use crate::event_loop::{Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX};
+use crate::groups::{Administered, GroupEvent, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{cpu_ms, resident_bytes, unix_ms, wall_ms};
 use crate::status::{ClientPort, DiskState, GroupStatus, NodeStatus, SettingsStatus};
@@ -44,7 +44,7 @@ pub struct Inputs {
     /// Finished disk operations.
     pub completions: Mailbox<Completion>,
     /// The outputs of the groups that have their own threads.
-    pub news: Mailbox<GroupNews>,
+    pub group_events: Mailbox<GroupEvent>,
 }
 
 /// Runs a node's groups.
@@ -62,7 +62,7 @@ pub struct Host {
     pub settings: watch::Sender<SettingsStatus>,
     now: Time,
     second_at: Time,
-    crowd: Crowd,
+    load_estimate: LoadEstimate,
     /// The requests for the status that wait for the next reports of the groups' threads.
     asking: Vec<oneshot::Sender<NodeStatus>>,
     /// Those that wait for the reports in progress, and until when.
@@ -83,16 +83,19 @@ impl Driver for Host {
     }
 
     fn is_busy(&mut self) -> bool {
-        self.crowd.is_large()
+        self.load_estimate.is_large()
     }
 
     fn round(&mut self) -> Next<String> {
-        let Inputs { inbox, events, completions, news } = &self.inputs;
+        let Inputs { inbox, events, completions, group_events } = &self.inputs;
         let (arrived, received, completed) = (inbox.take(), events.take(), completions.take());
-        let news = news.take();
+        let group_events = group_events.take();
         self.now = self.shared.uptime.read();
-        let replies = news.into_iter().map(|news| self.handle_news(news)).sum();
-        self.crowd.count(replies);
+        let replies = group_events
+            .into_iter()
+            .map(|group_events| self.handle_group_event(group_events))
+            .sum();
+        self.load_estimate.count(replies);
         if self.second_at <= self.now {
             self.second();
         }
@@ -149,7 +152,7 @@ impl Host {
             budgets,
             now: Time::ZERO,
             second_at: Time::ZERO,
-            crowd: Crowd::default(),
+            load_estimate: LoadEstimate::default(),
             asking: Vec::new(),
             reporting: None,
             ports: BTreeMap::new(),
@@ -212,13 +215,17 @@ impl Host {
     fn take(&mut self, incoming: Incoming) {
         match incoming {
             Incoming::Requests(group) => self.step(group, Event::Requests),
-            Incoming::Query(group, pending) => self.order(group, Order::Query(pending)),
-            Incoming::Export(group, answer) => self.order(group, Order::Export(answer)),
-            Incoming::TakeSnapshot(group, taken) => self.order(group, Order::TakeSnapshot(taken)),
-            Incoming::Lead { group, to, answer } => self.order(group, Order::Lead(to, answer)),
+            Incoming::Query(group, pending) => self.order(group, AdminCommand::Query(pending)),
+            Incoming::Export(group, answer) => self.order(group, AdminCommand::Export(answer)),
+            Incoming::TakeSnapshot(group, taken) => {
+                self.order(group, AdminCommand::TakeSnapshot(taken))
+            }
+            Incoming::Lead { group, to, answer } => {
+                self.order(group, AdminCommand::Lead(to, answer))
+            }
             Incoming::Roster(roster) => self.take_roster(roster),
             Incoming::Table(table) => self.peers.take_table(table),
-            Incoming::Younger(younger) => self.node.begin(self.now, &younger, &mut self.shared),
+            Incoming::AddedGroups(younger) => self.node.begin(self.now, &younger, &mut self.shared),
             Incoming::Confirmed(roster) => {
                 self.take_roster(roster.clone());
                 self.node.take_step(self.now, &roster, &mut self.shared);
@@ -227,7 +234,7 @@ impl Host {
                 self.peers.wait(self.now, (version, stage), timeout, answer);
             }
             Incoming::IsThrough(answer) => {
-                _ = answer.send((self.node.tracker().roster().version, self.node.is_through()));
+                _ = answer.send((self.node.tracker().roster().version, self.node.has_converged()));
             }
             Incoming::Level(level) => self.cluster_level = level,
             Incoming::MarkEveryBatch => {
@@ -240,17 +247,17 @@ impl Host {
         }
     }
 
-    fn order(&mut self, group: GroupId, order: Order) {
+    fn order(&mut self, group: GroupId, order: AdminCommand) {
         if let Some(group) = self.node.group_mut(group) {
             group.order(self.now, order, &mut self.shared);
         }
     }
 
     /// Takes the outputs of a group on another thread. Returns the number of its replies.
-    fn handle_news(&mut self, news: GroupNews) -> usize {
-        match news {
-            GroupNews::Rung(group) => self.step(group, Event::Requests),
-            GroupNews::Round(batch) => {
+    fn handle_group_event(&mut self, group_events: GroupEvent) -> usize {
+        match group_events {
+            GroupEvent::Woken(group) => self.step(group, Event::Requests),
+            GroupEvent::Round(batch) => {
                 let (group, replies) = (batch.group, batch.replies);
                 let feedback = batch.execute(&mut self.shared);
                 if let Some(group) = self.node.group_mut(group) {
@@ -333,14 +340,19 @@ impl Host {
         while !self.shared.storage_events.is_empty() {
             for event in std::mem::take(&mut self.shared.storage_events) {
                 match &event {
-                    StorageEvent::Snapshot { group, news: SnapshotInput::Cancelled { reason } } => {
+                    StorageEvent::Snapshot {
+                        group,
+                        group_events: SnapshotInput::Cancelled { reason },
+                    } => {
                         tracing::warn!(%group, %reason, "snapshot abandoned")
                     }
-                    StorageEvent::Room { room, lack } => log_disk_space(*room, lack.as_deref()),
+                    StorageEvent::DiskSpace { room, lack } => {
+                        log_disk_space(*room, lack.as_deref())
+                    }
                     StorageEvent::Failed { reason } => self.failure = Some(reason.clone()),
                     _ => {}
                 }
-                self.node.tell(self.now, event, &mut self.shared);
+                self.node.route_storage_event(self.now, event, &mut self.shared);
             }
         }
     }

@@ -33,7 +33,7 @@ pub enum Incoming {
     /// The placement table has changed.
     Table(Arc<Table>),
     /// Groups that were added by an upgrade have started.
-    Younger(InitialMembers),
+    AddedGroups(InitialMembers),
     /// Wait until the groups reach a given stage of a membership change or the timeout expires,
     /// then report their progress.
     Progress {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, WireFormat, WireReader, WireWriter};
 use tokio::sync::mpsc;
 
-use super::Bell;
+use super::GroupWaker;
 use crate::members::{Link, LinkEvent, Links};
 use crate::sync::lock;
 use crate::tasks::spawn_essential;
@@ -24,7 +24,7 @@ const OVERHEAD_BYTES: usize = 128;
 /// A service's share of the links, for a group on any thread.
 pub struct GroupLink {
     inbound: Arc<Mutex<Inbound>>,
-    bell: Bell,
+    group_waker: GroupWaker,
     /// The connections that the group has been told of.
     known: Connections,
     unsent: Vec<Outgoing>,
@@ -45,19 +45,22 @@ impl GroupLink {
     /// Opens the links of a group. `observe` sees each event at once, on the control thread.
     pub fn open(
         links: &Links,
-        (group, bell): (GroupId, Bell),
+        (group, group_waker): (GroupId, GroupWaker),
         observe: impl Fn(&LinkEvent) + 'static,
     ) -> (Self, Link) {
         let inbound = Arc::<Mutex<Inbound>>::default();
-        let (for_events, for_group) = (inbound.clone(), bell.clone());
+        let (for_events, for_group) = (inbound.clone(), group_waker.clone());
         let link = links.open(group, move |event| {
             observe(&event);
             lock(&for_events).add(event);
-            for_group.ring();
+            for_group.wake();
         });
         let (control, batches) = mpsc::unbounded_channel();
         spawn_essential("a group's links", send_batches(link.clone(), inbound.clone(), batches));
-        (Self { inbound, bell, known: Connections::new(), unsent: Vec::new(), control }, link)
+        (
+            Self { inbound, group_waker, known: Connections::new(), unsent: Vec::new(), control },
+            link,
+        )
     }
 
     /// Takes the events that have arrived.
@@ -91,7 +94,7 @@ impl GroupLink {
     /// Starts or stops dropping all messages, in both directions.
     pub fn set_paused(&mut self, is_paused: bool) {
         lock(&self.inbound).set_paused(is_paused);
-        self.bell.ring();
+        self.group_waker.wake();
     }
 }
 

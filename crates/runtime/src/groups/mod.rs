@@ -8,8 +8,8 @@
 //! | `builder` | creates groups from their recovered state |
 //! | `group` | connects a group to the log, the network and monitoring |
 //! | `moving` | moves a group to its thread |
-//! | `thread`, `distant` | a group's thread, and the control thread's handle to it |
-//! | `bell`, `batch` | requests for a group from any thread; its outputs for the control thread |
+//! | `thread`, `thread_proxy` | a group's thread, and the control thread's handle to it |
+//! | `group_waker`, `batch` | requests for a group from any thread; its outputs for the control thread |
 //! | `link` | a group's end of the links to workers |
 //! | `peers` | applies the member list to the node's connections |
 //! | `remote` | stands for a group on a worker |
@@ -18,10 +18,9 @@
 
 mod backups;
 mod batch;
-mod bell;
 mod builder;
-mod distant;
 mod group;
+mod group_waker;
 mod host;
 pub mod idle;
 mod inbox;
@@ -31,14 +30,15 @@ mod moving;
 mod peers;
 mod remote;
 mod thread;
+mod thread_proxy;
 
-pub use batch::GroupNews;
-pub use bell::{Bell, GroupQueue};
+pub use batch::GroupEvent;
 pub use builder::AllRecovered;
 pub use builder::{GroupBuilder, first_request};
 pub use group::Administered;
 pub use group::Inspect;
 pub use group::Shared;
+pub use group_waker::{GroupQueue, GroupWaker};
 pub use host::Host;
 pub use host::Inputs;
 pub use inbox::{Inbox, Incoming};

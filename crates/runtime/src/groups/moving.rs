@@ -11,9 +11,9 @@ use quorate_roster::{Convergence, Roster};
 use tokio::sync::oneshot;
 
 use super::batch::Feedback;
-use super::distant::Distant;
-use super::group::{GroupMonitor, Order};
-use super::{Administered, Bell, Inspect, Shared, thread};
+use super::group::{AdminCommand, GroupMonitor};
+use super::thread_proxy::ThreadProxy;
+use super::{Administered, GroupWaker, Inspect, Shared, thread};
 use crate::event_loop::spawn_thread;
 use crate::status::NodeStatus;
 
@@ -56,24 +56,24 @@ impl<S> SendService for S where
 }
 
 /// A group that is still on the control thread, with the type of its service erased.
-pub(super) trait Unmoved: Administered {
-    fn wants_thread(&self, bell: &Bell) -> bool;
+pub(super) trait OnControlThread: Administered {
+    fn wants_thread(&self, group_waker: &GroupWaker) -> bool;
 
     /// Starts the thread. Gives the group back if that fails.
     fn depart(
         self: Box<Self>,
         moving: &Moving,
         shared: &Shared,
-    ) -> Result<Distant, Box<dyn Unmoved>>;
+    ) -> Result<ThreadProxy, Box<dyn OnControlThread>>;
 }
 
-impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
-    fn wants_thread(&self, bell: &Bell) -> bool {
+impl<S: SendService, F: Movable<S>> OnControlThread for Group<S, F, GroupMonitor> {
+    fn wants_thread(&self, group_waker: &GroupWaker) -> bool {
         let replica = self.replica();
         let last = replica.raft().entry(replica.raft().last().index);
         let has_command =
             !F::LOGS_WHILE_UNUSED && last.is_some_and(|it| it.kind == EntryKind::Command);
-        (bell.needs_thread()
+        (group_waker.needs_thread()
             || has_command
             || replica.outage().is_some()
             || self.front().is_used(replica))
@@ -85,8 +85,8 @@ impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
         mut self: Box<Self>,
         moving: &Moving,
         shared: &Shared,
-    ) -> Result<Distant, Box<dyn Unmoved>> {
-        let (sender, receiver) = thread::channel(&moving.bell);
+    ) -> Result<ThreadProxy, Box<dyn OnControlThread>> {
+        let (sender, receiver) = thread::channel(&moving.group_waker);
         let (hand_over, arriving) = oneshot::channel::<Group<S, Arrival<F>, GroupMonitor>>();
         let (uptime, span) = (shared.uptime, tracing::Span::current());
         let started = spawn_thread(moving.thread_name, async move || {
@@ -104,10 +104,11 @@ impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
             (Summary::default(), NodeStatus { id: node.0, ..NodeStatus::default() });
         self.summarize(&mut summary);
         self.report(&mut report);
-        let distant = Distant::new((moving.id, node), summary, moving.may_report, sender, report);
+        let thread_proxy =
+            ThreadProxy::new((moving.id, node), summary, moving.may_report, sender, report);
         _ = hand_over.send(self.map_front(F::depart));
-        moving.bell.follow_group();
-        Ok(distant)
+        moving.group_waker.follow_group();
+        Ok(thread_proxy)
     }
 }
 
@@ -115,16 +116,16 @@ impl<S: SendService, F: Movable<S>> Unmoved for Group<S, F, GroupMonitor> {
 pub(super) type LocalReport = Box<dyn Fn(&mut NodeStatus)>;
 
 enum Place {
-    Here(Box<dyn Unmoved>),
+    Here(Box<dyn OnControlThread>),
     Leaving,
-    Away(Box<Distant>),
+    Away(Box<ThreadProxy>),
 }
 
 /// A service's group, wherever it runs.
 pub(super) struct Moving {
     id: GroupId,
     thread_name: &'static str,
-    bell: Bell,
+    group_waker: GroupWaker,
     place: Place,
     may_report: bool,
     retry_at: Time,
@@ -132,12 +133,16 @@ pub(super) struct Moving {
 }
 
 impl Moving {
-    pub(super) fn new(service: &str, bell: Bell, group: Box<dyn Unmoved>) -> Self {
+    pub(super) fn new(
+        service: &str,
+        group_waker: GroupWaker,
+        group: Box<dyn OnControlThread>,
+    ) -> Self {
         let (id, thread_name) = (group.id(), format!("{service} group").leak());
         Self {
             id,
             thread_name,
-            bell,
+            group_waker,
             place: Place::Here(group),
             may_report: false,
             retry_at: Time::ZERO,
@@ -148,7 +153,7 @@ impl Moving {
     fn get(&self) -> &dyn Administered {
         match &self.place {
             Place::Here(group) => &**group,
-            Place::Away(distant) => &**distant,
+            Place::Away(thread_proxy) => &**thread_proxy,
             Place::Leaving => unreachable!("the move is one step"),
         }
     }
@@ -156,13 +161,15 @@ impl Moving {
     fn get_mut(&mut self) -> &mut dyn Administered {
         match &mut self.place {
             Place::Here(group) => &mut **group,
-            Place::Away(distant) => &mut **distant,
+            Place::Away(thread_proxy) => &mut **thread_proxy,
             Place::Leaving => unreachable!("the move is one step"),
         }
     }
 
     fn move_if_used(&mut self, now: Time, shared: &Shared) {
-        let is_due = |group: &dyn Unmoved| self.retry_at <= now && group.wants_thread(&self.bell);
+        let is_due = |group: &dyn OnControlThread| {
+            self.retry_at <= now && group.wants_thread(&self.group_waker)
+        };
         if matches!(&self.place, Place::Here(group) if is_due(&**group))
             && let Place::Here(group) = std::mem::replace(&mut self.place, Place::Leaving)
         {
@@ -186,7 +193,7 @@ impl Hosted<Shared> for Moving {
         self.move_if_used(now, shared);
         match event {
             Event::ReportFailures => self.may_report = true,
-            Event::Requests if !self.bell.has_thread() => _ = self.bell.take(),
+            Event::Requests if !self.group_waker.has_thread() => _ = self.group_waker.take(),
             _ => {}
         }
         self.get_mut().step(now, event, shared);
@@ -212,8 +219,8 @@ impl Hosted<Shared> for Moving {
         self.get().convergence(wanted)
     }
 
-    fn is_through(&self, wanted: &Roster) -> bool {
-        self.get().is_through(wanted)
+    fn has_converged(&self, wanted: &Roster) -> bool {
+        self.get().has_converged(wanted)
     }
 
     fn is_led(&self) -> bool {
@@ -243,7 +250,7 @@ impl Administered for Moving {
         self.local_report.iter().for_each(|report| report(status));
     }
 
-    fn order(&mut self, now: Time, order: Order, shared: &mut Shared) {
+    fn order(&mut self, now: Time, order: AdminCommand, shared: &mut Shared) {
         self.get_mut().order(now, order, shared);
     }
 

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{Service, Time, WriteMark};
-use quorate_node::{Delivery, Event, Group, Hosted, Post, Summary};
+use quorate_node::{Delivery, DeliveryQueue, Event, Group, Hosted, Summary};
 
-use super::batch::{Batch, GroupNews};
-use super::group::{GroupMonitor, Order, add_details, carry_out};
-use super::{Bell, Inspect};
-use crate::event_loop::{Crowd, Driver, EventLoop, Mailbox, Next, WAKES_MAX};
+use super::batch::{Batch, GroupEvent};
+use super::group::{AdminCommand, GroupMonitor, add_details, run_admin_command};
+use super::{GroupWaker, Inspect};
+use crate::event_loop::{Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX};
 use crate::os::{Uptime, unix_ms};
 use crate::status::NodeStatus;
 use crate::traces::UnixNanos;
@@ -21,9 +21,9 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// How often a shutdown looks whether the clients have their answers.
 const SHUTDOWN_STEP: Duration = Duration::from_millis(5);
 
-pub(super) enum Letter {
+pub(super) enum ThreadInput {
     Delivery(Delivery),
-    Order(Order),
+    AdminCommand(AdminCommand),
     /// Asks for the group's part of the status of the node with this id.
     Report(u64),
     /// Tells a traced group when a write became durable.
@@ -33,30 +33,30 @@ pub(super) enum Letter {
 
 /// The control thread's end of a group's queue. Dropping it ends the thread.
 pub(super) struct Sender {
-    letters: Mailbox<Letter>,
+    thread_inputs: Mailbox<ThreadInput>,
     /// The control thread's letters of this round. They wake the group once.
-    pending: Vec<Letter>,
+    pending: Vec<ThreadInput>,
     /// Whether any of them is worth waking it for.
     pub(super) is_due: bool,
     handled: Arc<AtomicU64>,
 }
 
 impl Sender {
-    pub(super) fn send(&mut self, letter: Letter) {
-        self.pending.push(letter);
+    pub(super) fn send(&mut self, thread_input: ThreadInput) {
+        self.pending.push(thread_input);
         self.is_due = true;
     }
 
     pub(super) fn flush(&mut self) {
         if std::mem::take(&mut self.is_due) && !self.pending.is_empty() {
-            self.letters.append(&mut self.pending);
+            self.thread_inputs.append(&mut self.pending);
         }
     }
 }
 
-impl Post for Sender {
+impl DeliveryQueue for Sender {
     fn post(&mut self, delivery: Delivery) {
-        self.send(Letter::Delivery(delivery));
+        self.send(ThreadInput::Delivery(delivery));
     }
 
     fn handled(&self) -> u64 {
@@ -66,36 +66,36 @@ impl Post for Sender {
 
 impl Drop for Sender {
     fn drop(&mut self) {
-        self.letters.push(Letter::End);
+        self.thread_inputs.push(ThreadInput::End);
     }
 }
 
 /// The thread's end of the queue.
 pub(super) struct Receiver {
-    letters: Mailbox<Letter>,
+    thread_inputs: Mailbox<ThreadInput>,
     handled: Arc<AtomicU64>,
-    bell: Bell,
+    group_waker: GroupWaker,
 }
 
-pub(super) fn channel(bell: &Bell) -> (Sender, Receiver) {
-    let (letters, handled) = (Mailbox::new(bell.waker()), Arc::<AtomicU64>::default());
+pub(super) fn channel(group_waker: &GroupWaker) -> (Sender, Receiver) {
+    let (thread_inputs, handled) = (Mailbox::new(group_waker.waker()), Arc::<AtomicU64>::default());
     let sender = Sender {
-        letters: letters.clone(),
+        thread_inputs: thread_inputs.clone(),
         pending: Vec::new(),
         is_due: false,
         handled: handled.clone(),
     };
-    (sender, Receiver { letters, handled, bell: bell.clone() })
+    (sender, Receiver { thread_inputs, handled, group_waker: group_waker.clone() })
 }
 
 struct GroupDriver<S: Service, F> {
     group: Group<S, F, GroupMonitor>,
     receiver: Receiver,
-    control: Mailbox<GroupNews>,
+    control: Mailbox<GroupEvent>,
     summary: Summary,
     uptime: Uptime,
     now: Time,
-    crowd: Crowd,
+    load_estimate: LoadEstimate,
     is_stopping: bool,
 }
 
@@ -106,10 +106,19 @@ pub(super) async fn run<S: Service, F: Inspect<S>>(
     mut uptime: Uptime,
 ) {
     let (mut event_loop, control) =
-        (EventLoop::new(receiver.bell.waker()), receiver.bell.control());
-    let (summary, crowd, now) = (Summary::default(), Crowd::default(), uptime.read());
-    let mut driver =
-        GroupDriver { group, receiver, control, summary, uptime, now, crowd, is_stopping: false };
+        (EventLoop::new(receiver.group_waker.waker()), receiver.group_waker.control());
+    let (summary, load_estimate, now) =
+        (Summary::default(), LoadEstimate::default(), uptime.read());
+    let mut driver = GroupDriver {
+        group,
+        receiver,
+        control,
+        summary,
+        uptime,
+        now,
+        load_estimate,
+        is_stopping: false,
+    };
     event_loop.run(&mut driver).await;
 }
 
@@ -122,7 +131,7 @@ impl<S: Service, F: Inspect<S>> Driver for GroupDriver<S, F> {
     }
 
     fn is_busy(&mut self) -> bool {
-        self.crowd.is_large()
+        self.load_estimate.is_large()
     }
 
     fn has_background_work(&mut self) -> bool {
@@ -130,19 +139,26 @@ impl<S: Service, F: Inspect<S>> Driver for GroupDriver<S, F> {
     }
 
     fn round(&mut self) -> Next<()> {
-        let (letters, is_rung) = (self.receiver.letters.take(), self.receiver.bell.take());
+        let (thread_inputs, is_woken) =
+            (self.receiver.thread_inputs.take(), self.receiver.group_waker.take());
         let mut batch = Batch::new(Hosted::<Batch>::id(&self.group));
         self.now = self.uptime.read();
-        for letter in letters {
-            match letter {
-                Letter::Delivery(delivery) => self.deliver(delivery, &mut batch),
-                Letter::Order(order) => carry_out(&mut self.group, self.now, order, &mut batch),
-                Letter::Report(node) => batch.feedback.report = Some(self.report(node, &mut batch)),
-                Letter::DurableAt(mark, moment) => self.group.probe_mut().durable_at(mark, moment),
-                Letter::End => return Next::End(()),
+        for thread_input in thread_inputs {
+            match thread_input {
+                ThreadInput::Delivery(delivery) => self.deliver(delivery, &mut batch),
+                ThreadInput::AdminCommand(order) => {
+                    run_admin_command(&mut self.group, self.now, order, &mut batch)
+                }
+                ThreadInput::Report(node) => {
+                    batch.feedback.report = Some(self.report(node, &mut batch))
+                }
+                ThreadInput::DurableAt(mark, moment) => {
+                    self.group.probe_mut().durable_at(mark, moment)
+                }
+                ThreadInput::End => return Next::End(()),
             }
         }
-        if is_rung {
+        if is_woken {
             self.group.step(self.now, Event::Requests, &mut batch);
         }
         for _ in 0..WAKES_MAX {
@@ -164,8 +180,8 @@ impl<S: Service, F: Inspect<S>> GroupDriver<S, F> {
     fn deliver(&mut self, mut delivery: Delivery, batch: &mut Batch) {
         match &mut delivery {
             // The group advances the time from `now`, so both must be read at the same moment.
-            Delivery::Event(Event::Second { unix_ms: told, .. }) => {
-                (self.now, *told) = (self.uptime.read(), unix_ms().cast_signed());
+            Delivery::Event(Event::Second { unix_ms: reported_ms, .. }) => {
+                (self.now, *reported_ms) = (self.uptime.read(), unix_ms().cast_signed());
             }
             Delivery::Event(Event::Drain) => self.is_stopping = true,
             _ => {}
@@ -184,7 +200,7 @@ impl<S: Service, F: Inspect<S>> GroupDriver<S, F> {
     }
 
     fn finish(&mut self, mut batch: Batch) {
-        self.crowd.count(batch.replies);
+        self.load_estimate.count(batch.replies);
         if !batch.is_urgent() {
             Hosted::<Batch>::flush(&mut self.group);
         }
@@ -193,7 +209,7 @@ impl<S: Service, F: Inspect<S>> GroupDriver<S, F> {
         }
         let is_urgent = batch.is_urgent();
         if !batch.is_empty() {
-            self.control.push(GroupNews::Round(Box::new(batch)));
+            self.control.push(GroupEvent::Round(Box::new(batch)));
         }
         if is_urgent {
             Hosted::<Batch>::flush(&mut self.group);

@@ -129,7 +129,7 @@ pub(super) enum Refused {
     #[error(
         "{0} has come back with an empty or foreign data directory ({1}); it must be removed, added again, and started with `join = true`"
     )]
-    Reborn(NodeId, Incarnation),
+    NewIncarnation(NodeId, Incarnation),
     #[error("its certificate is revoked, or is not that of {0}")]
     Revoked(NodeId),
     #[error("its message is damaged: {0}")]
@@ -185,7 +185,7 @@ pub(super) async fn receive_hello(
         .map(|member| (member, Lane(hello[LANE_AT])));
     let rejection = match checked {
         Err(Refused::OtherCluster(_)) => Rejection::OtherCluster,
-        Err(Refused::Reborn(..)) => Rejection::OtherDirectory,
+        Err(Refused::NewIncarnation(..)) => Rejection::OtherDirectory,
         Err(Refused::Revoked(_)) => Rejection::Revoked,
         Ok((_, Lane::LINK)) => {
             return channel.write_all(&[0]).await.map_err(Refused::Silent).and(checked);
@@ -274,7 +274,7 @@ fn check_identity(
     }
     match data_dir.knows_peer(from, incarnation) {
         Ok(true) => Ok(from),
-        Ok(false) => Err(Refused::Reborn(from, incarnation)),
+        Ok(false) => Err(Refused::NewIncarnation(from, incarnation)),
         Err(error) => Err(Refused::Io(error)),
     }
 }

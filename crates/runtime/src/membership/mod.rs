@@ -152,7 +152,7 @@ impl MembershipHandle {
     pub async fn commit(&self, change: Change) -> Result<(), NotChanged> {
         self.propose(change).await?;
         // The new table is still in the inbox. The caller sees it once a later question is answered.
-        self.is_through().await;
+        self.has_converged().await;
         Ok(())
     }
 
@@ -162,10 +162,10 @@ impl MembershipHandle {
     }
 
     /// Returns the roster's version, and whether this node has seen every group commit it.
-    pub async fn is_through(&self) -> Option<(RosterVersion, bool)> {
-        let (answer, is_through) = oneshot::channel();
+    pub async fn has_converged(&self) -> Option<(RosterVersion, bool)> {
+        let (answer, has_converged) = oneshot::channel();
         self.inbox.push(Incoming::IsThrough(answer));
-        is_through.await.ok()
+        has_converged.await.ok()
     }
 
     async fn check_removal(&self, removed: Vec<NodeId>) -> Result<(), NotChanged> {
@@ -258,10 +258,10 @@ impl ClientAdapter<Registrar> for Registry {
 
     fn reply(&mut self, reply: RegistrarReply) {
         match reply {
-            RegistrarReply::News(roster) => self.inbox.push(Incoming::Roster(roster)),
+            RegistrarReply::RosterChanged(roster) => self.inbox.push(Incoming::Roster(roster)),
             RegistrarReply::Table(table) => self.inbox.push(Incoming::Table(table)),
             RegistrarReply::Records(records) => self.known.offer_records(records),
-            RegistrarReply::Younger(younger) => self.inbox.push(Incoming::Younger(younger)),
+            RegistrarReply::AddedGroups(younger) => self.inbox.push(Incoming::AddedGroups(younger)),
             RegistrarReply::Confirmed(Some(roster)) => {
                 self.inbox.push(Incoming::Confirmed(roster));
             }

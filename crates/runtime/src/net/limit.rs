@@ -124,7 +124,7 @@ impl Limit {
 /// there is none that is old enough.
 fn evict(open: &mut VecDeque<Arc<Activity>>) -> bool {
     let is_idle = |it: &Arc<Activity>| it.busy.load(Relaxed) == 0 && it.since.elapsed() >= GRACE;
-    let victim = match open.iter().position(|it| !it.has_spoken.load(Relaxed)) {
+    let victim = match open.iter().position(|it| !it.has_sent_data.load(Relaxed)) {
         Some(silent) => Some(silent).filter(|at| open[*at].since.elapsed() >= SILENT_GRACE),
         None => open.iter().position(is_idle),
     };
@@ -149,7 +149,7 @@ impl Slot {
     pub(crate) async fn wait_for_input(&self, socket: &TcpStream) -> io::Result<()> {
         if let Some(activity) = &self.activity {
             timeout(SILENCE_MAX, socket.peek(&mut [0])).await??;
-            activity.has_spoken.store(true, Relaxed);
+            activity.has_sent_data.store(true, Relaxed);
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl Drop for Slot {
 /// What a connection is doing, which decides whether it may be evicted.
 pub struct Activity {
     since: Instant,
-    has_spoken: AtomicBool,
+    has_sent_data: AtomicBool,
     busy: AtomicUsize,
     evicted: Notify,
 }
@@ -179,8 +179,8 @@ pub struct Busy(Arc<Activity>);
 
 impl Activity {
     fn new() -> Self {
-        let (has_spoken, busy, evicted) = Default::default();
-        Self { since: Instant::now(), has_spoken, busy, evicted }
+        let (has_sent_data, busy, evicted) = Default::default();
+        Self { since: Instant::now(), has_sent_data, busy, evicted }
     }
 
     /// Marks the connection as busy with a request.

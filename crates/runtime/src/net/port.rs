@@ -40,7 +40,7 @@ static REFUSALS: Semaphore = Semaphore::const_new(8);
 pub struct Port {
     listener: TcpListener,
     /// The kind of peer that uses the port, such as `members`.
-    who: &'static str,
+    peer_kind: &'static str,
     /// How the port treats its connections.
     pub options: PortOptions,
 }
@@ -84,13 +84,17 @@ impl PortOptions {
 }
 
 impl Port {
-    /// Binds an address. `who` describes the kind of peer that uses the port.
+    /// Binds an address. `peer_kind` describes the kind of peer that uses the port.
     pub fn bind(
         address: impl ToSocketAddrs + Display,
-        who: &'static str,
+        peer_kind: &'static str,
     ) -> Result<Self, ServeError> {
-        let bound = TcpListener::bind(&address).and_then(|listener| Self::new(listener, who));
-        bound.map_err(|error| ServeError::Listen { address: address.to_string(), what: who, error })
+        let bound = TcpListener::bind(&address).and_then(|listener| Self::new(listener, peer_kind));
+        bound.map_err(|error| ServeError::Listen {
+            address: address.to_string(),
+            what: peer_kind,
+            error,
+        })
     }
 
     /// Like [`Self::bind`]. If `is_dual_stack`, a wildcard address covers both IPv4 and IPv6, as far
@@ -98,30 +102,31 @@ impl Port {
     pub fn bind_families(
         address: impl ToSocketAddrs + Display,
         is_dual_stack: bool,
-        who: &'static str,
+        peer_kind: &'static str,
     ) -> Result<Self, ServeError> {
         let parsed = address.to_string().parse::<SocketAddr>().ok();
         let wildcard = parsed.filter(|it| is_dual_stack && it.ip().is_unspecified());
-        match wildcard.map(|it| bind_dual_stack(it.port()).and_then(|it| Self::new(it, who))) {
+        match wildcard.map(|it| bind_dual_stack(it.port()).and_then(|it| Self::new(it, peer_kind)))
+        {
             Some(Ok(port)) => Ok(port),
             Some(Err(error)) if error.kind() == io::ErrorKind::AddrInUse => {
-                Err(ServeError::Listen { address: address.to_string(), what: who, error })
+                Err(ServeError::Listen { address: address.to_string(), what: peer_kind, error })
             }
-            Some(Err(_)) | None => Self::bind(address, who),
+            Some(Err(_)) | None => Self::bind(address, peer_kind),
         }
     }
 
     /// Takes over a bound listener.
-    pub fn new(listener: TcpListener, who: &'static str) -> io::Result<Self> {
+    pub fn new(listener: TcpListener, peer_kind: &'static str) -> io::Result<Self> {
         rustix::net::listen(&listener, BACKLOG)?;
         listener.set_nonblocking(true)?;
-        Ok(Self { listener, who, options: PortOptions::default() })
+        Ok(Self { listener, peer_kind, options: PortOptions::default() })
     }
 
     /// Returns another handle to the same listener, with the same options.
     pub fn try_clone(&self) -> io::Result<Self> {
-        let Self { listener, who, options } = self;
-        Ok(Self { listener: listener.try_clone()?, who, options: options.clone() })
+        let Self { listener, peer_kind, options } = self;
+        Ok(Self { listener: listener.try_clone()?, peer_kind, options: options.clone() })
     }
 
     /// Returns the listener, for a child process to accept on.
@@ -175,11 +180,11 @@ impl Port {
 
     /// Passes each new connection to `serve`, until the future is dropped.
     pub async fn accept(self, mut serve: impl FnMut(Accepted)) {
-        let Self { listener, who, options } = self;
-        let shared = Arc::new((options, HandshakeFailures::new(who)));
+        let Self { listener, peer_kind, options } = self;
+        let shared = Arc::new((options, HandshakeFailures::new(peer_kind)));
         let listener = match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => listener,
-            Err(error) => return restart_owner(&format!("port for {who}"), error),
+            Err(error) => return restart_owner(&format!("port for {peer_kind}"), error),
         };
         let mut logged = LogRateLimit::default();
         loop {
@@ -187,7 +192,7 @@ impl Port {
             let (socket, peer) = match accepted.and_then(|(it, peer)| Ok((it.into_std()?, peer))) {
                 Ok((socket, peer)) => (socket, canonical(peer)),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection on the port for {who}");
+                    tracing::warn!(%error, "cannot accept a connection on the port for {peer_kind}");
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -198,7 +203,7 @@ impl Port {
                 match limit.admit().await {
                     Ok(slot) => accepted.slot = slot,
                     Err(refusal) => {
-                        log_refusal(&mut logged, who, peer, limit);
+                        log_refusal(&mut logged, peer_kind, peer, limit);
                         accepted.refuse(refusal);
                         continue;
                     }
@@ -228,11 +233,11 @@ fn canonical(mut peer: SocketAddr) -> SocketAddr {
     peer
 }
 
-fn log_refusal(logged: &mut LogRateLimit<()>, who: &str, peer: SocketAddr, limit: &Limit) {
+fn log_refusal(logged: &mut LogRateLimit<()>, peer_kind: &str, peer: SocketAddr, limit: &Limit) {
     if let Some(more) = logged.admit(Instant::now(), peer.ip(), ()) {
         let MeterStatus { service, name, used, limit, .. } = limit.meter().status();
         let more = std::num::NonZero::new(more);
-        tracing::warn!(%peer, service, budget = name, used, limit, more, "refused a connection: too many {who}; see `descriptors` in `[budget]`");
+        tracing::warn!(%peer, service, budget = name, used, limit, more, "refused a connection: too many {peer_kind}; see `descriptors` in `[budget]`");
     }
 }
 

@@ -88,7 +88,7 @@ impl GroupStatus {
 
     /// Whether the group has lost redundancy on this node, because the replica has failed alone or
     /// has stalled.
-    pub fn is_sick(&self) -> bool {
+    pub fn is_impaired(&self) -> bool {
         self.has_failed_alone() || self.stalled_ms.is_some()
     }
 }
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn a_parked_group_leaves_its_node_ready_and_well_but_a_lone_failure_does_not() {
         use OutageKind::{Parked, Rebuilding, Stuck};
-        for (kind, stalled_ms, serving, is_ready, is_sick) in [
+        for (kind, stalled_ms, serving, is_ready, is_impaired) in [
             (None, None, true, true, false),
             (None, None, false, false, false),
             (None, Some(900), true, true, true),
@@ -171,8 +171,8 @@ mod tests {
             let outage = kind.map(|kind| OutageStatus { kind, ..OutageStatus::default() });
             let service = "second".to_owned();
             status.groups = vec![GroupStatus { service, outage, stalled_ms, ..Default::default() }];
-            let found = (status.is_ready(), status.groups[0].is_sick());
-            assert_eq!(found, (is_ready, is_sick), "{kind:?}, {stalled_ms:?}, {serving}");
+            let found = (status.is_ready(), status.groups[0].is_impaired());
+            assert_eq!(found, (is_ready, is_impaired), "{kind:?}, {stalled_ms:?}, {serving}");
         }
     }
 }

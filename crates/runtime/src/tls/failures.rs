@@ -18,21 +18,21 @@ type Reason = (ErrorKind, Option<Discriminant<rustls::Error>>);
 #[derive(Debug)]
 pub(crate) struct HandshakeFailures {
     /// The kind of peer, such as `administrators`.
-    who: &'static str,
+    peer_kind: &'static str,
     limit: Mutex<LogRateLimit<Reason>>,
 }
 
 impl HandshakeFailures {
-    /// Creates the log for a port. `who` is the kind of peer.
-    pub(crate) fn new(who: &'static str) -> Self {
-        Self { who, limit: Mutex::default() }
+    /// Creates the log for a port. `peer_kind` is the kind of peer.
+    pub(crate) fn new(peer_kind: &'static str) -> Self {
+        Self { peer_kind, limit: Mutex::default() }
     }
 
     /// Logs a failure, unless it was logged recently.
     pub(crate) fn log(&self, peer: SocketAddr, reason: &io::Error) {
         let Some(suppressed) = self.admit(Instant::now(), peer, reason) else { return };
         let more = NonZero::new(suppressed);
-        tracing::info!(%peer, %reason, more, "TLS handshake failed on the port for {}", self.who);
+        tracing::info!(%peer, %reason, more, "TLS handshake failed on the port for {}", self.peer_kind);
     }
 
     fn admit(&self, now: Instant, peer: SocketAddr, reason: &io::Error) -> Option<u64> {

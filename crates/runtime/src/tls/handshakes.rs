@@ -39,10 +39,10 @@ pub(crate) async fn accept(
     socket: TcpStream,
     config: Arc<ServerConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {
-    next_worker()?.spawn(shake_hands(socket, config)).await?
+    next_worker()?.spawn(complete_handshake(socket, config)).await?
 }
 
-async fn shake_hands(
+async fn complete_handshake(
     socket: TcpStream,
     config: Arc<ServerConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {

@@ -179,7 +179,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Runs a handshake in memory.
-    fn shake_hands(mut client: Connection, mut server: Connection) -> Result<(), Error> {
+    fn complete_handshake(mut client: Connection, mut server: Connection) -> Result<(), Error> {
         while client.wants_write() || server.wants_write() {
             carry(&mut client, &mut server)?;
             carry(&mut server, &mut client)?;
@@ -214,7 +214,7 @@ pub(super) mod tests {
         let name = ServerName::try_from("127.0.0.1").expect("an address");
         let client = ClientConnection::new(Arc::new(client), name)?;
         let server = ServerConnection::new(to.acceptor().expect("a server's files"))?;
-        shake_hands(client.into(), server.into())
+        complete_handshake(client.into(), server.into())
     }
 
     fn server(authority: &Authority) -> ClientTls {

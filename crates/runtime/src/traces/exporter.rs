@@ -90,7 +90,7 @@ impl Exporter {
         (Self { queue, counters: Arc::default() }, spans)
     }
 
-    pub(super) fn tell(&self, span: Span) {
+    pub(super) fn export(&self, span: Span) {
         if self.queue.try_send(span).is_err() {
             self.counters.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn a_full_queue_drops_spans_and_counts_them() {
         let (exporter, spans) = Exporter::for_test(2);
-        (1..=5).for_each(|id| exporter.tell(span(id)));
+        (1..=5).for_each(|id| exporter.export(span(id)));
         assert_eq!(exporter.counts(), SpanCounts { sent: 0, dropped: 3 });
         assert_eq!(spans.try_iter().map(|span| span.id).collect::<Vec<_>>(), [1, 2]);
     }

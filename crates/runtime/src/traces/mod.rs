@@ -206,7 +206,7 @@ impl Tracer {
             progress.answered = progress.answered.or(Some(now));
         }
         while let Some(progress) = self.logged.pop_front_if(|progress| progress.is_complete()) {
-            self.tell(&progress);
+            self.export(&progress);
         }
     }
 
@@ -223,15 +223,15 @@ impl Tracer {
         Random::new(self.seed ^ origin.0.rotate_left(48) ^ request.0)
     }
 
-    fn tell(&self, progress: &WriteProgress) {
+    fn export(&self, progress: &WriteProgress) {
         let mut numbers = self.numbers(progress.id);
         let _chooses = numbers.next_u64();
         let trace = u128::from(numbers.next_u64()) << 64 | u128::from(numbers.next_u64() | 1);
         let write = numbers.next_u64() | 1;
         let mut own = numbers.derive(&self.node.to_string());
-        let mut tell = |name, from: UnixNanos, to: Option<UnixNanos>| {
+        let mut export = |name, from: UnixNanos, to: Option<UnixNanos>| {
             let is_write = name == WRITE;
-            self.exporter.tell(Span {
+            self.exporter.export(Span {
                 trace,
                 id: if is_write { write } else { own.next_u64() | 1 },
                 parent: (!is_write).then_some(write),
@@ -243,14 +243,14 @@ impl Tracer {
             });
         };
         if let Some(Start { received, proposed }) = progress.start {
-            tell(WRITE, received, progress.answered);
-            tell("propose", received, Some(proposed));
+            export(WRITE, received, progress.answered);
+            export("propose", received, Some(proposed));
         }
-        tell("log", progress.logged, progress.durable);
-        tell("commit", progress.logged, progress.committed);
-        tell("apply", progress.committed.unwrap_or(progress.logged), progress.applied);
+        export("log", progress.logged, progress.durable);
+        export("commit", progress.logged, progress.committed);
+        export("apply", progress.committed.unwrap_or(progress.logged), progress.applied);
         if progress.start.is_some() {
-            tell("answer", progress.applied.unwrap_or(progress.logged), progress.answered);
+            export("answer", progress.applied.unwrap_or(progress.logged), progress.answered);
         }
     }
 }

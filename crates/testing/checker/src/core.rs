@@ -130,10 +130,15 @@ impl<'h, M: Model> Question<'_, 'h, M> {
         }
     }
 
-    /// Returns the candidates that must be added to `given` to get a contradiction. `news` is true if `given` has grown
+    /// Returns the candidates that must be added to `given` to get a contradiction. `has_grown` is true if `given` has grown
     /// since it was last found consistent.
-    fn needed(&mut self, given: &mut Vec<Place>, news: bool, candidates: &[Place]) -> Vec<Place> {
-        if news && self.fails(given) {
+    fn needed(
+        &mut self,
+        given: &mut Vec<Place>,
+        has_grown: bool,
+        candidates: &[Place],
+    ) -> Vec<Place> {
+        if has_grown && self.fails(given) {
             return Vec::new();
         }
         if candidates.len() <= 1 {

@@ -15,7 +15,7 @@ pub(crate) fn why<M: Model>(
     let Some(core) = core else {
         return format!(
             "Everything up to the return of {} has an order; with it, no order is left.",
-            tell(model, history, stuck)
+            describe_operation(model, history, stuck)
         );
     };
     let case = Case { model, history, core };
@@ -31,7 +31,7 @@ pub(crate) fn why<M: Model>(
 }
 
 /// Formats an operation with its client, as in `c3: read 1`.
-pub(crate) fn tell<M: Model>(model: &M, history: &HistoryOf<M>, id: OpId) -> String {
+pub(crate) fn describe_operation<M: Model>(model: &M, history: &HistoryOf<M>, id: OpId) -> String {
     let operation = history.operation(id);
     format!("{} {}", operation.client, short(&label(model, operation), LABEL_MAX))
 }
@@ -53,8 +53,8 @@ impl<'c, M: Model> Case<'c, M> {
         self.model.access(&operation.input, operation.outcome.output())
     }
 
-    fn tell(&self, id: OpId) -> String {
-        tell(self.model, self.history, id)
+    fn describe_operation(&self, id: OpId) -> String {
+        describe_operation(self.model, self.history, id)
     }
 
     fn client(&self, id: OpId) -> String {
@@ -92,7 +92,7 @@ impl<'c, M: Model> Case<'c, M> {
             format!(
                 "{} saw {value} and was answered before {} began.",
                 self.client(read),
-                self.tell(write)
+                self.describe_operation(write)
             )
         })
     }
@@ -106,7 +106,7 @@ impl<'c, M: Model> Case<'c, M> {
         let last = *writes.iter().rev().find(|id| !writes_value(self.access(**id), value))?;
         let first_write = writes.iter().any(|id| writes_value(self.access(*id), value));
         (writes_only && writes.len() <= 2 && self.precedes(last, read)).then(|| {
-            let (client, last) = (self.client(read), self.tell(last));
+            let (client, last) = (self.client(read), self.describe_operation(last));
             let before = if first_write { "after that value had been written and " } else { "" };
             format!("A stale read: {client} saw {value}, although {before}before {client} asked, {last} had been done.")
         })
@@ -155,7 +155,7 @@ impl<'c, M: Model> Case<'c, M> {
                 "{client} saw {}, without what {} did before {client} asked: {}.",
                 value(seen),
                 self.client(first),
-                self.tell(first)
+                self.describe_operation(first)
             )),
             _ => None,
         }
@@ -170,7 +170,7 @@ impl<'c, M: Model> Case<'c, M> {
             return None;
         };
         (found == again).then(|| {
-            let [first, second] = [one, other].map(|id| self.tell(id));
+            let [first, second] = [one, other].map(|id| self.describe_operation(id));
             let found = value(found);
             format!(
                 "A lost update: {first} and {second} both found {found}, which was there only once; \
@@ -181,13 +181,13 @@ impl<'c, M: Model> Case<'c, M> {
 
     fn any(&self, stuck: OpId) -> String {
         let count = self.core.len();
-        if count > TOLD_MAX {
+        if count > LISTED_MAX {
             return format!(
                 "{count} operations contradict each other, whatever else happened; the last of them to return is {}.",
-                self.tell(stuck)
+                self.describe_operation(stuck)
             );
         }
-        let list: Vec<_> = self.core.iter().map(|id| self.tell(*id)).collect();
+        let list: Vec<_> = self.core.iter().map(|id| self.describe_operation(*id)).collect();
         format!(
             "These {count} operations contradict each other, whatever else happened: {}.{}",
             list.join("; "),
@@ -201,7 +201,11 @@ impl<'c, M: Model> Case<'c, M> {
         for (i, one) in self.core.iter().enumerate() {
             let next = self.core[i + 1..].iter().find(|other| self.precedes(*one, **other));
             facts.extend(next.map(|next| {
-                format!("{} was answered before {} began", self.tell(*one), self.tell(*next))
+                format!(
+                    "{} was answered before {} began",
+                    self.describe_operation(*one),
+                    self.describe_operation(*next)
+                )
             }));
         }
         if facts.is_empty() { String::new() } else { format!(" {}.", facts.join("; ")) }
@@ -238,4 +242,4 @@ pub(crate) fn short(text: &str, max: usize) -> String {
 
 const LABEL_MAX: usize = 48;
 /// The maximum number of operations to list individually.
-const TOLD_MAX: usize = 5;
+const LISTED_MAX: usize = 5;

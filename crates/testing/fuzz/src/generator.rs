@@ -35,7 +35,7 @@ pub(crate) trait Generator: Default {
     }
 
     /// Changes the state as the restore of a backup does.
-    fn begin_anew(_: &mut Self::Machine) {}
+    fn reset_for_new_cluster(_: &mut Self::Machine) {}
 
     /// Prints a command for a trace.
     fn describe(command: &[u8]) -> String {

@@ -101,7 +101,7 @@ impl<G: Generator> Run<'_, '_, G> {
             248..252 => self.begin_digest(),
             252 => self.begin_snapshot(),
             253..255 => self.cancel_snapshot(),
-            255 => self.begin_anew(),
+            255 => self.reset_for_new_cluster(),
         }
         self.continue_digest();
         if self.snapshot.as_ref().is_some_and(|it| it.progress == Progress::Done) {
@@ -239,11 +239,11 @@ impl<G: Generator> Run<'_, '_, G> {
         }
     }
 
-    fn begin_anew(&mut self) {
+    fn reset_for_new_cluster(&mut self) {
         self.finish_snapshot();
         self.report.note(|| "begin anew, as from a backup".into());
-        G::begin_anew(&mut self.reference);
-        G::begin_anew(&mut self.replica);
+        G::reset_for_new_cluster(&mut self.reference);
+        G::reset_for_new_cluster(&mut self.replica);
     }
 }
 

@@ -57,8 +57,8 @@ impl Generator for Commands {
         format!("{:?}", (jobs.active_memory_bytes(), jobs.unfinished(), jobs.failed(), users))
     }
 
-    fn begin_anew(jobs: &mut Jobs) {
-        jobs.begin_anew();
+    fn reset_for_new_cluster(jobs: &mut Jobs) {
+        jobs.reset_for_new_cluster();
     }
 }
 

@@ -155,7 +155,7 @@ impl Failure {
 
     /// Whether another failure violates the same property. The shrinker accepts a smaller run only
     /// if this is true.
-    pub(crate) fn is_alike(&self, other: &Self) -> bool {
+    pub(crate) fn violates_same_property(&self, other: &Self) -> bool {
         self.kind == other.kind && self.property == other.property
     }
 }

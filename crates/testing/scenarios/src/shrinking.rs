@@ -13,8 +13,8 @@ use crate::{Failure, Report, Shrunk, guarded};
 /// A removable part of a run: an action or a message fault.
 #[derive(Clone)]
 enum Decision {
-    Deed(Planned),
-    Mishap(MessageFault),
+    Action(Planned),
+    Network(MessageFault),
 }
 
 /// Reruns progressively smaller versions of a failing script, up to about `runs_max` times. Reports
@@ -30,12 +30,12 @@ pub(crate) fn shrink<R: Scripted>(
     let end = run.now();
     // Drop the actions scheduled after the failure, since they cannot have caused it.
     let actions = script.plan.iter().filter(|planned| planned.at <= end).cloned();
-    let mut decisions: Vec<Decision> = actions.map(Decision::Deed).collect();
-    decisions.extend(run.message_faults().into_iter().map(Decision::Mishap));
+    let mut decisions: Vec<Decision> = actions.map(Decision::Action).collect();
+    decisions.extend(run.message_faults().into_iter().map(Decision::Network));
     let before = decisions.len();
 
     let mut shrinking = Shrinking { script, failure, runs: runs_max, make };
-    let is_action = |decision: &Decision| matches!(decision, Decision::Deed(_));
+    let is_action = |decision: &Decision| matches!(decision, Decision::Action(_));
     let (mut actions, mut message_faults): (Vec<_>, Vec<_>) =
         decisions.into_iter().partition(is_action);
     if shrinking.fails(&actions) {
@@ -72,8 +72,8 @@ impl<R: Scripted> Shrinking<'_, R> {
         let mut message_faults = BTreeSet::new();
         for decision in decisions {
             match decision {
-                Decision::Deed(planned) => script.plan.push(planned.clone()),
-                Decision::Mishap(fault) => {
+                Decision::Action(planned) => script.plan.push(planned.clone()),
+                Decision::Network(fault) => {
                     message_faults.insert(*fault);
                 }
             }
@@ -86,7 +86,7 @@ impl<R: Scripted> Shrinking<'_, R> {
     fn fails(&mut self, decisions: &[Decision]) -> bool {
         self.runs = self.runs.saturating_sub(1);
         let mut run = (self.make)(self.with(decisions), Keep::default());
-        guarded(|| run.run()).is_err_and(|failure| failure.is_alike(self.failure))
+        guarded(|| run.run()).is_err_and(|failure| failure.violates_same_property(self.failure))
     }
 
     fn ddmin(
@@ -106,8 +106,8 @@ impl<R: Scripted> Shrinking<'_, R> {
         let mut found = true;
         while found && self.runs > 0 {
             found = false;
-            for calmer in self.script.profile.calmer() {
-                let stormy = std::mem::replace(&mut self.script.profile, calmer);
+            for simplifications in self.script.profile.simplifications() {
+                let stormy = std::mem::replace(&mut self.script.profile, simplifications);
                 if self.fails(decisions) {
                     found = true;
                     break;
@@ -121,8 +121,8 @@ impl<R: Scripted> Shrinking<'_, R> {
 impl std::fmt::Display for Decision {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Deed(planned) => write!(f, "{planned}"),
-            Self::Mishap(MessageFault { from, to, nth, fault_kind }) => {
+            Self::Action(planned) => write!(f, "{planned}"),
+            Self::Network(MessageFault { from, to, nth, fault_kind }) => {
                 write!(f, "{:>12} message {nth} of {from} to {to}", format!("{fault_kind:?}"))
             }
         }

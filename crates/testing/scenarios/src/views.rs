@@ -93,10 +93,10 @@ impl Run {
     }
 
     fn receive(&mut self) {
-        for (_, (node, news)) in self.world.take_replies() {
+        for (_, (node, update)) in self.world.take_replies() {
             let generation = self.world.generation(node);
             let holder = self.holders.get_mut(&node).filter(|(known, _)| *known == generation);
-            holder.into_iter().for_each(|(_, holder)| holder.receive(news.clone()));
+            holder.into_iter().for_each(|(_, holder)| holder.receive(update.clone()));
         }
     }
 

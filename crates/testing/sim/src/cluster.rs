@@ -16,7 +16,7 @@ use crate::machine::Machine;
 use crate::members::Listed;
 use crate::queue::Queue;
 use crate::servers::Servers;
-use crate::store::CrashFate;
+use crate::store::CrashCounts;
 use crate::{
     Clock, Coverage, CoveragePoint, DiskFaults, DiskOptions, MemoryStore, Network, NetworkOptions,
     Safety, StoreOptions, TraceEvent, TraceEventKind, TraceHash, Traffic,
@@ -354,9 +354,9 @@ impl Cluster {
         // Keep the unconfirmed writes when the real storage is in use, because recovery may still
         // find them on disk.
         let crashed = |store: &mut MemoryStore| {
-            if real { CrashFate::default() } else { store.crash() }
+            if real { CrashCounts::default() } else { store.crash() }
         };
-        let fates: Vec<CrashFate> = machine.stores.iter_mut().map(crashed).collect();
+        let fates: Vec<CrashCounts> = machine.stores.iter_mut().map(crashed).collect();
         self.env.groups.iter_mut().for_each(|(_, watched)| watched.gone(id));
         if fates.iter().any(|fate| fate.lost > 0) {
             self.env.reach(CoveragePoint::UnsyncedLost);
@@ -411,7 +411,7 @@ impl Cluster {
 
     /// Upgrades a stopped server to a build that can host newly introduced groups.
     pub fn upgrade(&mut self, id: NodeId) {
-        self.say(Some(id), || "gets the new build".to_string());
+        self.annotate(Some(id), || "gets the new build".to_string());
         if let Some(machine) = self.env.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.is_upgraded = true;
         }
@@ -420,7 +420,7 @@ impl Cluster {
     /// Replaces a stopped server with an empty one that has the same id. The new server waits to be
     /// added to the cluster. The old server must already [have left](Self::has_left) the cluster.
     pub fn replace(&mut self, id: NodeId) {
-        self.say(Some(id), || "gets an empty disk".to_string());
+        self.annotate(Some(id), || "gets an empty disk".to_string());
         if let Some(machine) = self.env.machines.get_mut(id).filter(|machine| !machine.is_up) {
             machine.replace();
             self.env.groups.iter_mut().for_each(|(_, watched)| watched.safety.forget(id));
@@ -501,7 +501,7 @@ impl Cluster {
     }
 
     /// Adds a scenario's annotation to the trace.
-    pub fn say(&mut self, node: Option<NodeId>, text: impl FnOnce() -> String) {
+    pub fn annotate(&mut self, node: Option<NodeId>, text: impl FnOnce() -> String) {
         self.env.note(|| TraceEventKind::Note { node, text: text() });
     }
 }

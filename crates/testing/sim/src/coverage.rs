@@ -130,13 +130,13 @@ pub struct Coverage {
     /// The number of candidates in each recent term without a leader.
     candidates: BTreeMap<Term, u32>,
     /// The target of the most recent leadership transfer during which the leader stepped down.
-    heir: Option<NodeId>,
+    transfer_target: Option<NodeId>,
 }
 
 impl Default for Coverage {
     fn default() -> Self {
         let counts = vec![0; CoveragePoint::ALL.len()];
-        Self { counts, candidates: BTreeMap::new(), heir: None }
+        Self { counts, candidates: BTreeMap::new(), transfer_target: None }
     }
 }
 
@@ -180,7 +180,7 @@ impl CoverageState {
     }
 
     /// Whether the server has just become the leader of its term.
-    pub(crate) fn leads_anew(&self, before: &Self) -> bool {
+    pub(crate) fn has_become_leader(&self, before: &Self) -> bool {
         self.leads() && !(before.leads() && before.term == self.term)
     }
 }
@@ -322,17 +322,17 @@ impl Coverage {
 
     /// Records that a leader stepped down during a transfer. This alone does not prove that the
     /// transfer succeeded, because the leader may have lost its majority.
-    pub(crate) fn stepped_down_for(&mut self, heir: NodeId, leads: bool) {
+    pub(crate) fn stepped_down_for(&mut self, transfer_target: NodeId, leads: bool) {
         if leads {
             self.reach(CoveragePoint::TransferDone);
         }
-        self.heir = Some(heir).filter(|_| !leads);
+        self.transfer_target = Some(transfer_target).filter(|_| !leads);
     }
 
     /// Updates the counters after an election. `others` holds the terms of any other servers that
     /// still act as leader.
     pub(crate) fn elected(&mut self, node: NodeId, term: Term, others: impl Iterator<Item = Term>) {
-        if self.heir.take() == Some(node) {
+        if self.transfer_target.take() == Some(node) {
             self.reach(CoveragePoint::TransferDone);
         }
         for other in others {

@@ -66,7 +66,7 @@ pub enum Lane {
     /// Log writes.
     Log,
     /// Background work that must not block the log.
-    Aside,
+    Background,
 }
 
 /// A simulated directory of files. Clones share the same state.
@@ -263,7 +263,7 @@ impl Disk for SimDisk {
         Ok(state.names.iter().map(info).collect())
     }
 
-    fn settle(&self, name: &str) -> io::Result<()> {
+    fn sync_existing(&self, name: &str) -> io::Result<()> {
         let state = &mut *self.0.borrow_mut();
         state.sync_names();
         let file = state.file(name).ok_or(io::ErrorKind::NotFound)?;
@@ -288,7 +288,7 @@ impl Disk for SimDisk {
     }
 
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
-        let lane = if operation.is_aside() { Lane::Aside } else { Lane::Log };
+        let lane = if operation.is_background() { Lane::Background } else { Lane::Log };
         self.0.borrow_mut().lanes.entry(lane).or_default().push_back((ticket, operation));
     }
 }
@@ -418,7 +418,7 @@ impl State {
             Ok(()) => file.sync(),
             // After a failed sync, the kernel keeps the new content in its cache but marks it
             // clean.
-            Err(_) => file.settle(&mut random, torn_ppm),
+            Err(_) => file.resolve_dirty_sectors(&mut random, torn_ppm),
         }
         failed
     }
@@ -524,7 +524,7 @@ impl File {
     }
 
     /// Decides what each dirty sector contains on disk: either one of its versions or a mix of two.
-    fn settle(&mut self, random: &mut Random, torn_ppm: u32) {
+    fn resolve_dirty_sectors(&mut self, random: &mut Random, torn_ppm: u32) {
         for (sector, mut contents) in std::mem::take(&mut self.dirty) {
             let old = self.durable.get(&sector).copied().unwrap_or([0; SECTOR_BYTES]);
             contents.insert(0, old);
@@ -542,7 +542,7 @@ impl File {
     }
 
     fn crash(&mut self, random: &mut Random, torn_ppm: u32) {
-        self.settle(random, torn_ppm);
+        self.resolve_dirty_sectors(random, torn_ppm);
         self.lose();
     }
 

@@ -124,7 +124,7 @@ impl Cluster {
             if self.all_rafts().any(|raft| raft.membership().is_joint()) {
                 self.env.reach(CoveragePoint::HarmedDuringChange);
             }
-            self.say(Some(id), || situation.name().to_string());
+            self.annotate(Some(id), || situation.name().to_string());
         }
         harmed
     }

@@ -53,7 +53,7 @@ pub(crate) struct DiskStore {
     /// The lanes with an operation in progress.
     busy: BTreeSet<Lane>,
     wake_at: Option<Time>,
-    pub(crate) news: Vec<StorageEvent>,
+    pub(crate) events: Vec<StorageEvent>,
     /// The damage injected so far. Only the server knows whether it has been repaired.
     pub(crate) damages: Vec<DiskDamage>,
 }
@@ -70,7 +70,7 @@ impl DiskStore {
             storage: None,
             busy: BTreeSet::new(),
             wake_at: None,
-            news: Vec::new(),
+            events: Vec::new(),
             damages: Vec::new(),
         }
     }
@@ -96,7 +96,7 @@ impl DiskStore {
         self.disk.crash();
         self.busy.clear();
         self.wake_at = None;
-        self.news.clear();
+        self.events.clear();
     }
 }
 
@@ -108,11 +108,11 @@ impl SimEnvironment {
         let Some(machine) = machines.get_mut(id) else { return };
         let Some(disk) = &mut machine.disk else { return };
         let Some(storage) = &mut disk.storage else { return };
-        storage.flush(now, &mut disk.news);
+        storage.flush(now, &mut disk.events);
         let deadline = storage.deadline();
         let generation = machine.generation;
         let mut waits_for = None;
-        for lane in [Lane::Log, Lane::Aside] {
+        for lane in [Lane::Log, Lane::Background] {
             let Some(next) = disk.disk.next(lane) else { continue };
             if disk.busy.insert(lane) {
                 let is_in_the_way = lane == Lane::Log && next.file().starts_with("snapshot-");
@@ -133,7 +133,7 @@ impl SimEnvironment {
             disk.wake_at = Some(at);
             queue.push(at, Event::Disk { node: id, generation, lane: None });
         }
-        if !disk.news.is_empty() {
+        if !disk.events.is_empty() {
             queue.push(now, Event::Disk { node: id, generation, lane: None });
         }
         if let Some(file) = waits_for {
@@ -151,14 +151,14 @@ impl SimEnvironment {
                     machine.stores[place].vouched(*mark);
                 }
             }
-            StorageEvent::Snapshot { group, news: SnapshotInput::Finished { meta, .. } } => {
+            StorageEvent::Snapshot { group, events: SnapshotInput::Finished { meta, .. } } => {
                 let place = self.place(*group);
                 if let Some(machine) = self.machines.get_mut(id) {
                     machine.stores[place].snapshot_is(meta.clone());
                 }
                 self.groups[place].1.finished_snapshot(id);
             }
-            StorageEvent::Room { room, .. } if *room < DiskSpace::Enough => {
+            StorageEvent::DiskSpace { room, .. } if *room < DiskSpace::Enough => {
                 self.reach(CoveragePoint::DiskFull);
             }
             StorageEvent::Failed { .. } => self.reach(CoveragePoint::DiskFailed),
@@ -194,18 +194,18 @@ impl Cluster {
             Some(lane) => {
                 disk.busy.remove(&lane);
                 if let Some(completion) = disk.disk.execute(lane) {
-                    storage.complete(completion, &mut disk.news);
+                    storage.complete(completion, &mut disk.events);
                 }
             }
             None => disk.wake_at = disk.wake_at.filter(|at| *at > now),
         }
-        for event in std::mem::take(&mut disk.news) {
+        for event in std::mem::take(&mut disk.events) {
             self.env.note_storage(id, &event);
             if let StorageEvent::Failed { .. } = event {
                 // The process exits, as it does in `server`.
                 self.crash(id, true);
             } else {
-                self.tell_news(id, event)?;
+                self.deliver_storage_event(id, event)?;
             }
         }
         self.env.flush_disk(id);
@@ -228,7 +228,7 @@ impl Cluster {
         let groups = self.env.groups.iter().map(|(group, _)| found.remove(group));
         let recovered: Vec<Recovered> = groups.map(Option::unwrap_or_default).collect();
         for (store, recovered) in machine.stores.iter_mut().zip(&recovered) {
-            store.found(recovered);
+            store.check_recovered(recovered);
         }
         if recovered.iter().any(|recovered| !recovered.damaged.is_empty()) {
             self.env.reach(CoveragePoint::StartedDamaged);

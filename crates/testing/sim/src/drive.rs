@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{Entry, GroupId, LogIndex, NodeId, SnapshotInput, Time};
-use quorate_node::{Event as Told, Node};
+use quorate_node::{Event as NodeEvent, Node};
 use quorate_raft::{Members, Skips};
 use quorate_storage::StorageEvent;
 
@@ -41,7 +41,7 @@ pub(crate) enum Event {
     /// A disk operation completes or a timer fires in the real storage.
     Disk { node: NodeId, generation: u64, lane: Option<Lane> },
     /// A group's store completes a read or snapshot operation.
-    FromDisk { node: NodeId, generation: u64, group: usize, news: DiskEvent },
+    FromDisk { node: NodeId, generation: u64, group: usize, disk_event: DiskEvent },
 }
 
 pub(crate) enum DiskEvent {
@@ -74,7 +74,7 @@ impl Cluster {
         if self.is_awake(node) {
             let place = self.env.place(group);
             self.env.groups[place].1.transfers(node);
-            return self.tell(node, group, Told::Transfer(to));
+            return self.notify_group(node, group, NodeEvent::Transfer(to));
         }
         Ok(())
     }
@@ -82,7 +82,7 @@ impl Cluster {
     /// Asks a server to change a group's membership (RAFT-22). The result appears in the trace.
     pub fn change_members_in(&mut self, group: GroupId, node: NodeId, wanted: Members) -> Checked {
         if self.is_awake(node) {
-            return self.tell(node, group, Told::ChangeMembers(wanted));
+            return self.notify_group(node, group, NodeEvent::ChangeMembers(wanted));
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Cluster {
         if !self.is_awake(node) {
             return Ok(false);
         }
-        self.tell(node, group, Told::CompareDigests(interval)).map(|()| true)
+        self.notify_group(node, group, NodeEvent::CompareDigests(interval)).map(|()| true)
     }
 
     /// Stores a group's skips on a running server, where they survive crashes, and then tells the group.
@@ -109,7 +109,7 @@ impl Cluster {
         };
         match machine.skips.insert(group, skips.clone()).unwrap_or_default() == skips {
             true => Ok(()),
-            false => self.tell(node, group, Told::Skip(skips)),
+            false => self.notify_group(node, group, NodeEvent::Skip(skips)),
         }
     }
 
@@ -135,7 +135,7 @@ impl Cluster {
         self.comes_to_rest(&event);
         self.no_violation()?;
         self.happen(event)?;
-        self.hear_of_members()?;
+        self.deliver_roster_replies()?;
         Ok(true)
     }
 
@@ -179,7 +179,9 @@ impl Cluster {
             Event::Deliver { from, group, number, message, .. } => {
                 self.arrive(node, (from, group), number, &message)
             }
-            Event::Lost { member, .. } => self.tell_all(node, || Told::MemberLost(member)),
+            Event::Lost { member, .. } => {
+                self.notify_groups(node, || NodeEvent::MemberLost(member))
+            }
             Event::Wake { .. } => self.wake(node),
             Event::Synced { group, .. } => self.synced(node, group),
             Event::Clock { .. } => self.wall_clock(node),
@@ -192,13 +194,13 @@ impl Cluster {
                 Ok(())
             }
             Event::Disk { lane, .. } => self.disk_event(node, lane),
-            Event::FromDisk { group, news, .. } => {
+            Event::FromDisk { group, disk_event, .. } => {
                 let group = self.env.groups[group].0;
-                let event = match news {
-                    DiskEvent::Read(from, entries) => Told::Read { from, entries },
-                    DiskEvent::Snapshot(news) => Told::Snapshot(news),
+                let event = match disk_event {
+                    DiskEvent::Read(from, entries) => NodeEvent::Read { from, entries },
+                    DiskEvent::Snapshot(disk_event) => NodeEvent::Snapshot(disk_event),
                 };
-                self.tell(node, group, event)
+                self.notify_group(node, group, event)
             }
         }
     }
@@ -228,7 +230,7 @@ impl Cluster {
         let unix_ms = BEGAN_UNIX_MS + (machine.clock.local(now).as_nanos() / 1_000_000) as i64;
         let event = Event::Clock { node: id, generation: machine.generation };
         self.env.queue.push(now + Duration::from_secs(1), event);
-        self.tell_all(id, || Told::Second { unix_ms, uptime: Duration::ZERO })
+        self.notify_groups(id, || NodeEvent::Second { unix_ms, uptime: Duration::ZERO })
     }
 
     fn wake(&mut self, id: NodeId) -> Checked {
@@ -248,22 +250,22 @@ impl Cluster {
     fn synced(&mut self, id: NodeId, place: usize) -> Checked {
         let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
         let mark = machine.stores[place].complete();
-        self.tell(id, self.env.groups[place].0, Told::Persisted(mark))
+        self.notify_group(id, self.env.groups[place].0, NodeEvent::Persisted(mark))
     }
 
     /// Delivers an event to one group on a server.
-    pub(crate) fn tell(&mut self, id: NodeId, group: GroupId, event: Told) -> Checked {
+    pub(crate) fn notify_group(&mut self, id: NodeId, group: GroupId, event: NodeEvent) -> Checked {
         self.act(id, |node, now, env| node.step(now, group, event, env))
     }
 
     /// Delivers an event to all groups on a server.
-    pub(crate) fn tell_all(&mut self, id: NodeId, event: impl Fn() -> Told) -> Checked {
+    pub(crate) fn notify_groups(&mut self, id: NodeId, event: impl Fn() -> NodeEvent) -> Checked {
         self.act(id, |node, now, env| node.step_all(now, event, env))
     }
 
     /// Delivers a storage event to a server's groups.
-    pub(crate) fn tell_news(&mut self, id: NodeId, event: StorageEvent) -> Checked {
-        self.act(id, |node, now, env| node.tell(now, event, env))
+    pub(crate) fn deliver_storage_event(&mut self, id: NodeId, event: StorageEvent) -> Checked {
+        self.act(id, |node, now, env| node.route_storage_event(now, event, env))
     }
 
     /// Lets a running server process one input at its local time, and then runs the safety checks.

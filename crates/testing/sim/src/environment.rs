@@ -98,13 +98,13 @@ impl SimEnvironment {
     fn ask_disk(&mut self, group: usize, work: impl FnOnce(&mut MemoryStore) -> Option<DiskEvent>) {
         let (node, now) = (self.at, self.now);
         let machine = self.machine();
-        let Some(news) = work(&mut machine.stores[group]) else { return };
+        let Some(disk_event) = work(&mut machine.stores[group]) else { return };
         let at = now + machine.stores[group].draw_latency();
         let generation = machine.generation;
-        if let DiskEvent::Snapshot(SnapshotInput::Finished { .. }) = &news {
+        if let DiskEvent::Snapshot(SnapshotInput::Finished { .. }) = &disk_event {
             self.groups[group].1.finished_snapshot(node);
         }
-        self.queue.push(at, Event::FromDisk { node, generation, group, news });
+        self.queue.push(at, Event::FromDisk { node, generation, group, disk_event });
     }
 }
 
@@ -122,8 +122,8 @@ impl Environment for SimEnvironment {
         let place = self.place(group);
         self.groups[place].1.situations.reach(CoveragePoint::EntriesFromDisk);
         match &mut self.machine().disk {
-            Some(DiskStore { storage: Some(storage), news, .. }) => {
-                storage.read_log(group, from, to, bytes_max, news);
+            Some(DiskStore { storage: Some(storage), disk_event, .. }) => {
+                storage.read_log(group, from, to, bytes_max, disk_event);
             }
             _ => self.ask_disk(place, |store| {
                 let entries: Vec<Entry> = store.read_log(from, to, bytes_max);
@@ -134,8 +134,8 @@ impl Environment for SimEnvironment {
 
     fn snapshot(&mut self, group: GroupId, work: SnapshotOutput) {
         match &mut self.machine().disk {
-            Some(DiskStore { storage: Some(storage), news, .. }) => {
-                storage.snapshot(group, work, news);
+            Some(DiskStore { storage: Some(storage), disk_event, .. }) => {
+                storage.snapshot(group, work, disk_event);
             }
             _ => {
                 let place = self.place(group);

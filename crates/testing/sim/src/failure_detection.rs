@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::NodeId;
-use quorate_node::Event as Told;
+use quorate_node::Event as NodeEvent;
 
 use crate::CoveragePoint;
 use crate::cluster::Cluster;
@@ -60,7 +60,7 @@ impl Cluster {
         machine.lines.retain(|member, _| !lost.contains(member));
         for member in lost {
             self.env.reach(CoveragePoint::FellSilent);
-            self.tell_all(id, || Told::MemberLost(member))?;
+            self.notify_groups(id, || NodeEvent::MemberLost(member))?;
         }
         Ok(())
     }

@@ -95,12 +95,12 @@ pub(crate) struct Start {
     pub(crate) seed: u64,
 }
 
-type Make = Box<dyn FnMut(Start, &mut SimEnvironment) -> Box<dyn AnyGroup>>;
+type Factory = Box<dyn FnMut(Start, &mut SimEnvironment) -> Box<dyn AnyGroup>>;
 
 /// The group definitions for a new cluster.
 #[derive(Default)]
 pub struct Groups {
-    pub(crate) made: Vec<(GroupId, Make)>,
+    pub(crate) made: Vec<(GroupId, Factory)>,
     pub(crate) listed: Option<Listed>,
 }
 

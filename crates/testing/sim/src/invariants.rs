@@ -83,7 +83,7 @@ impl Watched {
         let before = self.seen.get(id).copied().unwrap_or_default();
         self.seen.set(id, now);
         self.situations.stepped(&before, &now, replica.raft());
-        if now.leads_anew(&before) {
+        if now.has_become_leader(&before) {
             let others = self.seen.iter().filter(|(other, seen)| *other != id && seen.leads());
             self.situations.elected(id, now.term(), others.map(|(_, seen)| seen.term()));
         }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_node::{Detector, Event as Told};
+use quorate_node::{Detector, Event as NodeEvent};
 
 use crate::CoveragePoint;
 use crate::cluster::Cluster;
@@ -61,7 +61,7 @@ impl Cluster {
                 match detector.map(|detector| detector.check(now)) {
                     Some(true) => {
                         self.env.reach(CoveragePoint::FellSilent);
-                        return self.tell_all(id, || Told::MemberLost(member));
+                        return self.notify_groups(id, || NodeEvent::MemberLost(member));
                     }
                     Some(false) => self.schedule_check(id, member),
                     None => {}

@@ -54,8 +54,8 @@ impl Cluster {
     }
 
     /// Whether a running server has caught up in every group, and each has committed its member list.
-    pub fn is_through(&self, id: NodeId) -> bool {
-        self.nodes.get(id).and_then(Option::as_ref).is_some_and(|node| node.is_through())
+    pub fn has_converged(&self, id: NodeId) -> bool {
+        self.nodes.get(id).and_then(Option::as_ref).is_some_and(|node| node.has_converged())
     }
 
     /// Removes and returns the results of membership changes. Each result is paired with the server
@@ -65,13 +65,13 @@ impl Cluster {
     }
 
     /// Delivers the system group's replies to their nodes.
-    pub(crate) fn hear_of_members(&mut self) -> Checked {
+    pub(crate) fn deliver_roster_replies(&mut self) -> Checked {
         let Some(listed) = self.listed.as_ref().filter(|listed| listed.group.has_replies()) else {
             return Ok(());
         };
         for (id, reply) in listed.group.take_replies() {
             match reply {
-                RegistrarReply::News(roster) => self.take_roster(id, roster)?,
+                RegistrarReply::RosterChanged(roster) => self.take_roster(id, roster)?,
                 RegistrarReply::Confirmed(Some(roster)) => {
                     self.take_roster(id, roster.clone())?;
                     self.act(id, |node, now, env| node.take_step(now, &roster, env))?;
@@ -79,12 +79,12 @@ impl Cluster {
                 RegistrarReply::Confirmed(None)
                 | RegistrarReply::Table(_)
                 | RegistrarReply::Records(_) => {}
-                RegistrarReply::Younger(_) if !self.is_upgraded(id) => {
+                RegistrarReply::AddedGroups(_) if !self.is_upgraded(id) => {
                     let what = format!("{id} cannot read how they begin");
                     let property = "Groups begin once all members know them";
                     return Err(Violation { property, what });
                 }
-                RegistrarReply::Younger(initial_members) => {
+                RegistrarReply::AddedGroups(initial_members) => {
                     self.act(id, |node, now, env| node.begin(now, &initial_members, env))?;
                 }
                 RegistrarReply::Changed { ticket: UNASKED, .. } => {}

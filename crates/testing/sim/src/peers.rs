@@ -26,7 +26,7 @@ use crate::{Clock, Network, NetworkOptions, NodeState, TraceEvent, TraceEventKin
 const START_UNIX_MS: i64 = 1_000_000_000_000;
 
 /// Builds a server's process from the records on its disk.
-type Make<P> = Box<dyn Fn(NodeId, &[<P as Process>::Record]) -> P>;
+type Factory<P> = Box<dyn Fn(NodeId, &[<P as Process>::Record]) -> P>;
 
 /// An event scheduled on a server. It is dropped if the server restarts in the meantime.
 enum Event<P: Process> {
@@ -54,7 +54,7 @@ struct Peer<P: Process> {
 /// Servers that run one protocol.
 pub struct Peers<P: Process> {
     peers: Servers<Peer<P>>,
-    make: Make<P>,
+    make: Factory<P>,
     world: World<P>,
     steps: u64,
 }
@@ -220,7 +220,7 @@ where
         let process = (self.make)(id, &peer.disk.records);
         peer.process = Some(GatedProcess::new(process, peer.disk.mark));
         self.happen(id, Event::WallClock);
-        self.settle(id);
+        self.finish_step(id);
     }
 
     /// Pauses a server. Its messages are queued and its clock keeps running.
@@ -246,13 +246,13 @@ where
     /// Sets a server's clock.
     pub fn set_clock(&mut self, id: NodeId, clock: Clock) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.clock = clock);
-        self.settle(id);
+        self.finish_step(id);
     }
 
     /// Moves a server's clock forward.
     pub fn jump_clock(&mut self, id: NodeId, by: Duration) {
         self.peers.get_mut(id).into_iter().for_each(|peer| peer.clock.jump(by));
-        self.settle(id);
+        self.finish_step(id);
     }
 
     /// Sets a server's wall clock ahead of the true time, or behind it. The clock stays wrong across
@@ -316,7 +316,7 @@ where
         if peer.due().is_some_and(|at| at <= now) {
             self.step(id, Input::Wake);
         } else {
-            self.settle(id);
+            self.finish_step(id);
         }
     }
 
@@ -325,7 +325,7 @@ where
         let Some(process) = &mut peer.process else { return };
         (self.world.at, self.steps) = (id, self.steps + 1);
         process.step(peer.clock.local(self.world.now), input, &mut self.world);
-        self.settle(id);
+        self.finish_step(id);
     }
 
     fn written(&mut self, id: NodeId) {
@@ -334,11 +334,11 @@ where
         let Some(process) = &mut peer.process else { return };
         (self.world.at, self.steps) = (id, self.steps + 1);
         process.persisted(peer.clock.local(self.world.now), mark, &mut self.world);
-        self.settle(id);
+        self.finish_step(id);
     }
 
     /// At the end of a step, starts the next disk write and schedules the next wake-up.
-    fn settle(&mut self, id: NodeId) {
+    fn finish_step(&mut self, id: NodeId) {
         let World { now, queue, disks, persisted, tracer, .. } = &mut self.world;
         let Some(peer) = self.peers.get_mut(id) else { return };
         let (now, generation) = (*now, peer.generation);

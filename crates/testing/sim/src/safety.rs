@@ -185,7 +185,7 @@ impl Safety {
         if view.failures > before.failures {
             before.applied = LogIndex::ZERO;
         }
-        nothing_goes_back(node, &before, &view)?;
+        check_monotonic(node, &before, &view)?;
         if view.leads {
             self.leads(replica, &before, &view)?;
         }
@@ -288,7 +288,7 @@ fn leader_append_only<S: Service>(replica: &Replica<S>, before: &View, view: &Vi
 }
 
 /// The term, commit index and applied index never decrease while a process runs.
-fn nothing_goes_back(node: NodeId, before: &View, view: &View) -> Checked {
+fn check_monotonic(node: NodeId, before: &View, view: &View) -> Checked {
     for (name, was, is) in [
         ("term", before.term.0, view.term.0),
         ("commit index", before.commit.0, view.commit.0),

@@ -47,7 +47,7 @@ struct SnapshotFile {
 
 /// Counts how many pending records survived a crash and how many were lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct CrashFate {
+pub(crate) struct CrashCounts {
     /// The number of records that survived without being acknowledged.
     pub(crate) kept: usize,
     /// The number of records that were lost.
@@ -150,7 +150,7 @@ impl MemoryStore {
     /// Checks the state that the real storage recovered. It must contain every durable record that
     /// was not reported as damaged. The only other records allowed are those that were still
     /// queued.
-    pub(crate) fn found(&mut self, found: &Recovered) {
+    pub(crate) fn check_recovered(&mut self, found: &Recovered) {
         assert!(found.mark >= self.mark, "{} was vouched for, not found", self.mark);
         self.vouched(found.mark);
         self.queued.clear();
@@ -299,7 +299,7 @@ impl MemoryStore {
     }
 
     /// Simulates a crash, keeping a random prefix of the in-flight records.
-    pub(crate) fn crash(&mut self) -> CrashFate {
+    pub(crate) fn crash(&mut self) -> CrashCounts {
         let kept = self.random.below(self.in_flight.len() as u64 + 1) as usize;
         let lost = self.in_flight.len() + self.queued.len() - kept;
         for (mark, record) in std::mem::take(&mut self.in_flight).into_iter().take(kept) {
@@ -308,7 +308,7 @@ impl MemoryStore {
         self.queued.clear();
         self.writing = false;
         self.unfinished = None;
-        CrashFate { kept, lost }
+        CrashCounts { kept, lost }
     }
 
     /// Returns the state from which the server restarts. If there is a newer snapshot and the log

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Input, Malformed, NodeId, Service, Time};
-use quorate_node::{Delivery, Event, Hosted, Post, Proxy, Summary};
+use quorate_node::{Delivery, DeliveryQueue, Event, Hosted, Proxy, Summary};
 use quorate_raft::{Raft, ReplicaRequest};
 use quorate_roster::{Convergence, Roster};
 
@@ -21,7 +21,7 @@ struct Letters {
     handled: u64,
 }
 
-impl Post for Letters {
+impl DeliveryQueue for Letters {
     fn post(&mut self, delivery: Delivery) {
         self.waiting.push_back(delivery);
     }
@@ -118,8 +118,8 @@ impl<S: Service> Hosted<SimEnvironment> for Threaded<S> {
         self.hosted().convergence(wanted)
     }
 
-    fn is_through(&self, wanted: &Roster) -> bool {
-        self.hosted().is_through(wanted)
+    fn has_converged(&self, wanted: &Roster) -> bool {
+        self.hosted().has_converged(wanted)
     }
 
     fn is_led(&self) -> bool {
@@ -163,7 +163,7 @@ impl Cluster {
 
     /// Stalls the thread of one group on one server. A group without a thread is not affected.
     pub fn stall(&mut self, group: GroupId, id: NodeId, duration: Duration) {
-        self.say(Some(id), || format!("group {group} stalls for {duration:?}"));
+        self.annotate(Some(id), || format!("group {group} stalls for {duration:?}"));
         let until = self.clock(id) + duration;
         let node = self.nodes.get_mut(id).and_then(Option::as_mut);
         if let Some(group) = node.and_then(|node| node.group_mut(group)) {

@@ -13,7 +13,7 @@ use quorate_roster::{Change, Edit, List, Member, NotChanged, Roster, RosterVersi
 use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::disk::DiskGauge;
 use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::groups::{Arrival, Bell, GroupQueue, Inspect, Movable};
+use quorate_runtime::groups::{Arrival, GroupQueue, GroupWaker, Inspect, Movable};
 use quorate_runtime::membership::{Goal, MembershipHandle};
 use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
@@ -61,7 +61,7 @@ const BUILT_IN_ZNODES: usize = 4;
 
 /// What the adapter has of the node. All of it can move to the group's thread.
 pub(super) struct Parts {
-    pub(super) bell: Bell,
+    pub(super) group_waker: GroupWaker,
     pub(super) from_node: GroupQueue<NodeMessage>,
     pub(super) membership: Remote<MembershipHandle>,
     pub(super) disk: DiskGauge,
@@ -92,7 +92,7 @@ pub(super) struct ZooKeeperAdapter {
 impl ZooKeeperAdapter {
     pub(crate) fn new(parts: Parts, waiting: Option<Waiting>) -> Self {
         Self {
-            queue: parts.bell.local_queue(),
+            queue: parts.group_waker.local_queue(),
             parts,
             waiting,
             serving: Rc::default(),
@@ -154,7 +154,7 @@ impl ZooKeeperAdapter {
     }
 
     /// Delivers a reply to an in-process connection.
-    fn tell_listener(&mut self, connection: ConnectionId, reply: ClientReply) {
+    fn reply_in_process(&mut self, connection: ConnectionId, reply: ClientReply) {
         match reply {
             ClientReply::Write { bytes, .. } => match self.listeners.remove(&connection) {
                 Some(Listener::Question(answer)) => {
@@ -222,7 +222,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
             | ClientReply::Resume { connection } => connection,
         };
         if self.listeners.contains_key(&connection) {
-            self.tell_listener(connection, reply);
+            self.reply_in_process(connection, reply);
         } else if !self.threads.is_empty() {
             let thread = thread_of(connection, self.threads.len());
             self.threads[thread].push(connection, reply);

@@ -18,7 +18,7 @@ use quorate_runtime::catalog::{
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::groups::{Bell, GroupQueue};
+use quorate_runtime::groups::{GroupQueue, GroupWaker};
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
@@ -71,7 +71,7 @@ fn restore(
     _: RestoreOptions,
 ) -> std::io::Result<Box<dyn FirstState>> {
     let mut tree: Tree = read_snapshot(snapshot)?;
-    tree.begin_anew(quorate_zk::tree::StartPosition::after(tree.last_zxid()));
+    tree.reset_for_new_cluster(quorate_zk::tree::StartPosition::after(tree.last_zxid()));
     Ok(Box::new(tree))
 }
 
@@ -187,13 +187,13 @@ fn start(
     budget: &Budget,
     ports: Vec<(Port, bool)>,
 ) -> Result<Box<dyn Running>, ServeError> {
-    let bell = node.groups.bell(GroupId::COORDINATION);
+    let group_waker = node.groups.group_waker(GroupId::COORDINATION);
     let (last, term) = node.groups.end(GroupId::COORDINATION);
     tracing::info!(%last, %term, "opened the log");
-    let (queue, (listening, jobs)) = (bell.queue(), Remote::channel());
+    let (queue, (listening, jobs)) = (group_waker.queue(), Remote::channel());
     let limits = ClientLimits::new(config, budget, node.budgets);
     let packet_bytes_max = limits.packet_bytes_max.clone();
-    let watcher = bell.start_thread_for_client(ports.iter().map(|(port, _)| port));
+    let watcher = group_waker.start_thread_for_client(ports.iter().map(|(port, _)| port));
     let waiting = Waiting {
         ports,
         limits,
@@ -205,7 +205,7 @@ fn start(
         jobs,
     };
     let parts = Parts {
-        bell: bell.clone(),
+        group_waker: group_waker.clone(),
         from_node: queue.clone(),
         membership: Remote::new(Rc::new(node.membership.clone())),
         disk: node.disk.clone(),
@@ -219,7 +219,7 @@ fn start(
     node.groups.host_service(group, (Tree::new(), server), adapter, |_| {})?;
     Ok(Box::new(RunningZooKeeper {
         dashboard_client: DashboardClient::new(queue.clone()),
-        bell,
+        group_waker,
         queue,
         watcher,
         listening,
@@ -231,7 +231,7 @@ fn start(
 
 /// The running service.
 struct RunningZooKeeper {
-    bell: Bell,
+    group_waker: GroupWaker,
     queue: GroupQueue<NodeMessage>,
     watcher: AbortHandle,
     /// It answers only once the group has its thread.
@@ -246,7 +246,7 @@ struct RunningZooKeeper {
 impl RunningZooKeeper {
     /// Runs a task on each connection thread, after the group's thread has taken its earlier jobs.
     async fn ask_relays<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<Relay>) -> F) {
-        if self.bell.has_thread() {
+        if self.group_waker.has_thread() {
             let asked = self
                 .listening
                 .ask(move |it| async move { ask_all::<_, _, ()>(&it.relays, task).await });

@@ -177,7 +177,7 @@ impl Edge {
         let Some(state) = self.links.get_mut(&link) else { return };
         state.silence = Silence::default();
         match body {
-            Body::Standing(replica_state) => {
+            Body::State(replica_state) => {
                 state.replica_state = replica_state;
                 if let ReplicaState::Primary { epoch, run } = replica_state {
                     self.learn(epoch, run);

@@ -131,7 +131,7 @@ impl Primary {
 
     /// If the link to the partner is lost, output is held until a new view excludes the partner,
     /// because the partner may be taking over as primary.
-    pub(crate) fn settle(&mut self, cx: &mut Context) {
+    pub(crate) fn reconcile(&mut self, cx: &mut Context) {
         let Some(partner) = &self.partner else { return };
         if !cx.is_open(partner.link) {
             cx.propose_view(&[cx.own]);

@@ -189,8 +189,8 @@ impl Sessions {
         self.sessions.retain(|_, session| cx.is_open(session.link));
         let console = &mut cx.streams.console;
         for session in self.sessions.values_mut().filter(|it| it.peer != Peer::Remote) {
-            let news = console.since(std::mem::replace(&mut session.printed, console.end()));
-            session.outbox.extend(news.map(|(offset, bytes)| Down::Print(offset, bytes)));
+            let unprinted = console.since(std::mem::replace(&mut session.printed, console.end()));
+            session.outbox.extend(unprinted.map(|(offset, bytes)| Down::Print(offset, bytes)));
         }
         self.age_orphans(&cx.streams);
     }

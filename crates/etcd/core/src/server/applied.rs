@@ -38,7 +38,7 @@ impl Server {
                     }
                 }
                 // A leader answers lease queries only once it reigns.
-                Event::Reign(_) => {
+                Event::TakeOverExpiry(_) => {
                     self.keep_time(event, step.store);
                     self.ask_new_leader(step);
                 }
@@ -46,7 +46,7 @@ impl Server {
             }
         }
         if events.contains(&Event::Written) {
-            self.tell_written(step);
+            self.deliver_written(step);
         }
         let Some(id) = id else { return };
         if matches!(outcome.result, Err(Refusal::ClientUnknown))
@@ -64,12 +64,12 @@ impl Server {
             if let Some(again) = self.passwords.take_overtaken(pending.call, auth_revision) {
                 return self.authenticate(pending.call, &again, step);
             }
-            self.tell_outcome(&pending, outcome, step);
+            self.reply_with_outcome(&pending, outcome, step);
         }
     }
 
     /// Replies to a call with its outcome.
-    pub(super) fn tell_outcome(
+    pub(super) fn reply_with_outcome(
         &mut self,
         pending: &Pending,
         outcome: Outcome,

@@ -19,11 +19,11 @@ const NOTES: u32 = 10;
 
 /// Timestamped samples of the current revision, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Past {
+pub(super) struct RevisionSamples {
     notes: VecDeque<(Time, Revision)>,
 }
 
-impl Past {
+impl RevisionSamples {
     /// Samples the current revision if a sample is due. Returns the revision that was current at
     /// time `now - keep`.
     fn note(&mut self, now: Time, newest: Revision, keep: Duration) -> Option<Revision> {
@@ -58,7 +58,7 @@ mod tests {
     /// Checks which revision can be compacted at each point in time.
     #[test]
     fn a_revision_is_due_for_compaction_after_the_retention_period() {
-        let (mut past, keep) = (Past::default(), Duration::from_secs(100));
+        let (mut past, keep) = (RevisionSamples::default(), Duration::from_secs(100));
         let mut forgotten = Vec::new();
         for second in 0..=125 {
             let now = Time::ZERO + Duration::from_secs(second);

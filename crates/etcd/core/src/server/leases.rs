@@ -20,15 +20,15 @@ const ASK_AGAIN: Duration = Duration::from_millis(500);
 
 /// A pending lease query.
 #[derive(Debug)]
-struct Asking {
-    who: Who,
+struct PendingQuery {
+    requester: Requester,
     lease: LeaseId,
     until: Time,
     ask_again_at: Time,
 }
 
 #[derive(Debug)]
-enum Who {
+enum Requester {
     /// A lease renewal. The response header is built when the request arrives.
     KeepAlive { stream: StreamId, header: pb::ResponseHeader, requires_leader: bool },
     /// A query for the remaining TTL.
@@ -37,12 +37,12 @@ enum Who {
 
 /// Lease queries waiting for the leader's response.
 #[derive(Debug)]
-pub(super) struct Asked {
-    by_ticket: BTreeMap<u64, Asking>,
+pub(super) struct PendingQueries {
+    by_ticket: BTreeMap<u64, PendingQuery>,
     next_ticket: u64,
 }
 
-impl Asked {
+impl PendingQueries {
     /// Tickets differ after each restart. Otherwise, a late answer about one lease could be taken
     /// for the answer about another.
     pub(super) fn new(first: RequestId) -> Self {
@@ -74,7 +74,7 @@ impl Server {
             return step.reply(ClientReply::KeepAlive { stream, response });
         }
         let requires_leader = context.requires_leader;
-        self.ask(Who::KeepAlive { stream, header, requires_leader }, lease, step);
+        self.ask(Requester::KeepAlive { stream, header, requires_leader }, lease, step);
     }
 
     pub(super) fn time_to_live(
@@ -83,22 +83,22 @@ impl Server {
         request: &pb::LeaseTimeToLiveRequest,
         step: &mut Step<'_>,
     ) {
-        self.ask(Who::TimeToLive { call, keys: request.keys }, LeaseId(request.id), step);
+        self.ask(Requester::TimeToLive { call, keys: request.keys }, LeaseId(request.id), step);
     }
 
-    fn ask(&mut self, who: Who, lease: LeaseId, step: &mut Step<'_>) {
+    fn ask(&mut self, requester: Requester, lease: LeaseId, step: &mut Step<'_>) {
         let ticket = self.asked.next_ticket;
         self.asked.next_ticket += 1;
-        let renew = matches!(who, Who::KeepAlive { .. });
+        let renew = matches!(requester, Requester::KeepAlive { .. });
         let (until, ask_again_at) = (self.request_deadline(step.now), step.now + ASK_AGAIN);
-        self.asked.by_ticket.insert(ticket, Asking { who, lease, until, ask_again_at });
+        self.asked.by_ticket.insert(ticket, PendingQuery { requester, lease, until, ask_again_at });
         self.send_ask(ticket, lease, renew, step.out);
     }
 
     fn send_ask(&self, ticket: u64, lease: LeaseId, renew: bool, out: &mut Outputs) {
         if let Some(to) = self.leader {
             let message = ServerMessage::Ask { ticket, lease, renew };
-            out.push(ServiceOutput::Tell { to, message });
+            out.push(ServiceOutput::Send { to, message });
         }
     }
 
@@ -106,11 +106,11 @@ impl Server {
     pub(super) fn ask_again(&mut self, step: &mut Step<'_>) {
         let now = step.now;
         for (_, asking) in self.asked.by_ticket.extract_if(.., |_, asking| asking.until <= now) {
-            match asking.who {
-                Who::KeepAlive { stream, .. } => {
+            match asking.requester {
+                Requester::KeepAlive { stream, .. } => {
                     step.reply(ClientReply::End { stream, refusal: Refusal::Timeout })
                 }
-                Who::TimeToLive { call, .. } => step.answer(call, Err(Refusal::Timeout)),
+                Requester::TimeToLive { call, .. } => step.answer(call, Err(Refusal::Timeout)),
             }
         }
         self.repeat_queries(|asking| asking.ask_again_at <= now, step);
@@ -121,11 +121,15 @@ impl Server {
         self.repeat_queries(|_| true, step);
     }
 
-    fn repeat_queries(&mut self, is_due: impl Fn(&Asking) -> bool, step: &mut Step<'_>) {
+    fn repeat_queries(&mut self, is_due: impl Fn(&PendingQuery) -> bool, step: &mut Step<'_>) {
         let mut again = Vec::new();
         for (ticket, asking) in self.asked.by_ticket.iter_mut().filter(|(_, it)| is_due(it)) {
             asking.ask_again_at = step.now + ASK_AGAIN;
-            again.push((*ticket, asking.lease, matches!(asking.who, Who::KeepAlive { .. })));
+            again.push((
+                *ticket,
+                asking.lease,
+                matches!(asking.requester, Requester::KeepAlive { .. }),
+            ));
         }
         again
             .into_iter()
@@ -134,8 +138,8 @@ impl Server {
 
     /// Ends keep-alive streams that require a leader, so that their clients can fail over before their leases expire.
     pub(super) fn end_leaderless_keep_alives(&mut self, step: &mut Step<'_>) {
-        self.asked.by_ticket.retain(|_, asking| match asking.who {
-            Who::KeepAlive { stream, requires_leader: true, .. } => {
+        self.asked.by_ticket.retain(|_, asking| match asking.requester {
+            Requester::KeepAlive { stream, requires_leader: true, .. } => {
                 step.reply(ClientReply::End { stream, refusal: Refusal::NoLeader });
                 false
             }
@@ -144,12 +148,16 @@ impl Server {
     }
 
     pub(super) fn forget_keep_alives(&mut self, gone: StreamId) {
-        let is_gone =
-            |asking: &Asking| matches!(asking.who, Who::KeepAlive { stream, .. } if stream == gone);
+        let is_gone = |asking: &PendingQuery| matches!(asking.requester, Requester::KeepAlive { stream, .. } if stream == gone);
         self.asked.by_ticket.retain(|_, asking| !is_gone(asking));
     }
 
-    pub(super) fn told(&mut self, from: NodeId, message: ServerMessage, step: &mut Step<'_>) {
+    pub(super) fn handle_message(
+        &mut self,
+        from: NodeId,
+        message: ServerMessage,
+        step: &mut Step<'_>,
+    ) {
         match message {
             ServerMessage::Ask { ticket, lease, renew } if self.leads() => {
                 let work = Work::Lease { from, ticket, lease, renew };
@@ -173,7 +181,7 @@ impl Server {
         renew: bool,
         step: &mut Step<'_>,
     ) {
-        if !self.leads() || !self.clock.reigns() {
+        if !self.leads() || !self.clock.owns_expiry() {
             return;
         }
         let granted = step.store.lease(lease).map_or(0, |lease| lease.ttl);
@@ -184,21 +192,22 @@ impl Server {
             (_, false) => self.clock.remaining(lease).unwrap_or(-1),
         };
         let message = ServerMessage::Answer { ticket, ttl, granted };
-        step.out.push(ServiceOutput::Tell { to, message });
+        step.out.push(ServiceOutput::Send { to, message });
     }
 
     fn lease_answered(&mut self, ticket: u64, ttl: i64, granted: i64, step: &mut Step<'_>) {
-        let Some(Asking { who, lease: LeaseId(id), .. }) = self.asked.by_ticket.remove(&ticket)
+        let Some(PendingQuery { requester, lease: LeaseId(id), .. }) =
+            self.asked.by_ticket.remove(&ticket)
         else {
             return;
         };
-        match who {
-            Who::KeepAlive { stream, header, .. } => {
+        match requester {
+            Requester::KeepAlive { stream, header, .. } => {
                 let response =
                     pb::LeaseKeepAliveResponse { header: Some(header), id, ttl: ttl.max(0) };
                 step.reply(ClientReply::KeepAlive { stream, response });
             }
-            Who::TimeToLive { call, keys } => {
+            Requester::TimeToLive { call, keys } => {
                 let lease = step.store.lease(LeaseId(id));
                 let attached = lease.into_iter().flat_map(|lease| lease.keys.iter().cloned());
                 let response = pb::LeaseTimeToLiveResponse {

@@ -59,7 +59,7 @@ use crate::store::Store;
 use crate::{Buffers, Held, LeaseId, Limits, ReceiverId, Refusal};
 use barrier::Barriers;
 use leaderless::Leaderless;
-use leases::Asked;
+use leases::PendingQueries;
 use pacing::{Reads, SMALL_REPLY_BYTES};
 use passwords::Passwords;
 use requests::Pending;
@@ -119,7 +119,7 @@ pub struct Server {
     compacting: Vec<(CallId, Response)>,
     /// Whether the store holds versions that only `Body::FinishCompaction` frees.
     is_compaction_unfinished: bool,
-    asked: Asked,
+    asked: PendingQueries,
     clock: Clock,
     watch_registry: WatchRegistry,
     passwords: Passwords,
@@ -140,7 +140,7 @@ impl Server {
     pub fn new(config: ServerConfig, seed: u64) -> Self {
         Self {
             next_request: config.first_request,
-            asked: Asked::new(config.first_request),
+            asked: PendingQueries::new(config.first_request),
             replies: Buffers::new(config.limits.reply_memory_bytes),
             watch_registry: WatchRegistry::new(Buffers::new(config.event_memory_bytes)),
             config,
@@ -248,7 +248,7 @@ impl Server {
 
     fn tick(&mut self, step: &mut Step<'_>) {
         self.tick_at = step.now + TICK;
-        self.say_time(step);
+        self.propose_expiries(step);
         self.give_up_overdue(step);
         self.propose_overdue(step);
         self.barriers.try_again();
@@ -256,7 +256,7 @@ impl Server {
         for call in self.passwords.forget_overdue(step.now) {
             step.answer(call, Err(Refusal::Timeout));
         }
-        self.tell_progress(step);
+        self.notify_progress(step);
         self.answer_compacted(step);
         self.end_leaderless(step);
     }
@@ -267,7 +267,7 @@ impl Server {
         self.propose_again(step);
         self.barriers.try_again();
         self.ask_new_leader(step);
-        self.say_time(step);
+        self.propose_expiries(step);
         self.resume_calls(step);
     }
 
@@ -347,7 +347,7 @@ impl Service for Server {
             ServiceInput::Restored => {
                 self.clock.stop();
                 self.propose_again(step);
-                self.tell_restored(store);
+                self.catch_up_after_restore(store);
                 self.is_compaction_unfinished = store.mvcc().is_compaction_unfinished();
                 // Revoke all tokens, because the log entries that the snapshot replaced may have
                 // revoked some of them.
@@ -357,7 +357,7 @@ impl Service for Server {
             ServiceInput::ReadRefused { id, .. } => self.barriers.refused(id),
             ServiceInput::Refused { id, reason } => self.refused(id, reason, step),
             ServiceInput::Leader { leader, term } => self.leader_changed(leader, term, step),
-            ServiceInput::Received { from, message } => self.told(from, message, step),
+            ServiceInput::Received { from, message } => self.handle_message(from, message, step),
         }
         self.send_barrier(step.out);
     }

@@ -248,7 +248,7 @@ impl Server {
         let Some(pending) = self.pending.get_mut(&id) else { return };
         if let Some(outcome) = pending.done_before(step.store) {
             if let Some(pending) = self.pending.remove(&id) {
-                self.tell_outcome(&pending, outcome, step);
+                self.reply_with_outcome(&pending, outcome, step);
             }
             return;
         }

@@ -1,6 +1,6 @@
 //! The leader's expiry timers for leases and clients (KV-1, KV-4).
 //!
-//! A leader starts the timers once its [`Body::Reign`] command has been applied. Every lease and
+//! A leader starts the timers once its [`Body::TakeOverExpiry`] command has been applied. Every lease and
 //! client starts with a full timeout. When a timer fires, the leader proposes an expiry command.
 //! The store ignores that command if a newer leader has taken over.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_contracts::{ServiceOutput, Term, Time};
 
 use super::callers::ANY_AUTH_REVISION;
-use super::history::Past;
+use super::history::RevisionSamples;
 use super::{Outputs, Server, Step};
 use crate::command::{Body, Caller, Command, Event};
 use crate::store::{ROOT, Store};
@@ -20,7 +20,7 @@ use crate::{ClientId, LeaseId};
 /// limit gives the server time to handle queued keep-alives before leases expire.
 const STEP_MAX: Duration = Duration::from_secs(1);
 /// How long to wait before proposing an expiry again, in case the proposal was lost.
-const SAY_AGAIN: Duration = Duration::from_secs(1);
+const REPROPOSE_AFTER: Duration = Duration::from_secs(1);
 /// The extra time that a new leader adds to each lease, so that clients can reconnect before their
 /// leases expire.
 const GRACE: Duration = Duration::from_secs(2);
@@ -76,7 +76,7 @@ impl<K: Ord + Copy> Deadlines<K> {
             match self.at.get(&key) {
                 Some(at) if *at > now => drop(self.due.insert((*at, key))),
                 Some(_) => {
-                    self.due.insert((now + SAY_AGAIN, key));
+                    self.due.insert((now + REPROPOSE_AFTER, key));
                     expired.push(key);
                 }
                 None => {}
@@ -93,10 +93,10 @@ pub(super) struct Clock {
     steady: Time,
     last: Time,
     /// The term in which this server is responsible for expiry, if any.
-    reign: Option<Term>,
+    expiry_term: Option<Term>,
     pub(super) leases: Deadlines<LeaseId>,
     clients: Deadlines<ClientId>,
-    pub(super) past: Past,
+    pub(super) past: RevisionSamples,
 }
 
 impl Clock {
@@ -107,10 +107,10 @@ impl Clock {
 
     /// Clears all timers after a leader change.
     pub(super) fn stop(&mut self) {
-        self.reign = None;
+        self.expiry_term = None;
         self.leases.clear();
         self.clients.clear();
-        self.past = Past::default();
+        self.past = RevisionSamples::default();
     }
 
     /// The current time on the expiry clock.
@@ -118,8 +118,8 @@ impl Clock {
         self.steady
     }
 
-    pub(super) fn reigns(&self) -> bool {
-        self.reign.is_some()
+    pub(super) fn owns_expiry(&self) -> bool {
+        self.expiry_term.is_some()
     }
 
     /// A lease's remaining TTL in whole seconds, or `None` if this server does not track the lease.
@@ -146,11 +146,11 @@ impl Server {
     /// Updates the timers for an applied event.
     pub(super) fn keep_time(&mut self, event: &Event, store: &Store) {
         match event {
-            Event::Reign(term) if self.leads() && *term == self.term => {
-                self.begin_reign(*term, store)
+            Event::TakeOverExpiry(term) if self.leads() && *term == self.term => {
+                self.take_over_expiry(*term, store)
             }
-            Event::Reign(_) => self.clock.stop(),
-            _ if !self.clock.reigns() => {}
+            Event::TakeOverExpiry(_) => self.clock.stop(),
+            _ if !self.clock.owns_expiry() => {}
             Event::LeaseGranted(lease) => {
                 if let Some(granted) = store.lease(*lease) {
                     self.clock.leases.set(*lease, self.clock.steady + seconds(granted.ttl));
@@ -165,9 +165,9 @@ impl Server {
         }
     }
 
-    fn begin_reign(&mut self, term: Term, store: &Store) {
+    fn take_over_expiry(&mut self, term: Term, store: &Store) {
         self.clock.stop();
-        self.clock.reign = Some(term);
+        self.clock.expiry_term = Some(term);
         let steady = self.clock.steady;
         for (lease, ttl) in store.leases() {
             self.clock.leases.set(lease, steady + seconds(ttl) + GRACE);
@@ -182,20 +182,22 @@ impl Server {
 
     /// If this server is the leader, proposes an expiry command for each lease or client that has
     /// timed out. A new leader first proposes the command that makes it responsible for expiry.
-    pub(super) fn say_time(&mut self, step: &mut Step<'_>) {
+    pub(super) fn propose_expiries(&mut self, step: &mut Step<'_>) {
         if !self.leads() {
             return;
         }
-        let Some(reign) = self.clock.reign.filter(|_| step.store.reign() == self.term) else {
-            self.propose_own(Body::Reign(self.term), step.out);
+        let Some(expiry_term) =
+            self.clock.expiry_term.filter(|_| step.store.expiry_term() == self.term)
+        else {
+            self.propose_own(Body::TakeOverExpiry(self.term), step.out);
             return;
         };
         for lease in self.clock.leases.expired(self.clock.steady) {
-            self.propose_own(Body::ExpireLease { lease, reign }, step.out);
+            self.propose_own(Body::ExpireLease { lease, expiry_term }, step.out);
         }
         for client in self.clock.clients.expired(self.clock.steady) {
             if let Some(last_used) = step.store.clients().last_used(client) {
-                self.propose_own(Body::ExpireClient { client, last_used, reign }, step.out);
+                self.propose_own(Body::ExpireClient { client, last_used, expiry_term }, step.out);
             }
         }
         if step.store.mvcc().has_garbage() {

@@ -179,7 +179,7 @@ impl Auth {
         let changed = self.perform(change)?;
         if changed {
             self.revision += 1;
-            self.digest_anew();
+            self.recompute_digest();
         }
         Ok(())
     }
@@ -312,7 +312,7 @@ impl Auth {
     }
 
     /// Recomputes the digest. Does nothing in the initial state (auth revision 1).
-    fn digest_anew(&mut self) {
+    fn recompute_digest(&mut self) {
         if self.revision > 1 {
             let bytes = self.to_bytes();
             self.digest = mix(u64::from(crc32c::crc32c(&bytes)));
@@ -373,7 +373,7 @@ impl Auth {
                 (0..input.count(4)?).map(|_| decode_permission(input)).collect::<Result<_, _>>()?;
             auth.roles.insert(name, permissions);
         }
-        auth.digest_anew();
+        auth.recompute_digest();
         Ok(auth)
     }
 }

@@ -20,7 +20,7 @@
 //!
 //! The store has no clock, so the leader proposes a command whenever a lease or client expires. The
 //! store applies such a command only if it comes from the leader that took over most recently
-//! ([`Body::Reign`]). Otherwise, a delayed command from an old leader could expire a lease that the
+//! ([`Body::TakeOverExpiry`]). Otherwise, a delayed command from an old leader could expire a lease that the
 //! new leader has just renewed.
 
 mod archive;
@@ -95,7 +95,7 @@ pub struct Store {
     receivers: Receivers,
     alarms: BTreeSet<(u64, Alarm)>,
     /// The term of the leader that is responsible for expiring leases and clients.
-    reign: Term,
+    expiry_term: Term,
     /// The snapshot sections that precede the leases and the clients. They are encoded when the snapshot starts.
     head: [Bytes; 2],
     /// The reader for a restore in progress.
@@ -226,15 +226,15 @@ impl Store {
         self.last_work
     }
 
-    pub(crate) fn reign(&self) -> Term {
-        self.reign
+    pub(crate) fn expiry_term(&self) -> Term {
+        self.expiry_term
     }
 
     /// Prepares a restored backup for use in a new cluster. The stored term is reset, because the
     /// new cluster counts terms from the beginning and its leaders could not otherwise expire
     /// leases. Clients must register their ids again.
-    pub fn begin_anew(&mut self) {
-        self.reign = Term::default();
+    pub fn reset_for_new_cluster(&mut self) {
+        self.expiry_term = Term::default();
         self.clients = Clients::default();
         self.receivers = Receivers::default();
     }
@@ -296,7 +296,7 @@ impl StateMachine for Store {
         }
         let Mvcc { versions, floor, current, compacted, .. } = &self.mvcc;
         let numbers =
-            [current.0, compacted.0, floor.revision.0, floor.sub.into(), self.reign.0 as i64];
+            [current.0, compacted.0, floor.revision.0, floor.sub.into(), self.expiry_term.0 as i64];
         let alarms = self.alarms.iter().map(|(member, alarm)| mix(member ^ (*alarm as u64) << 60));
         let parts = [
             versions.digest(),
@@ -459,7 +459,7 @@ impl Store {
                 end_lease(LeaseId(request.id), self.leases.revoke(LeaseId(request.id))?)
             }
             // The lease may already have been revoked. Commands from deposed leaders are ignored.
-            Body::ExpireLease { lease, reign } if *reign == self.reign => {
+            Body::ExpireLease { lease, expiry_term } if *expiry_term == self.expiry_term => {
                 let Ok(keys) = self.leases.revoke(*lease) else {
                     return Ok(Performed::Done(Reply::Done));
                 };
@@ -517,21 +517,21 @@ impl Store {
                 Ok(Reply::Done)
             }
             body => {
-                self.leader_says(body, events);
+                self.apply_leader_command(body, events);
                 Ok(Reply::Done)
             }
         }
     }
 
     /// Applies a leader's takeover or expiry command. Commands from deposed leaders are ignored.
-    fn leader_says(&mut self, body: &Body, events: &mut Vec<Event>) {
+    fn apply_leader_command(&mut self, body: &Body, events: &mut Vec<Event>) {
         match body {
-            Body::Reign(term) if *term > self.reign => {
-                self.reign = *term;
-                events.push(Event::Reign(*term));
+            Body::TakeOverExpiry(term) if *term > self.expiry_term => {
+                self.expiry_term = *term;
+                events.push(Event::TakeOverExpiry(*term));
             }
-            Body::ExpireClient { client, last_used, reign }
-                if *reign == self.reign && self.clients.expire(*client, *last_used) =>
+            Body::ExpireClient { client, last_used, expiry_term }
+                if *expiry_term == self.expiry_term && self.clients.expire(*client, *last_used) =>
             {
                 events.push(Event::ClientEnded(*client));
             }
@@ -558,7 +558,7 @@ impl Store {
 
     fn alarm(&mut self, request: &pb::AlarmRequest) -> pb::AlarmResponse {
         let alarm = (request.member_id, request.alarm());
-        let told = match request.action() {
+        let reported = match request.action() {
             AlarmAction::Activate => {
                 self.alarms.insert(alarm);
                 vec![alarm]
@@ -571,7 +571,7 @@ impl Store {
         };
         let member =
             |(member_id, alarm): (u64, Alarm)| pb::AlarmMember { member_id, alarm: alarm.into() };
-        pb::AlarmResponse { header: None, alarms: told.into_iter().map(member).collect() }
+        pb::AlarmResponse { header: None, alarms: reported.into_iter().map(member).collect() }
     }
 
     /// Rejects a command if an active alarm forbids it. Commands that free space are still allowed

@@ -36,7 +36,7 @@ struct Snapshotting<K> {
     left: usize,
     /// The original encoding of each entry that has changed since the snapshot started. `None`
     /// marks an entry that did not exist then.
-    aside: BTreeMap<K, Option<Bytes>>,
+    originals: BTreeMap<K, Option<Bytes>>,
 }
 
 impl<K, V> Default for SlicedMap<K, V> {
@@ -80,7 +80,7 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
     /// Begins a snapshot of the entries as they are now.
     pub(super) fn begin_snapshot(&mut self) {
         let left = self.entries.len();
-        self.snapshotting = Some(Snapshotting { passed: None, left, aside: BTreeMap::new() });
+        self.snapshotting = Some(Snapshotting { passed: None, left, originals: BTreeMap::new() });
     }
 
     /// Appends the next slice of the snapshot to `out`. `bytes` is the approximate size of the
@@ -107,7 +107,7 @@ impl<K: Copy + Ord> Snapshotting<K> {
     fn step<V: Entry<K>>(&mut self, entries: &BTreeMap<K, V>, out: &mut WireWriter) {
         let from = self.passed.map_or(Unbounded, Excluded);
         let next = entries.range::<K, _>((from, Unbounded)).next();
-        let changed = self.aside.first_key_value().map(|(key, _)| *key);
+        let changed = self.originals.first_key_value().map(|(key, _)| *key);
         let unchanged = next.filter(|(key, _)| changed.is_none_or(|changed| **key < changed));
         if let Some((key, value)) = unchanged {
             value.write(*key, out);
@@ -115,7 +115,8 @@ impl<K: Copy + Ord> Snapshotting<K> {
             self.passed = Some(*key);
             return;
         }
-        let (key, old) = self.aside.pop_first().expect("what is left is there, or was set aside");
+        let (key, old) =
+            self.originals.pop_first().expect("what is left is there, or was set aside");
         if let Some(old) = old {
             out.raw(&old);
             self.left -= 1;
@@ -131,9 +132,9 @@ fn save_for_snapshot<K: Copy + Ord, V: Entry<K>>(
     key: K,
     old: Option<&V>,
 ) {
-    let Some(Snapshotting { passed, aside, .. }) = snapshotting else { return };
+    let Some(Snapshotting { passed, originals, .. }) = snapshotting else { return };
     if passed.is_none_or(|passed| key > passed) {
-        aside.entry(key).or_insert_with(|| old.map(|old| written(key, old)));
+        originals.entry(key).or_insert_with(|| old.map(|old| written(key, old)));
     }
 }
 
@@ -197,17 +198,17 @@ mod tests {
         let work = |count| {
             let mut map = of(count);
             map.begin_snapshot();
-            let aside = |map: &SlicedMap<u64, u64>| {
-                map.snapshotting.as_ref().map_or(0, |snapshotting| snapshotting.aside.len())
+            let originals = |map: &SlicedMap<u64, u64>| {
+                map.snapshotting.as_ref().map_or(0, |snapshotting| snapshotting.originals.len())
             };
             let mut after = Vec::new();
             for key in [20, 20, 31] {
                 map.insert(key, 7);
-                after.push(aside(&map));
+                after.push(originals(&map));
             }
             assert_eq!(map.snapshot_slice(40, &mut Vec::new()), Progress::More);
             map.insert(0, 7);
-            after.push(aside(&map));
+            after.push(originals(&map));
             after
         };
         assert_eq!((work(100), work(50_000)), (vec![1, 1, 2, 2], vec![1, 1, 2, 2]));

@@ -101,7 +101,7 @@ fn encode_numbers(store: &Store) -> WireWriter {
     out.u64(compacted.0 as u64);
     out.u64(floor.revision.0 as u64);
     out.u32(floor.sub);
-    out.u64(store.reign.0);
+    out.u64(store.expiry_term.0);
     out.u32(store.alarms.len() as u32);
     for (member, alarm) in &store.alarms {
         out.u64(*member);
@@ -180,7 +180,7 @@ fn decode_head(version: u32, head: &[u8]) -> Result<Store, Malformed> {
     store.mvcc.current = Revision(input.u64()? as i64);
     store.mvcc.compacted = Revision(input.u64()? as i64);
     store.mvcc.floor = Position { revision: Revision(input.u64()? as i64), sub: input.u32()? };
-    store.reign = Term(input.u64()?);
+    store.expiry_term = Term(input.u64()?);
     for _ in 0..input.count(12)? {
         let member = input.u64()?;
         let alarm =

@@ -85,16 +85,16 @@ struct Snapshotting {
     end: u32,
     /// The original content of each slot that has changed since the snapshot started. `None` marks
     /// a slot that was free.
-    aside: BTreeMap<u32, Option<Content>>,
-    /// The memory of `aside`.
-    aside_bytes: u64,
+    originals: BTreeMap<u32, Option<Content>>,
+    /// The memory of `originals`.
+    original_bytes: u64,
 }
 
 /// A slot's encoded version and key length.
 type Content = (Data, u32);
 
 /// The memory that a slot's old content takes while a snapshot keeps it.
-fn aside_bytes(old: &Option<Content>) -> u64 {
+fn original_bytes(old: &Option<Content>) -> u64 {
     match old {
         Some((Data::Memory(data), _)) => 64 + data.len() as u64,
         _ => 64,
@@ -393,27 +393,27 @@ impl Versions {
     pub(crate) fn begin_snapshot(&mut self) {
         self.cancel_snapshot();
         let end = self.slots();
-        let aside = BTreeMap::new();
-        self.snapshotting = Some(Snapshotting { cursor: 0, end, aside, aside_bytes: 0 });
+        let originals = BTreeMap::new();
+        self.snapshotting = Some(Snapshotting { cursor: 0, end, originals, original_bytes: 0 });
     }
 
     pub(crate) fn cancel_snapshot(&mut self) {
         let Some(abandoned) = self.snapshotting.take() else { return };
-        abandoned.aside.into_values().for_each(|content| self.release(content));
+        abandoned.originals.into_values().for_each(|content| self.release(content));
     }
 
     /// The memory of the freed versions that a snapshot in progress keeps.
     pub(super) fn snapshot_memory_bytes(&self) -> u64 {
-        self.snapshotting.as_ref().map_or(0, |it| it.aside_bytes)
+        self.snapshotting.as_ref().map_or(0, |it| it.original_bytes)
     }
 
     /// Saves a slot's old content the first time the slot changes during a snapshot.
     fn save_for_snapshot(&mut self, slot: u32, old: Option<Content>) {
         if let Some(snapshotting) = &mut self.snapshotting
             && (snapshotting.cursor..snapshotting.end).contains(&slot)
-            && let Entry::Vacant(entry) = snapshotting.aside.entry(slot)
+            && let Entry::Vacant(entry) = snapshotting.originals.entry(slot)
         {
-            snapshotting.aside_bytes += aside_bytes(&old);
+            snapshotting.original_bytes += original_bytes(&old);
             entry.insert(old);
         } else {
             self.release(old);
@@ -439,8 +439,8 @@ impl Versions {
             snapshotting.cursor += 1;
             // Free slots also count against the budget, so that the work per slice stays bounded.
             written += 8;
-            let saved = snapshotting.aside.remove(&slot);
-            snapshotting.aside_bytes -= saved.as_ref().map_or(0, aside_bytes);
+            let saved = snapshotting.originals.remove(&slot);
+            snapshotting.original_bytes -= saved.as_ref().map_or(0, original_bytes);
             match saved {
                 Some(None) => {}
                 Some(Some((data, key_bytes))) => {
@@ -527,17 +527,17 @@ mod tests {
     /// fifty thousand.
     #[test]
     fn write_cost_during_a_snapshot_is_independent_of_store_size() {
-        let aside = |versions: &Versions| {
-            versions.snapshotting.as_ref().map(|snapshotting| snapshotting.aside.len())
+        let originals = |versions: &Versions| {
+            versions.snapshotting.as_ref().map(|snapshotting| snapshotting.originals.len())
         };
         let work = |count| {
             let mut versions = Versions::default();
             let ids: Vec<_> = (1..=count).map(|r| versions.add(&version(b"k", r, 1))).collect();
             versions.begin_snapshot();
             versions.add(&version(b"k", count + 1, 1));
-            let by_write = aside(&versions);
+            let by_write = originals(&versions);
             versions.drop_version(ids[50]);
-            (by_write, aside(&versions))
+            (by_write, originals(&versions))
         };
         assert_eq!((work(100), work(50_000)), ((Some(0), Some(1)), (Some(0), Some(1))));
     }

@@ -96,9 +96,9 @@ mod tests {
         let (mut first, mut second) = (Vec::new(), Vec::new());
         encoder.encode((&fields).into(), &mut first);
         encoder.encode((&fields).into(), &mut second);
-        let said = pairs(&[("content-type", "application/grpc"), ("token", "secret")]);
-        assert_eq!(decoded(&mut decoder, &first), Ok(said.clone()));
-        assert_eq!(decoded(&mut decoder, &second), Ok(said));
+        let sent = pairs(&[("content-type", "application/grpc"), ("token", "secret")]);
+        assert_eq!(decoded(&mut decoder, &first), Ok(sent.clone()));
+        assert_eq!(decoded(&mut decoder, &second), Ok(sent));
         assert_eq!(second[0], 0x80 | 62);
         assert_eq!(second[1..], [&[0x10, 5][..], b"token", &[6], b"secret"].concat());
     }
@@ -172,8 +172,8 @@ mod tests {
                 let (block, fields) = (at.get(&blocks), *at.get(&fixed));
                 let mut packed = Vec::new();
                 encoder.encode(if is_fixed { FieldList::Fixed(fields) } else { fields.into() }, &mut packed);
-                let said: Vec<(String, String)> = block.iter().map(|(name, value, _)| (name.clone(), value.clone())).collect();
-                prop_assert_eq!(decoded(&mut decoder, &packed), Ok(said));
+                let sent: Vec<(String, String)> = block.iter().map(|(name, value, _)| (name.clone(), value.clone())).collect();
+                prop_assert_eq!(decoded(&mut decoder, &packed), Ok(sent));
             }
         }
 

@@ -39,7 +39,7 @@ impl Entry {
 
     /// Whether the entry has this name and value. The lengths are compared first, because they
     /// usually differ.
-    fn says(&self, name: &[u8], value: &[u8]) -> bool {
+    fn matches(&self, name: &[u8], value: &[u8]) -> bool {
         (self.name_bytes, self.bytes.len()) == (name.len(), name.len() + value.len())
             && self.parts() == (name, value)
     }
@@ -73,7 +73,7 @@ impl Table {
 
     /// The index of the entry that has this name and value.
     pub(super) fn find(&self, name: &[u8], value: &[u8]) -> Option<usize> {
-        let ours = self.entries.iter().position(|entry| entry.says(name, value));
+        let ours = self.entries.iter().position(|entry| entry.matches(name, value));
         ours.map(|at| STATIC.len() + 1 + at).or_else(|| {
             let same = |(n, v): &(&str, &str)| (v.as_bytes(), n.as_bytes()) == (value, name);
             STATIC[..WITH_VALUES].iter().position(same).map(|at| at + 1)

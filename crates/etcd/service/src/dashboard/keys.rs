@@ -23,7 +23,7 @@ pub(crate) type Cursor = Option<Vec<u8>>;
 
 /// The revision to read, and the viewer's rights.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct At {
+pub(crate) struct ReadContext {
     /// The revision to read; 0 means the latest.
     pub(crate) revision: i64,
     /// Whether the viewer may read all keys.
@@ -37,7 +37,7 @@ pub(super) fn named(name: &str, query: Option<&str>) -> Option<Vec<u8>> {
 
 /// Returns one page of the keys that have this prefix, without their values. The result also
 /// includes the leases and a cursor for the next page.
-pub(super) fn list(prefix: &str, from: Option<&[u8]>, at: At, store: &Store) -> Value {
+pub(super) fn list(prefix: &str, from: Option<&[u8]>, at: ReadContext, store: &Store) -> Value {
     // The API rejects an empty key, so a range over all keys starts at "\0".
     let first = if prefix.is_empty() { b"\0".as_slice() } else { prefix.as_bytes() };
     let request = RangeRequest {
@@ -69,7 +69,7 @@ pub(super) fn text(bytes: &[u8]) -> String {
 }
 
 /// Returns a key and its value at the given revision.
-pub(super) fn one(key: &[u8], at: At, store: &Store) -> Value {
+pub(super) fn one(key: &[u8], at: ReadContext, store: &Store) -> Value {
     let key = key.to_vec().into();
     read(store, &RangeRequest { key, revision: at.revision, ..RangeRequest::default() }, at)
 }
@@ -82,7 +82,7 @@ pub(super) fn locked(store: &Store, all: bool) -> Option<Value> {
     (store.auth().is_enabled() && !all).then(|| json!({ "error": LOCKED, "locked": true }))
 }
 
-fn read(store: &Store, request: &RangeRequest, at: At) -> Value {
+fn read(store: &Store, request: &RangeRequest, at: ReadContext) -> Value {
     if let Some(locked) = locked(store, at.all) {
         return locked;
     }
@@ -146,11 +146,11 @@ mod tests {
         store
     }
 
-    const fn at(revision: i64) -> At {
-        At { revision, all: false }
+    const fn at(revision: i64) -> ReadContext {
+        ReadContext { revision, all: false }
     }
 
-    fn listed_from(prefix: &str, from: &Cursor, at: At, store: &Store) -> Value {
+    fn listed_from(prefix: &str, from: &Cursor, at: ReadContext, store: &Store) -> Value {
         list(prefix, from.as_deref(), at, store)
     }
 
@@ -232,7 +232,7 @@ mod tests {
         let server = Server::new(ServerConfig::new(NodeId(1), RequestId(1)), 1);
         assert_eq!(watches("", false, &store, &server)["locked"], true);
         assert_eq!(watches("", true, &store, &server)["total"], 0);
-        let admin = At { revision: 0, all: true };
+        let admin = ReadContext { revision: 0, all: true };
         assert_eq!(keys(&listed_from("", &None, admin, &store)).len(), 3);
         assert_eq!(one(b"b", admin, &store)["keys"][0]["value"], BASE64.encode("z"));
     }

@@ -47,9 +47,9 @@ pub(super) fn routes() -> Router<Dashboard> {
 /// A dashboard query specific to this service.
 enum KeysQuery {
     /// A page of keys with this prefix.
-    Keys { prefix: String, from: keys::Cursor, at: keys::At },
+    Keys { prefix: String, from: keys::Cursor, at: keys::ReadContext },
     /// One key with its value.
-    Key { key: Vec<u8>, at: keys::At },
+    Key { key: Vec<u8>, at: keys::ReadContext },
 }
 
 async fn give_all_keys(
@@ -68,7 +68,7 @@ async fn give_keys(
     RawQuery(query): RawQuery,
 ) -> Result<Response, Unavailable> {
     let from = keys::named("from", query.as_deref());
-    let at = keys::At { revision, all: dashboard.has_all(&caller) };
+    let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
     let shown = KeysQuery::Keys { prefix, from, at };
     dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(shown)).await
 }
@@ -80,7 +80,7 @@ async fn give_key(
     RawQuery(query): RawQuery,
 ) -> Result<Response, Unavailable> {
     let key = keys::named("raw", query.as_deref()).unwrap_or_else(|| key.into_bytes());
-    let at = keys::At { revision, all: dashboard.has_all(&caller) };
+    let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
     dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(KeysQuery::Key { key, at })).await
 }
 

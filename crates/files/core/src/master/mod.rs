@@ -316,7 +316,7 @@ impl Service for Master {
                 self.chunk_manager.note_changes(events.iter().copied());
                 outcome.into_iter().for_each(|applied| self.proposals.applied(now, applied));
                 let report = self.room.report(now, state.namespace());
-                out.extend(report.map(|(to, message)| ServiceOutput::Tell { to, message }));
+                out.extend(report.map(|(to, message)| ServiceOutput::Send { to, message }));
             }
             ServiceInput::Received { from, message } => self.room.record(from, message),
             ServiceInput::Restored => {

@@ -16,7 +16,7 @@ use crate::state::Namespace;
 
 impl Namespace {
     /// Prepares the snapshot of a backup for a new cluster.
-    pub fn begin_anew(&mut self, backup: u64) {
+    pub fn reset_for_new_cluster(&mut self, backup: u64) {
         while self.expire_lease(i64::MAX).is_some() {}
         let chunks = self.chunks_from(ChunkId(0)).map(|(id, _)| id).collect();
         self.store.put(&schema::origin(), &(backup, self.next_chunk_id()));

@@ -37,7 +37,7 @@ fn refilling_in_any_order_and_any_pieces_restores_everything() {
         let (mut new, mut random) = (Files::default(), Random::new(seed));
         let mut below = |end: u32| random.next_u64() as u32 % end;
         new.namespace = Namespace::restore(&mut &saved(&mut old.namespace)[..]).unwrap();
-        new.namespace.begin_anew(7);
+        new.namespace.reset_for_new_cluster(7);
         assert_eq!(new.namespace.origin(), Some((7, ChunkId(3))));
         for _ in 0..1_000 {
             let Some((chunk @ ChunkId(..3), found)) = new.namespace.chunks_from(ChunkId(0)).next()

@@ -61,7 +61,7 @@ impl Jobs {
 
     /// Prepares a restored backup for a new cluster. Running jobs are killed, because their input
     /// arrives only later.
-    pub fn begin_anew(&mut self) {
+    pub fn reset_for_new_cluster(&mut self) {
         self.totals.applied = 0;
         for id in Vec::from_iter(self.active.keys().copied()) {
             _ = self.kill(0, id);

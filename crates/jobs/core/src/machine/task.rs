@@ -62,7 +62,7 @@ impl Task {
     }
 
     /// The number of times that the task failed or lost its output on a node.
-    pub(crate) fn setbacks_on(&self, node: u64) -> usize {
+    pub(crate) fn failures_on(&self, node: u64) -> usize {
         let setbacks = self.with(AttemptState::Failed).chain(self.with(AttemptState::OutputLost));
         setbacks.filter(|(_, attempt)| attempt.worker.node == node).count()
     }

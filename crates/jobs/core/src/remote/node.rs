@@ -34,7 +34,7 @@ pub struct RemoteWorker {
     /// The newest term that the node has followed.
     term: u64,
     heartbeat_at: Option<Time>,
-    has_news: bool,
+    has_changes: bool,
     outputs: Vec<RemoteOutput>,
 }
 
@@ -42,8 +42,9 @@ impl RemoteWorker {
     /// Creates the service for a node that has just started.
     pub fn new(Config { node, session, slots, .. }: Config) -> Self {
         let worker = Worker::new(WorkerId { node: node.0, session }, slots);
-        let (excerpt, voters, leader, term, heartbeat_at, has_news, outputs) = Default::default();
-        Self { worker, excerpt, voters, leader, term, heartbeat_at, has_news, outputs }
+        let (excerpt, voters, leader, term, heartbeat_at, has_changes, outputs) =
+            Default::default();
+        Self { worker, excerpt, voters, leader, term, heartbeat_at, has_changes, outputs }
     }
 
     /// The number of map and reduce tasks running on this node.
@@ -53,7 +54,7 @@ impl RemoteWorker {
 
     /// Handles an event on the link to a voter.
     pub fn link(&mut self, voter: NodeId, input: LinkInput<Update>) {
-        self.has_news = true;
+        self.has_changes = true;
         match input {
             LinkInput::Connected => {
                 self.voters.insert(voter);
@@ -69,18 +70,18 @@ impl RemoteWorker {
 
     /// Handles an event from an attempt on this node.
     pub fn handle(&mut self, now: Time, id: AttemptId, event: Event) {
-        self.has_news |= !matches!(event, Event::Progress(_));
+        self.has_changes |= !matches!(event, Event::Progress(_));
         self.worker.handle(now, id, event);
     }
 
     /// When [`poll`](Self::poll) must be called next.
     pub fn deadline(&self) -> Option<Time> {
-        self.has_news.then_some(Time::ZERO).or(self.heartbeat_at)
+        self.has_changes.then_some(Time::ZERO).or(self.heartbeat_at)
     }
 
     /// Does the work that is due.
     pub fn poll(&mut self, now: Time) -> Vec<RemoteOutput> {
-        self.has_news = false;
+        self.has_changes = false;
         self.worker.reconcile(now, &self.excerpt);
         self.outputs.extend(self.worker.actions.drain(..).map(RemoteOutput::Action));
         for command in std::mem::take(&mut self.worker.commands) {

@@ -147,7 +147,7 @@ impl<'a> Search<'a> {
         let task = job.task(id).filter(|_| !plan.chosen.contains(&id) && job.may_start(id))?;
         let setbacks = |host: &Host| {
             let is_there = job.runs(id.kind, id.task).any(|(_, worker)| worker == host.worker);
-            (!is_there).then(|| task.setbacks_on(host.worker.node))
+            (!is_there).then(|| task.failures_on(host.worker.node))
         };
         let own = setbacks(host)?;
         if own > 0 && self.usable.iter().filter_map(setbacks).any(|other| other < own) {

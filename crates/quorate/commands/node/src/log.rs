@@ -99,7 +99,7 @@ struct Inspected {
 impl Inspected {
     fn advice(&self) -> String {
         match self.found.start {
-            Start::Mends | Start::Refuses(_) if self.chain.is_some() => {
+            Start::Repairs | Start::Refuses(_) if self.chain.is_some() => {
                 "start the node while the others serve: it sets these files aside and copies the data from the chain; \
                  with `min_replicas = 1` the service stops instead".into()
             }
@@ -218,7 +218,7 @@ fn as_text(log: &Inspected) -> String {
 fn describe_start(start: &Start) -> String {
     match start {
         Start::Whole => "nothing is lost: the damaged data has been replaced since, or exists elsewhere in the log; the node can start".to_string(),
-        Start::Mends => "start the node while the others serve: it gets the lost data from them, and does not lead until then; \
+        Start::Repairs => "start the node while the others serve: it gets the lost data from them, and does not lead until then; \
                          a single node refuses to start"
             .to_string(),
         Start::Refuses(_) => "the node would refuse to start; the other members still hold what is lost here, and the remedy \
@@ -333,12 +333,12 @@ fn as_json(identity: Identity, found: &Inspection) -> Value {
         "whole": found.problems.is_empty(),
         "start": match &found.start {
             Start::Whole => "whole",
-            Start::Mends => "mends",
+            Start::Repairs => "mends",
             Start::Refuses(_) => "refuses",
         },
         "refusal": match &found.start {
             Start::Refuses(why) => Some(why),
-            Start::Whole | Start::Mends => None,
+            Start::Whole | Start::Repairs => None,
         },
     })
 }

@@ -255,9 +255,9 @@ async fn stop(parent: Option<u32>, is_signalled: &Arc<AtomicBool>) -> Stop {
         }
     };
     let stop = tokio::select! {
-        _ = terminate.recv() => Stop::InOrder,
-        _ = interrupt.recv() => Stop::AtOnce,
-        () = orphaned => Stop::AtOnce,
+        _ = terminate.recv() => Stop::Graceful,
+        _ = interrupt.recv() => Stop::Immediate,
+        () = orphaned => Stop::Immediate,
     };
     tracing::info!(?stop, "stopping");
     stop

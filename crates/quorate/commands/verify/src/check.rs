@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use quorate_checker::formats::{self, Format, Guess, ReadError, Written, guess_model};
-use quorate_checker::models::{Kv, Lock, Queue, Register, Set, Spoken, Txn};
+use quorate_checker::models::{HistoryFormat, Kv, Lock, Queue, Register, Set, Txn};
 use quorate_checker::picture::Picture;
 use quorate_checker::picture::text::timeline;
 use quorate_checker::promises::{Broken, Kept, Promise, keeps, serializable};
@@ -197,7 +197,12 @@ impl Check {
         )
     }
 
-    fn judge<M: Spoken>(&self, name: &str, model: &M, written: Written) -> Result<Done, Failure> {
+    fn judge<M: HistoryFormat>(
+        &self,
+        name: &str,
+        model: &M,
+        written: Written,
+    ) -> Result<Done, Failure> {
         let history = formats::understand(model, written)
             .map_err(|error: ReadError| self.unreadable(&error))?;
         let mut done = Vec::new();
@@ -241,7 +246,7 @@ impl Check {
         Ok(strictest(&done))
     }
 
-    fn linearizable<M: Spoken>(
+    fn linearizable<M: HistoryFormat>(
         &self,
         name: &str,
         model: &M,
@@ -266,7 +271,7 @@ impl Check {
         })
     }
 
-    fn draw<M: Spoken>(
+    fn draw<M: HistoryFormat>(
         &self,
         model: &M,
         history: &HistoryOf<M>,
@@ -322,7 +327,7 @@ fn in_words(broken: &Broken) -> String {
 }
 
 /// A verdict and the context needed to print it.
-struct Report<'r, M: Spoken> {
+struct Report<'r, M: HistoryFormat> {
     file: &'r Path,
     name: &'r str,
     model: &'r M,
@@ -334,7 +339,7 @@ struct Report<'r, M: Spoken> {
 /// The number of violations to print in full.
 const BREACHES_TOLD: usize = 5;
 
-impl<M: Spoken> Report<'_, M> {
+impl<M: HistoryFormat> Report<'_, M> {
     fn text(&self) -> String {
         let mut lines = vec![
             format!("{}: {}", self.file.display(), self.verdict.answer),

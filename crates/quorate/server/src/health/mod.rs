@@ -22,7 +22,7 @@ pub use files::newest as newest_files;
 pub use guests::GuestSurvey;
 pub use instances::{Shard, shards};
 pub use quorate_health::{
-    Finding, Findings, Health, Name, Node, Severity, Sickness, clocks, sickness,
+    Finding, Findings, Health, Impairment, Name, Node, Severity, clocks, impairment,
 };
 
 use crate::{FilesState, FilesStatus, NodeStatus, RedisState, RedisStatus, ServicesStatus};
@@ -133,6 +133,6 @@ fn is_ready(
     };
     let mut groups = status.groups.iter().filter(|group| group.service == service);
     let has_trouble = groups.any(|group| group.trouble().is_some());
-    let hangs = sickness(status) == Some(Sickness::DiskHangs);
+    let hangs = impairment(status) == Some(Impairment::DiskHangs);
     Some(serves && !has_trouble && !hangs && !status.draining && hears_majority(status))
 }

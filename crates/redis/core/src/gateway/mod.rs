@@ -62,7 +62,7 @@ pub struct Gateway {
     is_wanted: bool,
     /// The sum of the clients' `counted_bytes`.
     input_bytes: usize,
-    /// What the driver has last reported in [`Request::Room`].
+    /// What the driver has last reported in [`Request::OutputWindow`].
     room: Option<usize>,
     tick_at: Time,
     resumed: u64,
@@ -185,7 +185,7 @@ impl Gateway {
             Request::Ended(id) => self.update(id, out, |client, _, _| client.has_ended = true),
             Request::Writable(id) => self.update(id, out, |client, link, _| client.writable(link)),
             Request::Closed(id) => self.close(id, out),
-            Request::Room(bytes) => {
+            Request::OutputWindow(bytes) => {
                 self.room = Some(bytes);
                 self.send_room();
             }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_contracts::{NodeId, Time, WireFormat};
 
 use super::{Actions, GatewayAction};
-use crate::frames::{Frames, NO_CLIENT, Room, ToReplica, push_frame};
+use crate::frames::{Frames, NO_CLIENT, OutputWindow, ToReplica, push_frame};
 use crate::{ConnectionId, Response};
 
 /// The ids of links begin here, far above those of the driver's clients.
@@ -114,7 +114,10 @@ impl Uplinks {
     pub(super) fn send_room(&mut self, bytes: usize, needed_max: usize) {
         let Some(link) = &self.current else { return };
         let until = link.delivered_bytes + bytes as u64;
-        self.send(NO_CLIENT, &ToReplica::Room(Room { until, needed_max: needed_max as u64 }));
+        self.send(
+            NO_CLIENT,
+            &ToReplica::OutputWindow(OutputWindow { until, needed_max: needed_max as u64 }),
+        );
     }
 
     /// Ends a round.

@@ -167,7 +167,7 @@ impl Router {
 
     fn handle(&mut self, request: Request, out: &mut Actions) {
         let id = match request {
-            Request::Room(bytes) => return self.shards.share_room(bytes),
+            Request::OutputWindow(bytes) => return self.shards.share_room(bytes),
             Request::Connected(id, peer) => {
                 self.clients.insert(id, Client::new(id, *peer));
                 return;

@@ -228,7 +228,7 @@ impl Shards {
 
     /// Offers each link all the room for output, because one large reply may need that much.
     pub(super) fn share_room(&mut self, bytes: usize) {
-        (0..self.count()).for_each(|shard| self.push(shard, Request::Room(bytes)));
+        (0..self.count()).for_each(|shard| self.push(shard, Request::OutputWindow(bytes)));
     }
 
     pub(super) fn open_session(&mut self, of: SessionOf, peer: Peer) -> ConnectionId {

@@ -77,7 +77,7 @@ impl Turn<'_> {
         let requests = &connection.requests;
         // A client can make these waits last for ever, so it has no turn during them.
         let needs_turn = requests.known_bytes() > SMALL_BYTES.min(allowance)
-            && !matches!(connection.wait, Wait::Blocked | Wait::Writable | Wait::Room);
+            && !matches!(connection.wait, Wait::Blocked | Wait::Writable | Wait::OutputWindow);
         let is_arriving = connection.wait == Wait::Nothing;
         let Backpressure { senders, queue, .. } = &mut self.server.backpressure;
         match senders.get_mut(&connection.id) {
@@ -137,7 +137,7 @@ impl Turn<'_> {
         }
         reply.truncate(start);
         reply.shrink_to_fit();
-        Err(Stop::Wait(Wait::Room))
+        Err(Stop::Wait(Wait::OutputWindow))
     }
 }
 
@@ -209,7 +209,7 @@ impl Server {
         for reply in std::mem::take(&mut self.backpressure.replies) {
             if reply.bytes <= room {
                 room -= reply.bytes;
-                self.update(reply.connection, |connection| connection.resume(Wait::Room));
+                self.update(reply.connection, |connection| connection.resume(Wait::OutputWindow));
             } else if self.connections.contains_key(&reply.connection) {
                 self.backpressure.replies.push(reply);
             }

@@ -45,7 +45,7 @@ pub(super) enum Wait {
     /// Waits for the client to read its replies.
     Writable,
     /// Waits until other clients have read enough of their replies.
-    Room,
+    OutputWindow,
     /// Waits until the changes that the connection has read are committed.
     Commit,
     /// Waits for another connection's script.

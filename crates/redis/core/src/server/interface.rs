@@ -211,7 +211,7 @@ pub enum Request {
     Writable(ConnectionId),
     /// How much more output all connections together can take, after that of the earlier rounds. The
     /// driver may report this at any time. If it never does, replies never wait.
-    Room(usize),
+    OutputWindow(usize),
     /// Asks for [`Response::CaughtUp`] once this replica has every write acknowledged so far.
     CatchUp(u64),
     /// The node is shutting down, so the server must not start any more commands.
@@ -251,7 +251,7 @@ pub enum Response {
     Throttle(ConnectionId, bool),
     /// Send [`Request::Writable`] once the connection can take more replies.
     AwaitWritable(ConnectionId),
-    /// Large replies wait. Send [`Request::Room`] after a short time.
+    /// Large replies wait. Send [`Request::OutputWindow`] after a short time.
     AwaitRoom,
     /// The answer to the [`Request::CatchUp`] with the same number. The flag is `false` if the
     /// replica could not catch up.

@@ -86,7 +86,7 @@ pub use interface::{
     Config, ConnectionId, Limits, Peer, Port, Position, ProcessUsage, Request, Response,
     SentinelAccess, SentinelConfig,
 };
-pub use pressure::RELIEF_PERCENT;
+pub use pressure::LOW_PERCENT;
 pub use scripts::{Announcement, Message};
 pub(crate) use sentinel::host_and_port;
 pub use statistics::Counters;
@@ -254,7 +254,7 @@ impl Server {
             Request::Writable(id) => {
                 self.update(id, |connection| connection.resume(Wait::Writable))
             }
-            Request::Room(bytes) => self.set_reply_room(bytes, out),
+            Request::OutputWindow(bytes) => self.set_reply_room(bytes, out),
             Request::CatchUp(number) => {
                 self.start_barrier(Reader::Driver(number), ReadOptions::default(), out);
             }

@@ -4,7 +4,7 @@
 /// The parts of the process's memory at which the data stops growing, and may grow again.
 const HIGH_PERCENT: u64 = 90;
 /// See [`HIGH_PERCENT`].
-pub const RELIEF_PERCENT: u64 = 85;
+pub const LOW_PERCENT: u64 = 85;
 
 #[derive(Default)]
 pub(super) struct Pressure {
@@ -17,7 +17,7 @@ impl Pressure {
     pub(super) fn set(&mut self, percent: u64, used: usize) {
         self.percent = percent.min(100);
         self.anchor = match percent {
-            ..=RELIEF_PERCENT => None,
+            ..=LOW_PERCENT => None,
             HIGH_PERCENT.. => self.anchor.or(Some(used)),
             _ => self.anchor,
         };

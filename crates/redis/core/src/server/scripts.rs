@@ -68,7 +68,7 @@ pub(super) struct Scripts {
     /// The same script, if it is read-only.
     reading: Option<Reading>,
     /// The announced scripts of all nodes, including this one.
-    long: BTreeMap<NodeId, Long>,
+    long: BTreeMap<NodeId, LongScript>,
     /// The connections that wait for a script to end or to become overdue.
     waiting: BTreeSet<ConnectionId>,
     /// When this node's last paused script ended, until the next round.
@@ -93,7 +93,7 @@ struct Reading {
     resume_at: Time,
 }
 
-struct Long {
+struct LongScript {
     announcement: Announcement,
     heard_at: Time,
     is_killed: bool,
@@ -233,7 +233,7 @@ impl Server {
 
     fn broadcast(&mut self, message: Message, out: &mut Outputs) {
         let others = self.chain.serving.iter().filter(|to| **to != self.config.node);
-        out.extend(others.map(|to| ServiceOutput::Tell { to: *to, message: message.clone() }));
+        out.extend(others.map(|to| ServiceOutput::Send { to: *to, message: message.clone() }));
         self.receive(self.config.node, message, out);
     }
 
@@ -248,7 +248,7 @@ impl Server {
                 }
                 self.scripts
                     .long
-                    .insert(from, Long { announcement, heard_at: self.now, is_killed });
+                    .insert(from, LongScript { announcement, heard_at: self.now, is_killed });
                 self.waits_since = self.now;
             }
             Message::Ended => _ = self.scripts.long.remove(&from),
@@ -264,7 +264,7 @@ impl Server {
     fn kill(&mut self, to: NodeId, run: u64, out: &mut Outputs) {
         match to == self.config.node {
             true => self.receive(to, Message::Kill(run), out),
-            false => out.push(ServiceOutput::Tell { to, message: Message::Kill(run) }),
+            false => out.push(ServiceOutput::Send { to, message: Message::Kill(run) }),
         }
     }
 
@@ -372,7 +372,7 @@ impl Turn<'_> {
     /// Answers `FUNCTION STATS` while a long script runs, because the store cannot be read then.
     /// Returns false if none runs.
     pub(super) fn describe_running_function(&mut self) -> Result<bool, Stop> {
-        let Some(Long { announcement, .. }) = self.server.scripts.long.values().next() else {
+        let Some(LongScript { announcement, .. }) = self.server.scripts.long.values().next() else {
             return Ok(false);
         };
         if !announcement.is_function {

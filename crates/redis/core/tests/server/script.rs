@@ -82,7 +82,7 @@ pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
         if script.starts_with("old") { &["view 1 2"][..] } else { &["view 1 2", "upgrade"] };
     for line in start.iter().copied().chain(script.trim().lines()) {
         cluster.run_line(line.trim());
-        cluster.settle();
+        cluster.run_until_idle();
     }
     let [first, second] = NODES.map(|node| cluster.nodes[&node].1.digest());
     assert_eq!(first, second, "the replicas differ");
@@ -129,12 +129,12 @@ impl Cluster {
                 );
             }
             "room" => {
-                let room = Request::Room(numbers.next().expect("a size") as usize);
+                let room = Request::OutputWindow(numbers.next().expect("a size") as usize);
                 self.step(NODES[0], ServiceInput::Requested(vec![room]));
             }
-            "gateway-room" => {
-                self.to_gateway.push(Request::Room(numbers.next().expect("a size") as usize))
-            }
+            "gateway-room" => self
+                .to_gateway
+                .push(Request::OutputWindow(numbers.next().expect("a size") as usize)),
             "fatal" => self.die(),
             "lose" => self.proposals.clear(),
             "refuse" => {
@@ -154,7 +154,7 @@ impl Cluster {
                 for _ in 0..numbers.next().expect("a duration") / 10 {
                     self.now_ms += 10;
                     self.send_streams();
-                    self.settle();
+                    self.run_until_idle();
                 }
             }
             _ => self.run_client(word, rest),
@@ -279,7 +279,7 @@ impl Cluster {
         (node, id)
     }
 
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         loop {
             let is_due = |node: &NodeId| {
                 self.nodes[node].0.deadline().is_some_and(|(at, _)| at <= self.now())
@@ -364,7 +364,7 @@ impl Cluster {
                         _ => ready.push(id),
                     }
                 }
-                ServiceOutput::Tell { to, message } => self.messages.push_back((node, to, message)),
+                ServiceOutput::Send { to, message } => self.messages.push_back((node, to, message)),
                 ServiceOutput::Reply(response) => self.receive(response),
             }
         }

@@ -39,7 +39,7 @@ fn run(script: &str) {
         let mut shard = Cluster::new(|it| it.instance.slots = Some(Slots::of_shard(number, 2)));
         for line in ["view 1 2", "upgrade"] {
             shard.run_line(line);
-            shard.settle();
+            shard.run_until_idle();
         }
         shard
     };
@@ -56,7 +56,7 @@ fn run(script: &str) {
     let logins = ["3a> AUTH default any", "3b> AUTH default any", "3a< +OK", "3b< +OK"];
     for line in logins.into_iter().chain(script.lines()) {
         instance.run_line(line.trim());
-        instance.settle();
+        instance.run_until_idle();
     }
 }
 
@@ -76,19 +76,19 @@ impl Instance {
             "wait" => {
                 for _ in 0..numbers.next().expect("a duration") / 10 {
                     self.front.now_ms += 10;
-                    self.settle();
+                    self.run_until_idle();
                 }
             }
             _ => self.front.run_line(line),
         }
     }
 
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             let (now, mut out) = (self.front.now(), Vec::new());
             for shard in &mut self.shards {
                 shard.now_ms = self.front.now_ms;
-                shard.settle();
+                shard.run_until_idle();
                 self.front.to_gateway.append(&mut shard.to_gateway);
             }
             if self.front.to_gateway.is_empty() && self.router.deadline().is_none_or(|at| at > now)

@@ -7,7 +7,7 @@ mod ranges;
 mod removals;
 
 use self::algebra::Operation::{Difference, Intersection, Union};
-use self::interval::By;
+use self::interval::RangeKind;
 use super::sampling::Sample;
 use super::scan::{self, Scan};
 use crate::args::is;
@@ -33,19 +33,25 @@ pub(super) const COMMANDS: &[Command] = &[
     read("zscan", -3, zscan).key(1, Read),
     write("zadd", -4, add::zadd).key(1, Update).flags(DENY_OOM | FAST),
     write("zincrby", 4, add::zincrby).key(1, ReadUpdate).flags(DENY_OOM | FAST),
-    read("zcount", 4, |v, a, r| ranges::count(By::Score, v, a, r)).key(1, Read).flags(FAST),
-    read("zlexcount", 4, |v, a, r| ranges::count(By::Lex, v, a, r)).key(1, Read).flags(FAST),
+    read("zcount", 4, |v, a, r| ranges::count(RangeKind::Score, v, a, r)).key(1, Read).flags(FAST),
+    read("zlexcount", 4, |v, a, r| ranges::count(RangeKind::Lex, v, a, r)).key(1, Read).flags(FAST),
     read("zrange", -4, ranges::zrange).key(1, Read),
-    read("zrevrange", -4, |v, a, r| ranges::range::<true>(By::Rank, v, a, r)).key(1, Read),
-    read("zrangebyscore", -4, |v, a, r| ranges::range::<false>(By::Score, v, a, r)).key(1, Read),
-    read("zrevrangebyscore", -4, |v, a, r| ranges::range::<true>(By::Score, v, a, r)).key(1, Read),
-    read("zrangebylex", -4, |v, a, r| ranges::range::<false>(By::Lex, v, a, r)).key(1, Read),
-    read("zrevrangebylex", -4, |v, a, r| ranges::range::<true>(By::Lex, v, a, r)).key(1, Read),
+    read("zrevrange", -4, |v, a, r| ranges::range::<true>(RangeKind::Rank, v, a, r)).key(1, Read),
+    read("zrangebyscore", -4, |v, a, r| ranges::range::<false>(RangeKind::Score, v, a, r))
+        .key(1, Read),
+    read("zrevrangebyscore", -4, |v, a, r| ranges::range::<true>(RangeKind::Score, v, a, r))
+        .key(1, Read),
+    read("zrangebylex", -4, |v, a, r| ranges::range::<false>(RangeKind::Lex, v, a, r)).key(1, Read),
+    read("zrevrangebylex", -4, |v, a, r| ranges::range::<true>(RangeKind::Lex, v, a, r))
+        .key(1, Read),
     write("zrangestore", -5, ranges::zrangestore).key(1, Overwrite).key(2, Read).flags(DENY_OOM),
     write("zrem", -3, removals::zrem).key(1, Delete).flags(FAST),
-    write("zremrangebyrank", 4, |c, a, r| removals::zremrange(By::Rank, c, a, r)).key(1, Delete),
-    write("zremrangebyscore", 4, |c, a, r| removals::zremrange(By::Score, c, a, r)).key(1, Delete),
-    write("zremrangebylex", 4, |c, a, r| removals::zremrange(By::Lex, c, a, r)).key(1, Delete),
+    write("zremrangebyrank", 4, |c, a, r| removals::zremrange(RangeKind::Rank, c, a, r))
+        .key(1, Delete),
+    write("zremrangebyscore", 4, |c, a, r| removals::zremrange(RangeKind::Score, c, a, r))
+        .key(1, Delete),
+    write("zremrangebylex", 4, |c, a, r| removals::zremrange(RangeKind::Lex, c, a, r))
+        .key(1, Delete),
     write("zpopmin", -2, removals::zpop::<false>).key(1, Take).flags(FAST),
     write("zpopmax", -2, removals::zpop::<true>).key(1, Take).flags(FAST),
     write("bzpopmin", -3, removals::bzpop::<false>)

@@ -7,7 +7,7 @@ use super::{
     CHECKSUM, LIBRARY, Problem, VERSION_OF_7_4, VERSION_WRITTEN, expiring, is_known, values,
 };
 use crate::Dialect;
-use crate::bounds::Room;
+use crate::bounds::MemoryAllowance;
 use crate::error::{Error, Result};
 use crate::scripts::Libraries;
 use crate::settings::Limits;
@@ -28,7 +28,7 @@ pub(crate) fn from_value(value: ValueRef, bytes_max: usize) -> Option<Vec<u8>> {
 pub(crate) fn to_value(
     payload: &[u8],
     limits: Limits,
-    room: Room,
+    room: MemoryAllowance,
     dialect: Dialect,
 ) -> Result<Value> {
     let (body, version) = unseal(payload, dialect).ok_or(BAD_FOOTER)?;
@@ -56,7 +56,7 @@ pub(crate) fn from_libraries(libraries: &Libraries) -> Vec<u8> {
 /// Extracts the source code of each library from a payload.
 pub(crate) fn to_libraries(
     payload: &[u8],
-    mut room: Room,
+    mut room: MemoryAllowance,
     dialect: Dialect,
 ) -> Result<Vec<Vec<u8>>> {
     let (mut body, mut texts) = (unseal(payload, dialect).ok_or(BAD_FOOTER)?.0, Vec::new());
@@ -89,7 +89,7 @@ fn unseal(payload: &[u8], dialect: Dialect) -> Option<(&[u8], u16)> {
         .then_some((body, version))
 }
 
-fn refusal(problem: Problem, room: Room) -> Error {
+fn refusal(problem: Problem, room: MemoryAllowance) -> Error {
     match problem {
         Problem::Module(_) | Problem::Unsupported(_) => {
             format!("ERR Bad data format: {problem}").into()

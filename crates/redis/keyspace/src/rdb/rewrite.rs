@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{expiring, payload};
 use crate::Dialect;
-use crate::bounds::Room;
+use crate::bounds::MemoryAllowance;
 use crate::error::Error;
 use crate::number::format_shortest;
 use crate::settings::Limits;
@@ -40,7 +40,12 @@ impl Rewrite {
         let has_field_deadlines = matches!(payload[..], [expiring::FIRST..=expiring::LISTPACK, ..]);
         let value = (is_large || has_field_deadlines)
             .then(|| {
-                payload::to_value(&payload, Limits::default(), Room::UNLIMITED, Dialect::Redis74)
+                payload::to_value(
+                    &payload,
+                    Limits::default(),
+                    MemoryAllowance::UNLIMITED,
+                    Dialect::Redis74,
+                )
             })
             .transpose()
             .map_err(|error| match error {

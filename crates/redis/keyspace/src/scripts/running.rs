@@ -270,12 +270,12 @@ pub(super) struct Session {
     limits: ScriptLimits,
     recorder: Recorder,
     /// Set when the keyspace starts to record changes for an undo.
-    before: Option<Before>,
+    before: Option<InitialSizes>,
 }
 
 /// Sizes before the script's first change.
 #[derive(Clone, Copy)]
-struct Before {
+struct InitialSizes {
     events: usize,
     used_memory: u64,
 }
@@ -398,7 +398,7 @@ impl Session {
         if self.before.is_none() {
             keyspace.begin_undo();
             self.before =
-                Some(Before { events: events.len(), used_memory: keyspace.used_memory() });
+                Some(InitialSizes { events: events.len(), used_memory: keyspace.used_memory() });
         }
     }
 
@@ -412,7 +412,7 @@ impl Session {
     /// Deleted data does not count, because keeping it takes no more memory than before.
     fn check_undo(&self, keyspace: &Keyspace) -> Result<(), String> {
         let limit = self.limits.effects_bytes.saturating_mul(2).max(self.limits.heap_bytes);
-        let exceeds = |before: Before| {
+        let exceeds = |before: InitialSizes| {
             let freed = || before.used_memory.saturating_sub(keyspace.used_memory()) as usize;
             keyspace.undo_bytes().checked_sub(limit).is_some_and(|excess| excess > freed())
         };

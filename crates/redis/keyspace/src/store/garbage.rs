@@ -14,10 +14,10 @@ const PART_BYTES: usize = 8 << 10;
 
 /// Clones share the garbage, so that a snapshot can leave here what it was the last to hold.
 #[derive(Clone, Default)]
-pub(crate) struct Garbage(Rc<RefCell<Pile>>);
+pub(crate) struct Garbage(Rc<RefCell<GarbageList>>);
 
 #[derive(Default)]
-struct Pile {
+struct GarbageList {
     chunks: Vec<Rc<Vec<Entry>>>,
     /// Each value, with an estimate of what is left of it.
     values: Vec<(Value, usize)>,
@@ -70,13 +70,13 @@ impl Garbage {
             return false;
         }
         if pile.values.is_empty() && pile.chunks.is_empty() {
-            *pile = Pile::default();
+            *pile = GarbageList::default();
         }
         true
     }
 }
 
-impl Pile {
+impl GarbageList {
     fn keep(&mut self, entry: Entry) {
         let bytes = entry.memory();
         if let Some(value) = entry.into_collection() {

@@ -37,13 +37,13 @@ struct Journal {
     counters: Counters,
     groups_memory: usize,
     /// What has happened to the group of each name.
-    groups: BTreeMap<Box<[u8]>, Fate>,
+    groups: BTreeMap<Box<[u8]>, GroupChange>,
     /// The memory of the removed groups and of the groups' journals.
     groups_bytes: usize,
 }
 
 #[derive(Clone)]
-enum Fate {
+enum GroupChange {
     /// There was no such group.
     Added,
     /// The group has a journal.
@@ -55,11 +55,11 @@ enum Fate {
 impl Journal {
     fn save_removed(&mut self, name: &[u8], group: Group) {
         match self.groups.get(name) {
-            Some(Fate::Added) => _ = self.groups.remove(name),
-            Some(Fate::Removed(_)) => {}
-            Some(Fate::Changed) | None => {
+            Some(GroupChange::Added) => _ = self.groups.remove(name),
+            Some(GroupChange::Removed(_)) => {}
+            Some(GroupChange::Changed) | None => {
                 self.groups_bytes += group.memory();
-                self.groups.insert(name.into(), Fate::Removed(group));
+                self.groups.insert(name.into(), GroupChange::Removed(group));
             }
         }
     }
@@ -78,7 +78,7 @@ impl Stream {
             self.groups_memory += name.len() + group.memory();
             self.groups.insert(name.into(), group);
             if let Some(journal) = &mut self.journal {
-                journal.groups.entry(name.into()).or_insert(Fate::Added);
+                journal.groups.entry(name.into()).or_insert(GroupChange::Added);
             }
         }
         is_new
@@ -104,7 +104,7 @@ impl Stream {
         if let Some(journal) = &mut self.journal {
             journal.groups_bytes -= group.journal_bytes();
             if !journal.groups.contains_key(name) {
-                journal.groups.insert(name.into(), Fate::Changed);
+                journal.groups.insert(name.into(), GroupChange::Changed);
                 group.record();
             }
         }
@@ -142,9 +142,9 @@ impl Undoable for Stream {
         self.groups_memory = journal.groups_memory;
         for (name, fate) in journal.groups {
             match fate {
-                Fate::Added => _ = self.groups.remove(&name),
-                Fate::Changed => {}
-                Fate::Removed(group) => _ = self.groups.insert(name.clone(), group),
+                GroupChange::Added => _ = self.groups.remove(&name),
+                GroupChange::Changed => {}
+                GroupChange::Removed(group) => _ = self.groups.insert(name.clone(), group),
             }
             self.groups.get_mut(&name).into_iter().for_each(Group::undo);
         }

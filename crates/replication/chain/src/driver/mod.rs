@@ -184,7 +184,7 @@ impl<E: ChainEnvironment> Driver<E> {
     pub fn update(&mut self, now: Time, update: ViewUpdate) {
         self.set_time(now);
         let known = self.replica().view().epoch;
-        self.step(Input::Requested(LeasedRequest::News(update)));
+        self.step(Input::Requested(LeasedRequest::Update(update)));
         if self.replica().view().epoch != known {
             self.sink.env.notice(Notice::ViewChanged(self.replica().view()));
             self.report_at = Time::ZERO;
@@ -330,21 +330,21 @@ impl<E: ChainEnvironment> Driver<E> {
                 self.flush_before_applying();
                 self.process.persisted(self.now, mark, &mut self.sink);
             }
-            StorageEvent::Snapshot { news, .. } => {
-                if let SnapshotInput::Cancelled { reason } = &news {
+            StorageEvent::Snapshot { result, .. } => {
+                if let SnapshotInput::Cancelled { reason } = &result {
                     if self.sink.repeats.admits_abandoned_snapshot(self.now) {
                         self.sink.env.notice(Notice::SnapshotAbandoned(reason));
                     }
                     self.backups.clear();
                 }
-                self.step(Input::Snapshot(news));
+                self.step(Input::Snapshot(result));
                 self.finish_backups();
             }
-            StorageEvent::Room { room, lack } => {
+            StorageEvent::DiskSpace { room, lack } => {
                 if let Some(lack) = lack.filter(|_| self.sink.repeats.admits_full_disk(self.now)) {
                     self.sink.env.notice(Notice::DiskFull(&lack));
                 }
-                self.step(Input::Room(room));
+                self.step(Input::DiskSpace(room));
             }
             StorageEvent::Failed { reason } => return Err(io::Error::other(reason)),
             StorageEvent::Read { from, entries, .. } => self.step(Input::Read { from, entries }),

@@ -54,7 +54,7 @@ impl Facts<'_> {
     }
 
     /// Whether a node is copying the data, or is up and waits for its turn.
-    fn is_excused(&self, node: NodeId) -> bool {
+    fn is_copying_or_queued(&self, node: NodeId) -> bool {
         match self.members(Role::Joining).next() {
             Some(newcomer) if newcomer == node => true,
             None if self.view.is_some() => false,
@@ -160,7 +160,9 @@ impl Planner {
             }
         }
         self.avoided_until.retain(|_, until| now < *until);
-        for node in nodes.iter().filter(|it| !facts.is_serving(**it) && !facts.is_excused(**it)) {
+        for node in
+            nodes.iter().filter(|it| !facts.is_serving(**it) && !facts.is_copying_or_queued(**it))
+        {
             *self.absences.entry(*node).or_default() += step;
         }
     }

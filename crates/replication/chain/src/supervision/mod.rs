@@ -16,4 +16,4 @@ mod tests;
 
 pub use notices::Path;
 pub use placer::{ChainRoute, Placer, PlacerConfig, ViewKnowledge};
-pub use supervisor::{Chore, Deletion, Exit, Needs, Supervisor, Verdict};
+pub use supervisor::{Deletion, Exit, Needs, Supervisor, SupervisorAction, Verdict};

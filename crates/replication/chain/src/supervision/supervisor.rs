@@ -23,7 +23,7 @@ pub struct Needs {
 
 /// What the node must do next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Chore {
+pub enum SupervisorAction {
     /// Wait until the [`Needs`] change.
     Idle,
     /// Start a process, and call [`Supervisor::started`].
@@ -110,16 +110,16 @@ impl Supervisor {
     }
 
     /// Returns what the node must do now.
-    pub fn chore(&self, now: Time, needs: Needs) -> Chore {
+    pub fn chore(&self, now: Time, needs: Needs) -> SupervisorAction {
         match self.phase {
-            Phase::Running { .. } => Chore::Watch,
-            Phase::Deleting(deletion) => Chore::Delete(deletion),
-            _ if self.is_stopping => Chore::Exit,
+            Phase::Running { .. } => SupervisorAction::Watch,
+            Phase::Deleting(deletion) => SupervisorAction::Delete(deletion),
+            _ if self.is_stopping => SupervisorAction::Exit,
             Phase::Pausing { since, delay } if now < since + delay => {
-                Chore::Pause { until: since + delay, is_long: delay >= LONG_DELAY }
+                SupervisorAction::Pause { until: since + delay, is_long: delay >= LONG_DELAY }
             }
-            _ if needs.must_run || needs.has_files => Chore::Start,
-            _ => Chore::Idle,
+            _ if needs.must_run || needs.has_files => SupervisorAction::Start,
+            _ => SupervisorAction::Idle,
         }
     }
 

@@ -42,12 +42,12 @@ fn placer(node: u64) -> Placer {
 fn the_delay_doubles_up_to_ten_seconds_and_ends_with_a_healthy_process() {
     let mut supervisor = Supervisor::new(false);
     let mut now = Time::ZERO;
-    let mut run = |life: Duration, is_serving| {
-        assert_eq!(supervisor.chore(now, PLACED), Chore::Start);
+    let mut run = |uptime: Duration, is_serving| {
+        assert_eq!(supervisor.chore(now, PLACED), SupervisorAction::Start);
         supervisor.started(now);
         supervisor.set_serving(is_serving);
-        let delay = supervisor.ended(now + life, Exit::Failed);
-        now += life + delay;
+        let delay = supervisor.ended(now + uptime, Exit::Failed);
+        now += uptime + delay;
         delay.as_millis()
     };
     let delays = [(); 10].map(|()| run(Duration::ZERO, true));
@@ -61,11 +61,11 @@ fn a_node_that_stops_finishes_a_deletion_but_not_a_pause() {
     let mut supervisor = Supervisor::new(false);
     supervisor.started(Time::ZERO);
     supervisor.stop();
-    assert_eq!(supervisor.chore(Time::ZERO, PLACED), Chore::Watch);
+    assert_eq!(supervisor.chore(Time::ZERO, PLACED), SupervisorAction::Watch);
     supervisor.ended(Time::ZERO, Exit::Retired);
-    assert_eq!(supervisor.chore(Time::ZERO, PLACED), Chore::Delete(Deletion::Replica));
+    assert_eq!(supervisor.chore(Time::ZERO, PLACED), SupervisorAction::Delete(Deletion::Replica));
     supervisor.deleted(Time::ZERO, false);
-    assert_eq!(supervisor.chore(Time::ZERO, PLACED), Chore::Exit);
+    assert_eq!(supervisor.chore(Time::ZERO, PLACED), SupervisorAction::Exit);
 }
 
 #[test]

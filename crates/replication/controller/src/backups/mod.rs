@@ -62,7 +62,7 @@ pub struct S3Access {
 /// What an operator asks for.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Wish {
+pub struct ScheduleRequest {
     /// An absolute path, or `s3://BUCKET/PREFIX`.
     pub repository: String,
     /// The time between two backups.
@@ -81,7 +81,7 @@ pub struct Wish {
 
 /// Where backups go, with the secrets for it.
 #[derive(Clone, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "`Wish` describes them")]
+#[expect(missing_docs, reason = "`ScheduleRequest` describes them")]
 pub struct Target {
     pub repository: String,
     pub password: Option<String>,
@@ -98,13 +98,13 @@ impl Target {
 /// The schedule and its progress. It has no secrets.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Schedule {
-    /// As in the [`Wish`].
+    /// As in the [`ScheduleRequest`].
     pub repository: String,
-    /// As in the [`Wish`].
+    /// As in the [`ScheduleRequest`].
     pub every_s: u64,
-    /// As in the [`Wish`].
+    /// As in the [`ScheduleRequest`].
     pub keep: Keep,
-    /// As in the [`Wish`].
+    /// As in the [`ScheduleRequest`].
     pub limit_rate: Option<u64>,
     /// Runs are due at the times that leave this remainder when they are divided by `every_s`.
     offset_s: u64,
@@ -152,7 +152,7 @@ pub struct Run {
     pub error: Option<String>,
 }
 
-impl Wish {
+impl ScheduleRequest {
     /// Says what is wrong with it.
     fn fault(&self) -> Option<&'static str> {
         let is_s3 = self.repository.starts_with(S3_SCHEME);

@@ -75,7 +75,13 @@ impl Runner {
     }
 
     /// Decides the next step. `token` is this node's random token for its present or next run.
-    pub fn next(&mut self, now: Time, view: View<'_>, token: &str, is_sick: bool) -> Option<Step> {
+    pub fn next(
+        &mut self,
+        now: Time,
+        view: View<'_>,
+        token: &str,
+        is_impaired: bool,
+    ) -> Option<Step> {
         let unchanged = self.unchanged_for(now, view);
         let schedule = Schedule::read(view.records);
         let is_due = schedule.as_ref().is_some_and(|it| it.is_due(view));
@@ -101,7 +107,7 @@ impl Runner {
             }
             (State::Idle, Some(_)) => return None,
             (State::Idle, None) => {
-                let has_turn = now.since(self.due_since?) >= schedule.wait(view, is_sick)?;
+                let has_turn = now.since(self.due_since?) >= schedule.wait(view, is_impaired)?;
                 has_turn.then(|| schedule.claimed(view, token))?
             }
         };
@@ -135,7 +141,7 @@ impl Schedule {
 
     /// How long the viewing node leaves a due run to others, or `None` if it does not vote. A node
     /// that has succeeded comes first, and one that has failed last.
-    fn wait(&self, view: View<'_>, is_sick: bool) -> Option<Duration> {
+    fn wait(&self, view: View<'_>, is_impaired: bool) -> Option<Duration> {
         // The lowest ids tend to lead the groups, so they are asked last.
         let mut voters = Vec::from_iter(view.placement.roster.voters().into_iter().rev());
         if let Some(last) = self.runs.first()
@@ -144,7 +150,7 @@ impl Schedule {
             voters.rotate_left(at + usize::from(last.error.is_some()));
         }
         let rank = voters.iter().position(|it| *it == view.node)?;
-        let is_unfit = is_sick || view.placement.is_draining(view.node);
+        let is_unfit = is_impaired || view.placement.is_draining(view.node);
         Some(TURN * rank as u32 + if is_unfit { UNFIT_WAITS } else { Duration::ZERO })
     }
 

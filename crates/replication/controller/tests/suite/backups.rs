@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use quorate_contracts::{ClusterId, NodeId, Random, Time};
 use quorate_controller::View;
-use quorate_controller::backups::{Keep, Outcome, Runner, S3Access, Schedule, Step, Target, Wish};
+use quorate_controller::backups::{
+    Keep, Outcome, Runner, S3Access, Schedule, ScheduleRequest, Step, Target,
+};
 use quorate_roster::{Placement, RecordEdit, Records, Section};
 
 use crate::cluster::{Cluster, assert_outcome};
@@ -12,8 +14,8 @@ use crate::cluster::{Cluster, assert_outcome};
 /// The simulation begins at a midnight.
 const BEGIN_S: u64 = 20_000 * 86_400;
 
-fn wish(every_s: u64) -> Wish {
-    Wish {
+fn schedule_request(every_s: u64) -> ScheduleRequest {
+    ScheduleRequest {
         repository: "/backups".into(),
         every_s,
         at_s: None,
@@ -35,7 +37,7 @@ struct Node {
     down_until_s: u64,
     /// Until then it runs, but neither hears nor reaches the others.
     cut_until_s: u64,
-    is_sick: bool,
+    is_impaired: bool,
 }
 
 /// Voters 1 to 3 and worker 4. A step is one second.
@@ -59,7 +61,7 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, wish: &Wish) -> Self {
+    fn new(seed: u64, schedule_request: &ScheduleRequest) -> Self {
         let mut world = Self {
             random: Random::new(seed),
             now_s: 0,
@@ -76,7 +78,7 @@ impl World {
             stored: BTreeSet::new(),
         };
         (1..=4).for_each(|id| world.kill(id, 0));
-        world.set(wish);
+        world.set(schedule_request);
         world
     }
 
@@ -88,8 +90,8 @@ impl World {
         Schedule::read(&self.records).unwrap()
     }
 
-    fn set(&mut self, wish: &Wish) {
-        self.records.apply(wish.edits(&self.records, self.unix_s()).unwrap()).unwrap();
+    fn set(&mut self, schedule_request: &ScheduleRequest) {
+        self.records.apply(schedule_request.edits(&self.records, self.unix_s()).unwrap()).unwrap();
     }
 
     fn request(&mut self) {
@@ -150,7 +152,12 @@ impl World {
         let (placement, records) = (&self.placement, &node.records);
         let view =
             View { node: NodeId(id), cluster: ClusterId(7), level: 13, unix_s, placement, records };
-        match node.runner.next(Time::from_millis(now_s * 1_000), view, &node.token, node.is_sick) {
+        match node.runner.next(
+            Time::from_millis(now_s * 1_000),
+            view,
+            &node.token,
+            node.is_impaired,
+        ) {
             Some(Step::Propose(edit)) if is_connected => self.proposed.push((now_s, edit)),
             Some(Step::Start) => {
                 let number = number_of(records);
@@ -203,8 +210,8 @@ fn who_runs_when() {
         ("it is cut off", |it| it.node(3).cut_until_s = 99, &[(1, 3), (27, 2), (301, 2), (601, 2)], &["n3 stopped answering during the run"]),
         ("it restarts", |it| it.kill(3, 1), &[(1, 3), (12, 2), (301, 2), (601, 2)], &["n3 was restarted during the run"]),
         ("a short election", |it| it.change_leader(10), &[(1, 3), (301, 3), (601, 3)], &[]),
-        ("it falls sick", |it| it.node(3).is_sick = true, &[(1, 3), (303, 2), (601, 2)], &[]),
-        ("all fall sick", |it| (1..=3).for_each(|id| it.node(id).is_sick = true), &[(1, 3), (331, 3), (631, 3)], &[]),
+        ("it falls sick", |it| it.node(3).is_impaired = true, &[(1, 3), (303, 2), (601, 2)], &[]),
+        ("all fall sick", |it| (1..=3).for_each(|id| it.node(id).is_impaired = true), &[(1, 3), (331, 3), (631, 3)], &[]),
         ("an operator asks", World::request, &[(1, 3), (14, 3), (301, 3), (601, 3)], &[]),
         ("a long run", |it| it.node(3).job = Some((1, 400)), &[(1, 3), (601, 3)], &[]),
         ("the time goes back", |it| { it.run_until(100); it.skew_s -= 3_000 }, &[(1, 3), (101, 3), (301, 3), (601, 3)], &[]),
@@ -212,7 +219,7 @@ fn who_runs_when() {
             &[(1, 3), (17, 2), (38, 1), (69, 3), (120, 2), (301, 2), (601, 2)], &["the target is down"; 4]),
     ];
     for (what, script, starts, errors) in table {
-        let mut world = World::new(1, &wish(300));
+        let mut world = World::new(1, &schedule_request(300));
         world.run_until(5);
         script(&mut world);
         world.run_until(700);
@@ -223,7 +230,8 @@ fn who_runs_when() {
 
 #[test]
 fn runs_keep_their_time_of_day_and_end_with_the_schedule() {
-    let mut world = World::new(1, &Wish { at_s: Some(3_700), ..wish(1_800) });
+    let mut world =
+        World::new(1, &ScheduleRequest { at_s: Some(3_700), ..schedule_request(1_800) });
     world.run_until(1_905);
     world.records.apply(Schedule::removal(&world.records)).unwrap();
     world.run_until(4_000);
@@ -233,7 +241,7 @@ fn runs_keep_their_time_of_day_and_end_with_the_schedule() {
 
 #[test]
 fn new_keys_are_saved_at_once_if_backups_keep_the_authority() {
-    let mut world = World::new(1, &wish(3_600));
+    let mut world = World::new(1, &schedule_request(3_600));
     for (at_s, section, key) in [
         (50, Section::KEYS, "authority"),
         (100, Section::BACKUPS, "recovery secret"),
@@ -251,7 +259,7 @@ fn after_any_faults_each_period_has_one_good_run() {
     const EVERY_S: u64 = 60;
     let seeds = std::env::var("SCHEDULE_SEEDS").map_or(8, |count| count.parse().unwrap());
     for seed in 0..seeds {
-        let mut world = World::new(seed, &wish(EVERY_S));
+        let mut world = World::new(seed, &schedule_request(EVERY_S));
         while world.now_s < 600 {
             let id = world.random.between(1, 3);
             let for_s = world.random.below(50);
@@ -264,7 +272,7 @@ fn after_any_faults_each_period_has_one_good_run() {
                 5 => world.target_down_until_s = until_s,
                 6 => world.skew_s = BEGIN_S - 86_400 + world.random.below(2 * 86_400),
                 7 => world.request(),
-                _ => world.set(&wish(EVERY_S)),
+                _ => world.set(&schedule_request(EVERY_S)),
             }
             world.run_takes_s = world.random.between(1, 40);
             let end_s = world.now_s + world.random.between(1, 25);
@@ -281,14 +289,15 @@ fn after_any_faults_each_period_has_one_good_run() {
 }
 
 #[test]
-fn a_wish_is_checked() {
-    fn on_s3(wish: &mut Wish, endpoint: &str) {
-        wish.repository = "s3://bucket/prefix".into();
+fn a_request_is_checked() {
+    fn on_s3(schedule_request: &mut ScheduleRequest, endpoint: &str) {
+        schedule_request.repository = "s3://bucket/prefix".into();
         let (access_key, secret_key) = ("key".into(), "secret".into());
         let endpoint = endpoint.into();
-        wish.s3 = Some(S3Access { endpoint, region: None, access_key, secret_key, ca_pem: None });
+        schedule_request.s3 =
+            Some(S3Access { endpoint, region: None, access_key, secret_key, ca_pem: None });
     }
-    type Change = fn(&mut Wish);
+    type Change = fn(&mut ScheduleRequest);
     let table: [(Change, &str); 12] = [
         (|_| {}, "ok"),
         (|it| on_s3(it, "https://s3.example"), "ok"),
@@ -304,9 +313,9 @@ fn a_wish_is_checked() {
         (|it| it.keep = Keep::default(), "at least one rule"),
     ];
     for (change, expected) in table {
-        let mut wish = wish(60);
-        change(&mut wish);
-        assert_outcome(expected, wish.edits(&Records::default(), BEGIN_S), expected);
+        let mut schedule_request = schedule_request(60);
+        change(&mut schedule_request);
+        assert_outcome(expected, schedule_request.edits(&Records::default(), BEGIN_S), expected);
     }
 }
 
@@ -314,7 +323,7 @@ fn a_wish_is_checked() {
 fn the_records_of_level_13_keep_their_meaning_and_workers_get_no_secret() {
     let schedule = r#"{"repository":"/backups","every_s":300,"keep":{"last":3,"daily":0,"weekly":0},"limit_rate":null,"offset_s":0,"created_unix_s":1728000000,"next_unix_s":1728000600,"requested_run":1,"keys_version":1,"runs_begun":2,"failures":0,"running":{"node":3,"started_unix_s":1728000300,"token_sha256":"DIGEST"},"last_success_unix_s":1728000011,"has_stored":true,"runs":[{"number":1,"started_unix_ms":1728000000000,"ended_unix_ms":1728000011000,"node":3,"backup":"1 of 3","error":null}]}"#;
     let target = r#"{"repository":"/backups","password":"sesame","s3":null}"#;
-    let mut world = World::new(1, &wish(300));
+    let mut world = World::new(1, &schedule_request(300));
     world.run_until(305);
     let schedule =
         schedule.replace("DIGEST", &quorate_users::digest(world.node(3).token.as_bytes()));

@@ -90,7 +90,7 @@ impl Cluster {
         let mut reports = self.reports.clone();
         for (id, report) in &mut reports {
             report.roster.version = placement.roster.version;
-            report.roster.is_through = self.lagging != Some(id.0);
+            report.roster.has_converged = self.lagging != Some(id.0);
             report.records = self.records().version();
         }
         let view = View {

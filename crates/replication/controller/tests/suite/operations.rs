@@ -4,14 +4,18 @@ use quorate_contracts::{GroupId, NodeId};
 use quorate_controller::guard::{Loss, may_lose};
 use quorate_controller::levels::{self, Level};
 use quorate_controller::operation::demote;
-use quorate_controller::restarts::{self, End, Wish};
-use quorate_controller::{Refusal, RunId, Sickness};
+use quorate_controller::restarts::{self, End, RestartRequest};
+use quorate_controller::{Impairment, Refusal, RunId};
 use quorate_roster::{Edit, GroupRow, Promotion, Replicas, RoleChange, TableEdit};
 
 use crate::cluster::{Cluster, LEVEL, Setup, assert_outcome};
 
 fn restart(cluster: &mut Cluster, only: &[u64]) -> Result<u64, Refusal> {
-    let wish = Wish { only: only.iter().copied().collect(), timeout_s: 60, ..Wish::default() };
+    let wish = RestartRequest {
+        only: only.iter().copied().collect(),
+        timeout_s: 60,
+        ..RestartRequest::default()
+    };
     let (id, change) = cluster.survey(|survey| restarts::begin(survey, wish))?;
     change.into_iter().for_each(|change| cluster.apply(change).unwrap());
     Ok(id)
@@ -27,12 +31,17 @@ fn the_guard_says_whether_voter_3_can_stop_and_whether_it_can_leave() {
         Edit::Role(RoleChange::Begin(Promotion { candidate: NodeId(4), replaces: None }));
     let cases: [(&str, Setup, &str, &str); 12] = [
         ("all is well", |_| {}, "ok", "ok"),
-        ("it is sick itself", |it| it.report(3).sickness = Some(Sickness::DiskHangs), "ok", "ok"),
+        (
+            "it is sick itself",
+            |it| it.report(3).impairment = Some(Impairment::DiskHangs),
+            "ok",
+            "ok",
+        ),
         ("it is dead", |it| it.stop(3, 0), "n3 does not answer", "ok"),
         ("another voter is down", |it| it.stop(2, 0), "n2 does not answer", "majority"),
         (
             "a disk hangs",
-            |it| it.report(2).sickness = Some(Sickness::DiskHangs),
+            |it| it.report(2).impairment = Some(Impairment::DiskHangs),
             "n2 has a disk",
             "majority",
         ),

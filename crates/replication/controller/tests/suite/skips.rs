@@ -1,7 +1,7 @@
 //! The two steps of a skip.
 
 use quorate_contracts::{EntryId, GroupId, LogIndex, NodeId, Term, WireFormat};
-use quorate_controller::{Refusal, ReplicaReport, Report, Sickness, Survey, View, skips};
+use quorate_controller::{Impairment, Refusal, ReplicaReport, Report, Survey, View, skips};
 use quorate_raft::Skip;
 use quorate_roster::{Change, Edit, NotChanged, RoleChange, Section};
 
@@ -142,9 +142,9 @@ fn the_record_of_level_7_keeps_its_meaning() {
 
 #[test]
 fn a_report_reaches_builds_of_level_6_in_their_format() {
-    let old = Report { sickness: Some(Sickness::NotServing), ..Report::default() };
+    let old = Report { impairment: Some(Impairment::NotServing), ..Report::default() };
     let replicas = parked().report(1).replicas.clone();
-    let new = Report { sickness: Some(Sickness::ReplicaFailed), replicas, ..old.clone() };
+    let new = Report { impairment: Some(Impairment::ReplicaFailed), replicas, ..old.clone() };
     assert_eq!(new.clone().for_level_6().to_bytes(), old.to_bytes());
     assert_eq!(Report::from_full_bytes(&new.to_full_bytes()), Ok(new));
 }

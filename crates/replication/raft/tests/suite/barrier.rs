@@ -34,7 +34,7 @@ impl Service for Reader {
         _: &NoState,
         out: &mut Vec<ServiceOutput<Self>>,
     ) {
-        let told = match input {
+        let reported = match input {
             ServiceInput::Requested(number) => {
                 return out.push(ServiceOutput::ReadBarrier { id: RequestId(number) });
             }
@@ -45,7 +45,7 @@ impl Service for Reader {
             }
             _ => return,
         };
-        out.push(ServiceOutput::Reply(told));
+        out.push(ServiceOutput::Reply(reported));
     }
 }
 
@@ -55,7 +55,7 @@ const LEADER: NodeId = NodeId(1);
 /// A follower and the outputs of its last step.
 struct Follower {
     replica: Replica<Reader>,
-    told: Vec<String>,
+    reported: Vec<String>,
     asked: Option<Attempt>,
 }
 
@@ -63,12 +63,12 @@ impl Follower {
     fn new() -> Self {
         let config = Config::new(ME, [LEADER, ME, NodeId(3)]);
         let replica = Replica::new(config, Recovered::default(), NoState, Reader, 1);
-        Self { replica, told: Vec::new(), asked: None }
+        Self { replica, reported: Vec::new(), asked: None }
     }
 
     /// Runs one step, followed by a wake-up if one is due.
     fn step(&mut self, now_ms: u64, input: Input<Replica<Reader>>) -> &[String] {
-        self.told.clear();
+        self.reported.clear();
         let now = Time::from_millis(now_ms);
         let mut out = Vec::new();
         self.replica.step(now, input, &mut out);
@@ -78,12 +78,14 @@ impl Follower {
         for output in out {
             self.take(output);
         }
-        &self.told
+        &self.reported
     }
 
     fn take(&mut self, output: Output<Replica<Reader>>) {
         match output {
-            Output::Reply { reply: ReplicaReply::Client(told), .. } => self.told.push(told),
+            Output::Reply { reply: ReplicaReply::Client(reported), .. } => {
+                self.reported.push(reported)
+            }
             Output::Send { to: LEADER, message: ReplicaMessage::Raft(message), .. } => {
                 if let Body::ReadRequest { attempt } = message.body {
                     self.asked = Some(attempt);

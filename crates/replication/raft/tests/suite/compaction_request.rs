@@ -40,7 +40,7 @@ const ME: NodeId = NodeId(1);
 const LEARNER: NodeId = NodeId(2);
 
 /// A single-server group whose disk operations complete immediately.
-struct Alone {
+struct SingleServer {
     replica: Replica<Proposer>,
     now: Time,
     /// The snapshots that have been started.
@@ -49,7 +49,7 @@ struct Alone {
     full: bool,
 }
 
-impl Alone {
+impl SingleServer {
     /// Creates a group with this many entries applied.
     fn with(entries: u64) -> Self {
         Self::begin(Config::new(ME, [ME]), entries)
@@ -78,7 +78,7 @@ impl Alone {
         self.step(Input::CompactionRequest { through: LogIndex(through), is_urgent: false });
     }
 
-    fn hear_learner(&mut self, matched: u64) {
+    fn acknowledge_as_learner(&mut self, matched: u64) {
         let body = Body::Accepted { matched: LogIndex(matched), round: 1 };
         let term = self.replica.raft().term();
         let message =
@@ -105,7 +105,7 @@ impl Alone {
     }
 
     fn disk(&mut self, output: Output<Replica<Proposer>>) -> Option<Input<Replica<Proposer>>> {
-        let news = match output {
+        let event = match output {
             Output::Persist { mark, .. } => return Some(Input::Persisted { mark }),
             Output::Snapshot(SnapshotOutput::Begin { meta }) => {
                 self.begun.push(meta);
@@ -126,7 +126,7 @@ impl Alone {
             }
             _ => return None,
         };
-        Some(Input::Snapshot(news))
+        Some(Input::Snapshot(event))
     }
 
     fn base(&self) -> u64 {
@@ -138,7 +138,7 @@ impl Alone {
 /// asked to release entries, it takes a snapshot and compacts the log up to the requested index.
 #[test]
 fn an_idle_group_takes_a_snapshot_to_compact_its_log() {
-    let mut group = Alone::with(50);
+    let mut group = SingleServer::with(50);
     group.handle_compaction_request(40);
     assert_eq!((group.begun.len(), group.base()), (1, 40));
     assert_eq!(group.begun[0].last, group.replica.applied(), "what follows stays for followers");
@@ -150,7 +150,7 @@ fn an_idle_group_takes_a_snapshot_to_compact_its_log() {
 /// snapshot.
 #[test]
 fn entries_covered_by_a_snapshot_are_compacted_without_a_new_one() {
-    let mut group = Alone::with(50);
+    let mut group = SingleServer::with(50);
     group.step(Input::Requested(ReplicaRequest::TakeSnapshot));
     assert_eq!((group.begun.len(), group.base()), (1, 0), "all of it trails");
     group.handle_compaction_request(45);
@@ -161,7 +161,7 @@ fn entries_covered_by_a_snapshot_are_compacted_without_a_new_one() {
 /// need to be repeated.
 #[test]
 fn a_snapshot_waits_until_the_compaction_index_is_applied() {
-    let mut group = Alone::with(50);
+    let mut group = SingleServer::with(50);
     group.handle_compaction_request(52);
     assert_eq!((group.begun.len(), group.base()), (0, 0));
     (0..2).for_each(|number| group.step(Input::Requested(ReplicaRequest::Client(number))));
@@ -173,7 +173,7 @@ fn a_snapshot_waits_until_the_compaction_index_is_applied() {
 /// sends when it starts a new log segment.
 #[test]
 fn on_a_full_disk_each_compaction_request_tries_one_snapshot() {
-    let mut group = Alone::with(50);
+    let mut group = SingleServer::with(50);
     group.full = true;
     group.handle_compaction_request(40);
     (0..9).for_each(|_| group.rest());
@@ -189,29 +189,29 @@ fn on_a_full_disk_each_compaction_request_tries_one_snapshot() {
 #[test]
 fn a_stalled_snapshot_transfer_does_not_block_new_snapshots_forever() {
     let config = Config { learners: vec![LEARNER], ..Config::new(ME, [ME]) };
-    let mut group = Alone::begin(config, 50);
+    let mut group = SingleServer::begin(config, 50);
     group.handle_compaction_request(45);
     assert_eq!((group.begun.len(), group.base()), (1, 45));
     // The learner is reachable and has an empty log.
-    group.hear_learner(0);
+    group.acknowledge_as_learner(0);
     group.step(Input::Requested(ReplicaRequest::TakeSnapshot));
     for second in 0..60 {
         assert_eq!(group.begun.len(), 1, "after {second} s");
         group.now += Duration::from_secs(1);
-        group.hear_learner(0);
+        group.acknowledge_as_learner(0);
     }
     assert_eq!(group.begun.len(), 2);
 }
 
 /// A leader with 100 entries. Its learner is being sent a snapshot of the first 50, and gets one
 /// entry at a time afterwards.
-fn sending_a_snapshot() -> Alone {
+fn sending_a_snapshot() -> SingleServer {
     let mut config = Config { learners: vec![LEARNER], ..Config::new(ME, [ME]) };
     config.limits =
         Limits { trailing_entries: 0, window_messages: 1, append_bytes: 1, ..config.limits };
-    let mut group = Alone::begin(config, 50);
+    let mut group = SingleServer::begin(config, 50);
     group.handle_compaction_request(50);
-    group.hear_learner(0);
+    group.acknowledge_as_learner(0);
     group.write(50);
     group.handle_compaction_request(90);
     assert_eq!((group.begun.len(), group.base()), (1, 50), "the transfer postpones the snapshot");
@@ -222,9 +222,9 @@ fn sending_a_snapshot() -> Alone {
 #[test]
 fn a_leader_keeps_the_entries_that_the_receiver_of_its_snapshot_needs() {
     let mut group = sending_a_snapshot();
-    group.hear_learner(50);
+    group.acknowledge_as_learner(50);
     assert_eq!((group.begun.len(), group.base()), (2, 50));
-    group.hear_learner(70);
+    group.acknowledge_as_learner(70);
     group.handle_compaction_request(90);
     assert_eq!(group.base(), 70);
     group.now += Duration::from_secs(2);
@@ -237,7 +237,7 @@ fn a_leader_keeps_the_entries_that_the_receiver_of_its_snapshot_needs() {
 fn an_urgent_request_releases_entries_that_a_follower_needs() {
     for has_installed in [false, true] {
         let mut group = sending_a_snapshot();
-        group.hear_learner(if has_installed { 50 } else { 0 });
+        group.acknowledge_as_learner(if has_installed { 50 } else { 0 });
         group.step(Input::CompactionRequest { through: LogIndex(90), is_urgent: true });
         assert_eq!((group.begun.len(), group.base()), (2, if has_installed { 90 } else { 100 }));
     }

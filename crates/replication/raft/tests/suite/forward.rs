@@ -12,15 +12,15 @@ use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaReques
 /// A service that proposes numbers, proposes them again after each leader change and records
 /// refusals. It treats even numbers as vital commands.
 #[derive(Debug, Default)]
-struct Again(Vec<u64>, Vec<(u64, Refusal)>);
+struct Reproposer(Vec<u64>, Vec<(u64, Refusal)>);
 
-impl Again {
+impl Reproposer {
     fn proposal(number: u64) -> ServiceOutput<Self> {
         ServiceOutput::Propose(Proposal::encode(ME, RequestId(number), |out| out.u64(number)))
     }
 }
 
-impl Service for Again {
+impl Service for Reproposer {
     type Machine = NoState;
     type Message = Infallible;
     type Request = u64;
@@ -58,7 +58,7 @@ impl Service for Again {
 const ME: NodeId = NodeId(2);
 
 /// Builds a heartbeat from the given leader.
-fn leads(leader: u64, term: u64) -> Input<Replica<Again>> {
+fn leads(leader: u64, term: u64) -> Input<Replica<Reproposer>> {
     let body = Body::AppendEntries {
         prev: EntryId::ZERO,
         entries: Vec::new(),
@@ -71,7 +71,7 @@ fn leads(leader: u64, term: u64) -> Input<Replica<Again>> {
 }
 
 /// The recipient and proposal ids of each `Forward` message.
-fn forwarded(out: Vec<Output<Replica<Again>>>) -> Vec<(NodeId, Vec<u64>)> {
+fn forwarded(out: Vec<Output<Replica<Reproposer>>>) -> Vec<(NodeId, Vec<u64>)> {
     let ids = |proposals: Vec<bytes::Bytes>| {
         proposals.into_iter().filter_map(Proposal::from_data).map(|p| p.id().0).collect()
     };
@@ -90,7 +90,7 @@ fn forwarded(out: Vec<Output<Replica<Again>>>) -> Vec<(NodeId, Vec<u64>)> {
 #[test]
 fn forwarded_proposals_stay_in_order_across_a_leader_change() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
-    let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
+    let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
     let mut step = |input| {
         let mut out = Vec::new();
         replica.step(Time::ZERO, input, &mut out);
@@ -104,7 +104,7 @@ fn forwarded_proposals_stay_in_order_across_a_leader_change() {
     assert_eq!(step(Input::Wake), [(NodeId(3), vec![1, 2])]);
 }
 
-fn request(number: u64) -> Input<Replica<Again>> {
+fn request(number: u64) -> Input<Replica<Reproposer>> {
     Input::Requested(ReplicaRequest::Client(number))
 }
 
@@ -114,7 +114,7 @@ fn request(number: u64) -> Input<Replica<Again>> {
 fn a_large_batch_is_forwarded_in_several_messages() {
     let mut config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
     config.limits.append_bytes = 50;
-    let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
+    let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
     let mut step = |input| {
         let mut out = Vec::new();
         replica.step(Time::ZERO, input, &mut out);
@@ -131,9 +131,9 @@ fn a_large_batch_is_forwarded_in_several_messages() {
 #[test]
 fn only_vital_proposals_are_forwarded_while_the_leaders_disk_is_full() {
     let config = Config::new(ME, [NodeId(1), ME, NodeId(3)]);
-    let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
+    let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
     let mut now = Time::ZERO;
-    let step = |replica: &mut Replica<Again>, now, input| {
+    let step = |replica: &mut Replica<Reproposer>, now, input| {
         let mut out = Vec::new();
         replica.step(now, input, &mut out);
         forwarded(out)
@@ -147,8 +147,8 @@ fn only_vital_proposals_are_forwarded_while_the_leaders_disk_is_full() {
     step(&mut replica, now, request(3));
     step(&mut replica, now, request(4));
     assert_eq!(step(&mut replica, now, Input::Wake), [(NodeId(1), vec![4])]);
-    let told = [(1, Refusal::Busy), (3, Refusal::NoRoom)];
-    assert_eq!(replica.service().1, told, "the first one had left, the second one not");
+    let reported = [(1, Refusal::Busy), (3, Refusal::NoRoom)];
+    assert_eq!(replica.service().1, reported, "the first one had left, the second one not");
     now += Duration::from_millis(250);
     let question = [(NodeId(1), vec![])];
     assert_eq!(step(&mut replica, now, Input::Wake), question);
@@ -169,7 +169,7 @@ fn only_vital_proposals_are_forwarded_while_the_leaders_disk_is_full() {
 #[test]
 fn a_leader_low_on_disk_space_accepts_only_vital_proposals() {
     let config = Config::new(ME, [ME]);
-    let mut replica = Replica::new(config, Recovered::default(), NoState, Again::default(), 1);
+    let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
     let (mut now, mut out) = (Time::ZERO, Vec::new());
     for _ in 0..100 {
         now += Duration::from_millis(50);
@@ -183,9 +183,9 @@ fn a_leader_low_on_disk_space_accepts_only_vital_proposals() {
         }
     }
     assert!(replica.raft().is_leader(), "it is alone");
-    let last = |replica: &Replica<Again>| replica.raft().last().index.0;
+    let last = |replica: &Replica<Reproposer>| replica.raft().last().index.0;
     let before = last(&replica);
-    replica.step(now, Input::Room(DiskSpace::Little), &mut out);
+    replica.step(now, Input::DiskSpace(DiskSpace::Little), &mut out);
     replica.step(now, request(7), &mut out);
     replica.step(now, request(8), &mut out);
     let data = |id| Proposal::encode(NodeId(3), RequestId(id), |out| out.u64(id)).into_data();
@@ -200,9 +200,9 @@ fn a_leader_low_on_disk_space_accepts_only_vital_proposals() {
         _ => None,
     });
     assert_eq!(refused, Some((vec![RequestId(21)], Refusal::NoRoom)));
-    replica.step(now, Input::Room(DiskSpace::Reserve), &mut out);
+    replica.step(now, Input::DiskSpace(DiskSpace::Reserve), &mut out);
     replica.step(now, request(10), &mut out);
     assert_eq!(last(&replica), before + 2);
-    let told = [(7, Refusal::NoRoom), (10, Refusal::NoRoom)];
-    assert_eq!(replica.service().1, told);
+    let reported = [(7, Refusal::NoRoom), (10, Refusal::NoRoom)];
+    assert_eq!(replica.service().1, reported);
 }

@@ -27,7 +27,7 @@ fn written() -> (Files, Groups) {
     }
     let (next, found) = bench.reopen(SMALL).expect("it opens");
     assert!(next.storage.damage().is_empty() && found.values().all(|group| group.is_whole()));
-    (bench.disk.found(), found)
+    (bench.disk.durable_files(), found)
 }
 
 /// The name of the newest segment, and the names of the others in order.
@@ -85,21 +85,21 @@ fn entries_of_a_missing_segment_are_restored_durably() {
     let (mut bench, found) = Bench::open(without(&files, "000002.log"), SMALL).expect("it opens");
     let next = found[&G1].last.index.0 + 1;
     for mark in 13..16 {
-        bench.settle();
+        bench.run_until_idle();
         bench.write(G1, mark, vote(mark, 2));
         let (again, found) = bench.reopen(SMALL).expect("it opens");
         assert_eq!(found[&G1].lost, Some(LAST), "it is still lost");
         assert_eq!(Some(found[&G1].hard_state), vote(mark, 2).hard_state);
         bench = again;
     }
-    bench.settle();
+    bench.run_until_idle();
     bench.write(G1, 16, Record { confirmed: true, ..append(next..=50, 16) });
     let (mut bench, found) = bench.reopen(SMALL).expect("it opens");
     assert!(found[&G1].is_whole() && found[&G1].last == id(50, 16), "{:?}", found[&G1]);
     let ids = shape(&found[&G1]);
     assert!(ids.starts_with("1@1 2@1") && ids.ends_with("49@16 50@16"), "{ids}");
 
-    bench.settle();
+    bench.run_until_idle();
     snapshot(&mut bench, G1, id(50, 16), &["state"]);
     bench.write(G1, 17, Record { base: Some(id(50, 16)), ..Record::default() });
     (18..30).for_each(|mark| bench.write(G1, mark, append(mark + 33..=mark + 33, 16)));
@@ -138,7 +138,7 @@ fn an_older_segment_is_read_without_its_header() {
 fn a_missing_newest_segment_is_detected_even_if_an_empty_one_follows() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, vote(3, 2));
-    let mut files = bench.disk.found();
+    let mut files = bench.disk.durable_files();
     let prepared = files.remove("000002.prepared").expect("it is made ready ahead of need");
     files.insert("000002.log".to_string(), prepared);
     let (_, found) = Bench::open(files.clone(), LARGE).expect("a crash leaves it like that");
@@ -164,7 +164,7 @@ fn a_group_recorded_only_in_damaged_batches_is_not_silently_dropped() {
 /// Returns a copy of the files in which the given batches of the first segment have corrupt
 /// headers.
 fn without_batches(bench: &Bench, rotten: std::ops::Range<usize>) -> Files {
-    let mut files = bench.disk.found();
+    let mut files = bench.disk.durable_files();
     let log = files.get_mut("000001.log").expect("it is there");
     let begins = |at: &usize| log[*at..].starts_with(b"QBCH");
     let batches: Vec<usize> = (0..log.len()).step_by(64).filter(begins).collect();
@@ -188,7 +188,7 @@ fn a_group_that_began_in_a_damaged_batch_is_not_taken_for_a_new_one() {
     assert!(why.starts_with("000001.log, byte ") && why.contains("some group"), "{why}");
 
     bench.flush_at(Time::ZERO + LARGE.idle);
-    bench.settle();
+    bench.run_until_idle();
     let (_, found) = Bench::open(without_batches(&bench, 1..2), LARGE).expect("a mark tells");
     assert_eq!(Some(found[&G2].hard_state), vote(7, 3).hard_state);
     assert!(found.values().all(|group| group.is_whole()), "only a vote was in there");
@@ -222,7 +222,7 @@ fn a_corrupt_membership_entry_is_fatal_unless_a_snapshot_covers_it() {
     bench.write(G1, 2, Record { entries: vec![members], ..Record::default() });
     (3..=5).for_each(|mark| bench.write(G1, mark, append(mark..=mark, 1)));
     let rotten = |bench: &Bench| {
-        let mut files = bench.disk.found();
+        let mut files = bench.disk.durable_files();
         let log = files.get_mut("000001.log").expect("it is there");
         for text in ["set x=1 in 1", "n1 n2 n3"] {
             let at = log.windows(text.len()).position(|bytes| bytes == text.as_bytes());
@@ -272,7 +272,7 @@ fn damage_to_an_entry_before_the_logs_base_loses_nothing() {
     bench.write(G1, 1, record);
     snapshot(&mut bench, G1, id(1, 1), &["state"]);
     bench.write(G1, 2, Record { base: Some(id(1, 1)), ..append(4..=4, 1) });
-    let mut files = bench.disk.found();
+    let mut files = bench.disk.durable_files();
     let (_, log) = files.iter_mut().find(|(name, _)| name.ends_with(".log")).expect("a segment");
     let at = log.windows(6).position(|bytes| bytes == b"rotten").expect("the entry");
     log[at] ^= 1;

@@ -12,7 +12,7 @@ const KEPT: StorageOptions =
     StorageOptions { segment_bytes: 8 << 10, reserve_bytes: 4 << 10, ..LARGE };
 
 /// Runs all pending operations. Creating a file of `full_from` bytes or more fails.
-fn settle(bench: &mut Bench, full_from: u64) {
+fn run_until_idle(bench: &mut Bench, full_from: u64) {
     while let Some((ticket, operation)) = bench.disk.next() {
         complete(bench, ticket, &operation, full_from);
     }
@@ -32,22 +32,22 @@ fn complete(bench: &mut Bench, ticket: Ticket, operation: &Operation, full_from:
 fn write(bench: &mut Bench, mark: u64, record: Record, full_from: u64) {
     bench.persist(G1, mark, record);
     bench.flush();
-    settle(bench, full_from);
+    run_until_idle(bench, full_from);
 }
 
 /// The reported space levels, in order.
-fn told(bench: &Bench) -> Vec<DiskSpace> {
+fn reported(bench: &Bench) -> Vec<DiskSpace> {
     let room = |event: &StorageEvent| match event {
-        StorageEvent::Room { room, .. } => Some(*room),
+        StorageEvent::DiskSpace { room, .. } => Some(*room),
         _ => None,
     };
-    let mut told: Vec<DiskSpace> = bench.events.iter().filter_map(room).collect();
-    told.dedup();
-    told
+    let mut reported: Vec<DiskSpace> = bench.events.iter().filter_map(room).collect();
+    reported.dedup();
+    reported
 }
 
 fn files(bench: &Bench, end: &str) -> usize {
-    bench.disk.found().keys().filter(|name| name.ends_with(end)).count()
+    bench.disk.durable_files().keys().filter(|name| name.ends_with(end)).count()
 }
 
 /// RAFT-15: when preallocation fails, the server first refuses new client writes and later refuses
@@ -56,17 +56,17 @@ fn files(bench: &Bench, end: &str) -> usize {
 #[test]
 fn a_full_disk_is_reported_early_and_leaves_room_for_votes() {
     let mut bench = Bench::new(KEPT);
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     assert_eq!(files(&bench, "reserve"), 1);
     let mut mark = 0;
     // The last preallocated segment fills up.
-    while told(&bench).last() != Some(&DiskSpace::Reserve) {
+    while reported(&bench).last() != Some(&DiskSpace::Reserve) {
         mark += 1;
         assert!(mark < 1_000, "it never ends");
         write(&mut bench, mark, append(mark..=mark, 1), 1);
         assert_eq!(bench.durable(G1), mark, "what it took is durable");
     }
-    assert_eq!(told(&bench), [DiskSpace::Enough, DiskSpace::Little, DiskSpace::Reserve]);
+    assert_eq!(reported(&bench), [DiskSpace::Enough, DiskSpace::Little, DiskSpace::Reserve]);
     for term in 2..10 {
         mark += 1;
         write(&mut bench, mark, vote(term, 1), 1);
@@ -76,10 +76,10 @@ fn a_full_disk_is_reported_early_and_leaves_room_for_votes() {
     bench.events.clear();
     let retry_at = bench.storage.deadline().expect("it looks for room again");
     bench.flush_at(retry_at);
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     bench.flush_at(retry_at + Duration::from_secs(10));
-    settle(&mut bench, u64::MAX);
-    assert_eq!(told(&bench), [DiskSpace::Enough]);
+    run_until_idle(&mut bench, u64::MAX);
+    assert_eq!(reported(&bench), [DiskSpace::Enough]);
     assert_eq!(files(&bench, "reserve"), 1);
     let (_, groups) = bench.reopen(KEPT).expect("it opens");
     assert_eq!(groups[&G1].hard_state.term, Term(9));
@@ -89,13 +89,13 @@ fn a_full_disk_is_reported_early_and_leaves_room_for_votes() {
 #[test]
 fn a_node_that_starts_on_a_full_disk_can_vote() {
     let mut bench = Bench::new(KEPT);
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     write(&mut bench, 1, append(1..=3, 1), u64::MAX);
-    let mut files = bench.disk.found();
+    let mut files = bench.disk.durable_files();
     files.retain(|name, _| !name.ends_with(".prepared"));
     let (mut next, _) = Bench::open(files, KEPT).expect("it opens");
-    settle(&mut next, 1);
-    assert_eq!(told(&next), [DiskSpace::Little], "a leader's first entry fits as well");
+    run_until_idle(&mut next, 1);
+    assert_eq!(reported(&next), [DiskSpace::Little], "a leader's first entry fits as well");
     write(&mut next, 2, vote(5, 3), 1);
     assert_eq!(next.durable(G1), 2);
     let (_, groups) = next.reopen(KEPT).expect("it opens again");
@@ -108,7 +108,7 @@ fn a_node_that_starts_on_a_full_disk_can_vote() {
 #[test]
 fn writes_queued_during_a_segment_switch_do_not_overflow_the_reserve() {
     let mut bench = Bench::new(KEPT);
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     let mut mark = 0;
     let mut append_next = |bench: &mut Bench| {
         mark += 1;
@@ -127,13 +127,13 @@ fn writes_queued_during_a_segment_switch_do_not_overflow_the_reserve() {
             complete(&mut bench, ticket, &operation, 1);
         }
     }
-    let found = bench.disk.found();
+    let found = bench.disk.durable_files();
     let newest = found.iter().rfind(|(name, _)| name.ends_with(".log"));
     assert_eq!(newest.map(|(_, file)| file.len()), Some(4 << 10), "as large as the reserve was");
     let retry_at = bench.storage.deadline().expect("it looks for room again");
     for later in [0, 10, 20] {
         bench.flush_at(retry_at + Duration::from_secs(later));
-        settle(&mut bench, u64::MAX);
+        run_until_idle(&mut bench, u64::MAX);
     }
     assert_eq!(bench.durable(G1), last);
 }
@@ -143,26 +143,26 @@ fn writes_queued_during_a_segment_switch_do_not_overflow_the_reserve() {
 #[test]
 fn a_snapshot_on_a_full_disk_frees_old_segments() {
     let mut bench = Bench::new(KEPT);
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     let mut mark = 0;
     while files(&bench, ".log") < 4 {
         mark += 1;
         write(&mut bench, mark, append(mark..=mark, 1), u64::MAX);
     }
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     bench.disk.files.borrow_mut().retain(|name, _| !name.ends_with(".prepared"));
     let last = mark;
-    let (mut bench, _) = Bench::open(bench.disk.found(), KEPT).expect("it opens");
-    settle(&mut bench, 8 << 10);
+    let (mut bench, _) = Bench::open(bench.disk.durable_files(), KEPT).expect("it opens");
+    run_until_idle(&mut bench, 8 << 10);
     snapshot(&mut bench, G1, id(last, 1), &["state"]);
     write(&mut bench, mark + 1, Record { base: Some(id(last, 1)), ..Record::default() }, 8 << 10);
-    assert_eq!(files(&bench, ".log"), 1, "{:?}", bench.disk.found().keys());
+    assert_eq!(files(&bench, ".log"), 1, "{:?}", bench.disk.durable_files().keys());
     bench.events.clear();
     bench.flush_at(Time::ZERO + Duration::from_secs(20));
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     bench.flush_at(Time::ZERO + Duration::from_secs(40));
-    settle(&mut bench, u64::MAX);
-    assert_eq!(told(&bench), [DiskSpace::Enough]);
+    run_until_idle(&mut bench, u64::MAX);
+    assert_eq!(reported(&bench), [DiskSpace::Enough]);
     assert_eq!(files(&bench, "reserve"), 1);
     let (_, groups) = bench.reopen(KEPT).expect("it opens");
     assert_eq!((groups[&G1].base, groups[&G1].last), (id(last, 1), id(last, 1)));
@@ -175,7 +175,7 @@ fn a_snapshot_on_a_full_disk_frees_old_segments() {
 fn segment_creation_respects_the_free_space_minimum() {
     let options = StorageOptions { free_bytes_min: 100 << 10, ..KEPT };
     let mut bench = Bench::new(options);
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     bench.disk.free.set(107 << 10);
     let mut mark = 0;
     while files(&bench, ".prepared") == 1 {
@@ -183,11 +183,11 @@ fn segment_creation_respects_the_free_space_minimum() {
         write(&mut bench, mark, append(mark..=mark, 1), u64::MAX);
     }
     let lack = "109568 bytes are free, 8192 are needed and 102400 must stay free";
-    let said = |event: &StorageEvent| matches!(event, StorageEvent::Room { room: DiskSpace::Enough, lack: Some(what) } if what == lack);
-    assert!(bench.events.iter().any(said), "{:?}", bench.events);
+    let message = |event: &StorageEvent| matches!(event, StorageEvent::DiskSpace { room: DiskSpace::Enough, lack: Some(what) } if what == lack);
+    assert!(bench.events.iter().any(message), "{:?}", bench.events);
     bench.disk.free.set(108 << 10);
     bench.flush_at(Time::ZERO + Duration::from_secs(1));
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     assert_eq!(files(&bench, ".prepared"), 1);
 }
 
@@ -197,7 +197,7 @@ fn segment_creation_respects_the_free_space_minimum() {
 fn waiting_for_disk_space_does_not_busy_loop() {
     let options = StorageOptions { reserve_bytes: 0, ..KEPT };
     let mut bench = Bench::new(options);
-    settle(&mut bench, u64::MAX);
+    run_until_idle(&mut bench, u64::MAX);
     let (mut mark, mut now) = (0, Time::ZERO);
     while bench.durable(G1) == mark {
         mark += 1;
@@ -206,7 +206,7 @@ fn waiting_for_disk_space_does_not_busy_loop() {
     for _ in 0..20 {
         now += Duration::from_secs(1);
         bench.flush_at(now);
-        settle(&mut bench, 1);
+        run_until_idle(&mut bench, 1);
         assert!(
             bench.storage.deadline().is_some_and(|at| at > now),
             "{:?}",

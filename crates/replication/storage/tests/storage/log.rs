@@ -24,7 +24,7 @@ fn a_hundred_records_of_two_groups_need_only_two_syncs() {
     bench.persist(G2, 51, append(50..=50, 1));
     bench.flush();
     assert_eq!(bench.durable(G1), 1, "nothing is vouched for before the disk has it");
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!((bench.durable(G1), bench.durable(G2)), (51, 51));
     let after = bench.storage.counters();
     assert_eq!((after.syncs - before, after.entries), (2, 100));
@@ -71,7 +71,7 @@ fn a_tail_torn_at_any_byte_is_discarded() {
     bench.flush();
     let Some((_, last_write)) = bench.disk.next() else { panic!("a write was submitted") };
     let Operation::Write { data, .. } = &last_write else { panic!("{last_write:?}") };
-    let before = bench.disk.found();
+    let before = bench.disk.durable_files();
     // Ignore trailing zeros, because padding looks the same as unwritten, preallocated space.
     let whole = data.iter().rposition(|byte| *byte != 0).expect("it says something") + 1;
     for cut in 0..=whole {
@@ -82,7 +82,7 @@ fn a_tail_torn_at_any_byte_is_discarded() {
         let expected = if cut == whole { "1@1 2@1 3@1 4@1 5@1 6@1" } else { "1@1 2@1 3@1" };
         assert_eq!(found, expected, "cut at {cut} of {whole}");
         // The torn record never reappears on later restarts.
-        next.settle();
+        next.run_until_idle();
         next.write(G1, 10, replace(4..=4, 2));
         let (_, groups) = next.reopen(LARGE).expect("it opens again");
         assert_eq!(shape(&groups[&G1]), "1@1 2@1 3@1 4@2", "cut at {cut}");
@@ -98,9 +98,9 @@ fn every_flipped_bit_of_an_idle_log_is_detected() {
     bench.write(G1, 2, append(3..=3, 1));
     let unmarked = used(&bench);
     bench.flush_at(Time::ZERO + LARGE.idle);
-    bench.settle();
+    bench.run_until_idle();
     assert!(used(&bench) > unmarked, "a mark was written");
-    let good = bench.disk.found();
+    let good = bench.disk.durable_files();
     for bit in 0..unmarked * 8 {
         let mut bad = good.clone();
         bad.get_mut("000001.log").expect("it is there")[bit / 8] ^= 1 << (bit % 8);
@@ -116,7 +116,7 @@ fn every_flipped_bit_of_an_idle_log_is_detected() {
 
 /// The number of bytes written to the first segment.
 fn used(bench: &Bench) -> usize {
-    let log = &bench.disk.found()["000001.log"];
+    let log = &bench.disk.durable_files()["000001.log"];
     log.iter().rposition(|byte| *byte != 0).expect("it was written to").next_multiple_of(64)
 }
 
@@ -124,10 +124,10 @@ fn used(bench: &Bench) -> usize {
 #[test]
 fn a_failed_sync_stops_the_storage() {
     let mut bench = Bench::new(LARGE);
-    bench.settle();
+    bench.run_until_idle();
     bench.persist(G1, 1, vote(1, 2));
     bench.flush();
-    bench.settle();
+    bench.run_until_idle();
     bench.persist(G1, 2, vote(2, 2));
     bench.flush();
     let (ticket, _) = bench.disk.next().expect("a write was submitted");
@@ -135,7 +135,7 @@ fn a_failed_sync_stops_the_storage() {
     bench.storage.complete(Completion { ticket, result }, &mut bench.events);
     bench.persist(G1, 3, vote(3, 2));
     bench.flush();
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(bench.durable(G1), 1);
     let failed = |event: &StorageEvent| matches!(event, StorageEvent::Failed { reason } if reason.contains("the device is gone"));
     assert_eq!(bench.events.iter().filter(|event| failed(event)).count(), 1);
@@ -157,18 +157,21 @@ fn segment_creation_on_a_full_disk_is_retried_with_backoff() {
         }
     }
     assert_eq!(tries, [0, 100, 300, 700, 1_500]);
-    let told = bench
+    let reported = bench
         .events
         .iter()
-        .filter(|e| matches!(e, StorageEvent::Room { lack: Some(_), .. }))
+        .filter(|e| matches!(e, StorageEvent::DiskSpace { lack: Some(_), .. }))
         .count();
-    assert_eq!((told, bench.durable(G1)), (1, 0));
+    assert_eq!((reported, bench.durable(G1)), (1, 0));
     let retry_at = bench.storage.deadline().expect("it tries again");
     bench.flush_at(retry_at);
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(bench.durable(G1), 1, "the same record, once there is space");
     assert!(
-        bench.events.iter().any(|event| matches!(event, StorageEvent::Room { lack: None, .. }))
+        bench
+            .events
+            .iter()
+            .any(|event| matches!(event, StorageEvent::DiskSpace { lack: None, .. }))
     );
 }
 
@@ -176,7 +179,7 @@ fn segment_creation_on_a_full_disk_is_retried_with_backoff() {
 #[test]
 fn a_failed_rename_stops_the_storage() {
     let mut bench = Bench::new(LARGE);
-    bench.settle();
+    bench.run_until_idle();
     bench.persist(G1, 1, vote(1, 2));
     bench.flush();
     let (ticket, operation) = bench.disk.next().expect("the segment is to be named");
@@ -184,7 +187,7 @@ fn a_failed_rename_stops_the_storage() {
     let result = Err(io::Error::other("the directory is gone"));
     bench.storage.complete(Completion { ticket, result }, &mut bench.events);
     bench.flush();
-    bench.settle();
+    bench.run_until_idle();
     assert!(bench.storage.has_failed() && bench.durable(G1) == 0);
 }
 
@@ -196,8 +199,9 @@ fn removing_segments_keeps_an_idle_groups_vote() {
     for i in 1..=20 {
         bench.write(G1, i, append(4 * i - 3..=4 * i, 1));
     }
-    let logs =
-        |bench: &Bench| bench.disk.found().keys().filter(|name| name.ends_with(".log")).count();
+    let logs = |bench: &Bench| {
+        bench.disk.durable_files().keys().filter(|name| name.ends_with(".log")).count()
+    };
     assert!(logs(&bench) > 5, "every few records begin a segment");
     snapshot(&mut bench, G1, id(80, 1), &["state"]);
     bench.write(G1, 21, Record { base: Some(id(80, 1)), ..Record::default() });
@@ -224,7 +228,7 @@ fn entries_are_read_back_from_the_disk() {
     ] {
         bench.events.clear();
         bench.storage.read_log(G1, LogIndex(from), LogIndex(10), bytes_max, &mut bench.events);
-        bench.settle();
+        bench.run_until_idle();
         let [StorageEvent::Read { entries, .. }] = &bench.events[..] else {
             panic!("{:?}", bench.events)
         };
@@ -247,7 +251,7 @@ fn an_entry_repaired_during_a_read_is_returned_by_the_next_read() {
         bench.storage.read_log(G1, LogIndex(from), LogIndex(3), 1 << 20, &mut bench.events);
     };
     let end = |bench: &mut Bench| {
-        bench.settle();
+        bench.run_until_idle();
         bench.events.iter().find_map(|event| match event {
             StorageEvent::Read { entries, .. } => Some(entries.len()),
             _ => None,

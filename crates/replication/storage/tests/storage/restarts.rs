@@ -14,7 +14,7 @@ fn a_crash_after_any_operation_leaves_a_log_that_opens_twice() {
         for mark in 1..=12 {
             bench.persist(G1, mark, append(mark..=mark, 1));
             bench.flush();
-            left = bench.settle_at_most(left);
+            left = bench.run_at_most(left);
         }
         let acknowledged = bench.durable(G1);
         let (mut next, groups) = bench
@@ -53,7 +53,7 @@ fn entries_that_a_snapshot_replaced_never_come_back() {
 fn two_damaged_batches_at_the_end_are_not_mistaken_for_a_torn_tail() {
     let mut bench = Bench::new(LARGE);
     (1..=3).for_each(|mark| bench.write(G1, mark, append(mark..=mark, 1)));
-    let mut files = bench.disk.found();
+    let mut files = bench.disk.durable_files();
     let log = files.get_mut("000001.log").expect("it is there");
     for text in ["set x=2 in 1", "set x=3 in 1"] {
         let at = log.windows(text.len()).position(|bytes| bytes == text.as_bytes());
@@ -74,7 +74,7 @@ fn starting_a_snapshot_does_not_disturb_one_being_renamed() {
     for work in [begin(4), write, SnapshotOutput::Finish, begin(7)] {
         bench.storage.snapshot(G1, work, &mut bench.events);
     }
-    bench.settle();
+    bench.run_until_idle();
     let (mut next, groups) = bench.reopen(LARGE).expect("it opens");
     let newest = groups[&G1].snapshot.as_ref().map(|(meta, bytes)| (meta.last, *bytes));
     assert_eq!(newest, Some((id(4, 1), 5)));

@@ -11,7 +11,7 @@ use crate::support::{Bench, Files, G1, G2, LARGE, append, id, snapshot, vote};
 fn restart(bench: &Bench) -> Bench {
     let (mut next, _) = bench.reopen(LARGE).expect("it opens");
     next.flush();
-    next.settle();
+    next.run_until_idle();
     next
 }
 
@@ -19,11 +19,11 @@ fn restart(bench: &Bench) -> Bench {
 fn handle_compaction_requests(
     bench: &mut Bench,
     last: &BTreeMap<GroupId, u64>,
-    told: &mut BTreeMap<GroupId, u64>,
+    reported: &mut BTreeMap<GroupId, u64>,
 ) {
     for event in std::mem::take(&mut bench.events) {
         let StorageEvent::CompactionRequest { group, through, .. } = event else { continue };
-        *told.entry(group).or_default() += 1;
+        *reported.entry(group).or_default() += 1;
         assert!(through <= LogIndex(last[&group]), "{through} of {}", last[&group]);
         snapshot(bench, group, id(last[&group], 1), &["state"]);
         let base = Some(id(through.0, 1));
@@ -44,20 +44,20 @@ fn the_log_stays_bounded_with_an_idle_group_across_many_restarts() {
     let mut bench = Bench::new(LARGE);
     bench.write(G2, 1, append(1..=3, 1));
     let mut last = BTreeMap::from([(G1, 0), (G2, 3)]);
-    let (mut told, mut most) = (BTreeMap::new(), (0, 0));
+    let (mut reported, mut most) = (BTreeMap::new(), (0, 0));
     for generation in 0..200 {
         let next = last[&G1] + 1;
         bench.write(G1, next, append(next..=next + 19, 1));
         last.insert(G1, next + 19);
-        handle_compaction_requests(&mut bench, &last, &mut told);
-        let (files, bytes) = segments(&bench.disk.found());
+        handle_compaction_requests(&mut bench, &last, &mut reported);
+        let (files, bytes) = segments(&bench.disk.durable_files());
         most = (most.0.max(files), most.1.max(bytes));
         assert!(files <= 66, "life {generation}: {files} files");
         assert!(bytes <= 5 * LARGE.segment_bytes as usize, "life {generation}: {bytes} bytes");
         bench = restart(&bench);
     }
     assert!(most.0 > 30, "{} files: the bound was met", most.0);
-    assert!((1..=8).contains(&told[&G2]), "the quiet group was told {} times", told[&G2]);
+    assert!((1..=8).contains(&reported[&G2]), "the quiet group was told {} times", reported[&G2]);
     let (_, groups) = bench.reopen(LARGE).expect("it opens");
     assert_eq!((groups[&G1].last, groups[&G2].last), (id(4_000, 1), id(3, 1)));
 }
@@ -71,18 +71,18 @@ fn log_retention_scales_with_the_size_of_the_state() {
     let piece = &*"x".repeat(1 << 19).leak();
     snapshot(&mut bench, G2, id(2, 1), &[piece]);
     let (mut last, mut held) = (0, 0);
-    let told = |bench: &Bench, of| {
+    let reported = |bench: &Bench, of| {
         let to = |event: &StorageEvent| matches!(event, StorageEvent::CompactionRequest { group, .. } if *group == of);
         bench.events.iter().any(to)
     };
-    while !told(&bench, G2) {
+    while !reported(&bench, G2) {
         bench.write(G1, last + 1, append(last + 1..=last + 100, 1));
         last += 100;
-        if held == 0 && told(&bench, G1) {
-            held = segments(&bench.disk.found()).1;
+        if held == 0 && reported(&bench, G1) {
+            held = segments(&bench.disk.durable_files()).1;
         }
     }
-    let bytes = segments(&bench.disk.found()).1;
+    let bytes = segments(&bench.disk.durable_files()).1;
     assert!(((1 << 19)..(1 << 20)).contains(&bytes), "{bytes} bytes for a state of half a MiB");
     let segment = LARGE.segment_bytes as usize;
     assert!((4 * segment..=6 * segment).contains(&held), "{held} bytes for a small state");
@@ -108,7 +108,7 @@ fn a_compaction_request_becomes_urgent_at_the_disk_budget() {
             bench.write(G1, last + 1, append(last + 1..=last + 100, 1));
             last += 100;
         }
-        assert_eq!(segments(&bench.disk.found()).0 - 1, pinned_segments, "{why}");
+        assert_eq!(segments(&bench.disk.durable_files()).0 - 1, pinned_segments, "{why}");
     }
 }
 
@@ -119,18 +119,18 @@ fn a_segment_trimmed_after_a_restart_keeps_all_written_bytes() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=3, 1));
     bench.flush_at(Time::ZERO + LARGE.idle);
-    bench.settle();
+    bench.run_until_idle();
     bench.persist(G1, 2, append(4..=9, 1));
     bench.flush_at(Time::ZERO + LARGE.idle);
     let (_, write) = bench.disk.next().expect("the batch is on its way");
     bench.disk.execute(&write, 200).expect("a part of it is there");
-    let torn = bench.disk.found()["000001.log"].clone();
+    let torn = bench.disk.durable_files()["000001.log"].clone();
     assert_eq!(torn.len(), LARGE.segment_bytes as usize);
 
     let (mut next, groups) = bench.reopen(LARGE).expect("it opens");
     assert_eq!(groups[&G1].last, id(3, 1));
     next.write(G1, 3, append(4..=4, 2));
-    let kept = &next.disk.found()["000001.log"];
+    let kept = &next.disk.durable_files()["000001.log"];
     assert_eq!(kept[..], torn[..kept.len()], "it is as it was");
     assert!(torn[kept.len()..].iter().all(|byte| *byte == 0), "the rest was never used");
     assert!((256..1_024).contains(&kept.len()), "{} bytes", kept.len());
@@ -147,7 +147,7 @@ fn a_crash_around_a_trim_loses_nothing() {
         let (mut bench, _) = bench.reopen(LARGE).expect("it opens");
         bench.persist(G1, 2, append(4..=6, 1));
         bench.flush();
-        let left = bench.settle_at_most(crash_after);
+        let left = bench.run_at_most(crash_after);
         let acknowledged = if bench.durable(G1) == 2 { 6 } else { 3 };
         for _ in 0..3 {
             let (next, groups) = bench.reopen(LARGE).expect("it opens");

@@ -55,7 +55,7 @@ fn stale_data_in_a_recycled_segment_is_never_read() {
         bench.persist(G1, last, append(last..=last, 1));
         bench.flush();
         let Some((ticket, operation)) = bench.disk.next() else { panic!("nothing is written") };
-        let before = bench.disk.found();
+        let before = bench.disk.durable_files();
         for cut in [0, 1, 63, 64, 100, usize::MAX] {
             *bench.disk.files.borrow_mut() = before.clone();
             bench.disk.execute(&operation, cut).expect("it can be written to");
@@ -69,7 +69,7 @@ fn stale_data_in_a_recycled_segment_is_never_read() {
         }
         let result = Ok(bytes::Bytes::new());
         bench.storage.complete(Completion { ticket, result }, &mut bench.events);
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(bench.durable(G1), last);
     }
 }

@@ -45,7 +45,8 @@ fn the_newest_snapshot_survives_a_restart() {
     assert_eq!(groups[&G1].snapshot, Some((meta(7), 5)));
     assert_eq!(shape(&groups[&G1]), "7@1 8@1 9@1");
     assert_eq!(load(&mut next), "newer");
-    let snapshots = bench.disk.found().keys().filter(|name| name.ends_with(".snap")).count();
+    let snapshots =
+        bench.disk.durable_files().keys().filter(|name| name.ends_with(".snap")).count();
     assert_eq!(snapshots, 1, "the older one is gone");
 }
 
@@ -71,7 +72,7 @@ fn a_crash_leaves_either_the_old_or_the_new_snapshot() {
             }
         }
         let (mut next, groups) = bench.reopen(LARGE).expect("it opens");
-        next.settle();
+        next.run_until_idle();
         let text = load(&mut next);
         let expected = match groups[&G1].snapshot.as_ref().map(|(meta, _)| meta.last.index.0) {
             Some(4) => "old",
@@ -100,8 +101,8 @@ fn a_snapshot_piece_is_read_for_a_member_at_the_requested_offset() {
     bench.events.clear();
     let read = SnapshotOutput::Read { offset: 4, bytes_max: 100, to: NodeId(3) };
     bench.storage.snapshot(G1, read, &mut bench.events);
-    bench.settle();
-    let [StorageEvent::Snapshot { news: SnapshotInput::Piece { bytes, last, to, .. }, .. }] =
+    bench.run_until_idle();
+    let [StorageEvent::Snapshot { result: SnapshotInput::Piece { bytes, last, to, .. }, .. }] =
         &bench.events[..]
     else {
         panic!("{:?}", bench.events)
@@ -120,10 +121,12 @@ fn a_piece_larger_than_the_read_limit_is_sent_in_parts() {
         let (offset, to) = (content.len() as u64, NodeId(3));
         let read = SnapshotOutput::Read { offset, bytes_max: 10, to };
         bench.storage.snapshot(G1, read, &mut bench.events);
-        bench.settle();
-        let Some(StorageEvent::Snapshot { news, .. }) = bench.events.pop() else { panic!("none") };
-        let SnapshotInput::Piece { offset: found, bytes, last, .. } = news else {
-            panic!("{news:?}")
+        bench.run_until_idle();
+        let Some(StorageEvent::Snapshot { result, .. }) = bench.events.pop() else {
+            panic!("none")
+        };
+        let SnapshotInput::Piece { offset: found, bytes, last, .. } = result else {
+            panic!("{result:?}")
         };
         assert!(found == offset && (1..=10).contains(&bytes.len()), "{bytes:?} at {found}");
         content.extend_from_slice(&bytes);
@@ -146,7 +149,7 @@ fn with_a_log_behind_it() -> Bench {
 }
 
 fn flip(bench: &Bench, name: &str, bit: usize) -> Files {
-    let mut bad = bench.disk.found();
+    let mut bad = bench.disk.durable_files();
     bad.get_mut(name).expect("it is there")[bit / 8] ^= 1 << (bit % 8);
     bad
 }
@@ -157,7 +160,7 @@ fn flip(bench: &Bench, name: &str, bit: usize) -> Files {
 fn every_flipped_bit_of_a_snapshot_is_noticed() {
     let bench = with_a_log_behind_it();
     let name = "snapshot-1-4-1.snap";
-    for bit in 0..bench.disk.found()[name].len() * 8 {
+    for bit in 0..bench.disk.durable_files()[name].len() * 8 {
         let bad = flip(&bench, name, bit);
         let (opened, groups) = Bench::open(bad.clone(), LARGE).expect("others may have it");
         let found = &groups[&G1];
@@ -184,19 +187,19 @@ fn a_damaged_snapshot_is_kept_until_a_new_one_is_installed() {
     let name = "snapshot-1-4-1.snap";
     let bad = flip(&with_a_log_behind_it(), name, 480);
     let (mut bench, _) = Bench::open(bad, LARGE).expect("it opens");
-    bench.settle();
+    bench.run_until_idle();
     bench.write(G1, 3, vote(4, 0));
     let (mut bench, groups) = bench.reopen(LARGE).expect("it opens");
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(groups[&G1].lost, Some(LogIndex(6)), "it is still lost");
-    let files = bench.disk.found();
+    let files = bench.disk.durable_files();
     assert!(files.contains_key(name) && files.contains_key("000001.log"), "{:?}", files.keys());
     take(&mut bench, 5, &["anew"]);
     let installed =
         Record { base: Some(id(5, 1)), truncate_from: Some(LogIndex(6)), ..Record::default() };
     bench.write(G1, 4, installed);
     bench.write(G1, 5, Record { confirmed: true, ..append(6..=7, 4) });
-    assert!(!bench.disk.found().contains_key(name));
+    assert!(!bench.disk.durable_files().contains_key(name));
     let (mut bench, groups) = bench.reopen(LARGE).expect("it opens");
     assert!(groups[&G1].is_whole() && bench.storage.damage().is_empty());
     assert_eq!(shape(&groups[&G1]), "6@4 7@4");
@@ -208,26 +211,26 @@ fn a_damaged_snapshot_is_kept_until_a_new_one_is_installed() {
 /// file.
 #[test]
 fn a_missing_snapshot_comes_back_from_a_leader() {
-    let mut files = with_a_log_behind_it().disk.found();
+    let mut files = with_a_log_behind_it().disk.durable_files();
     files.remove("snapshot-1-4-1.snap").expect("it has one");
     let what = "it is missing: the log of group g1 begins after entry 4, and there is no snapshot";
     let alone = Bench::open(files.clone(), StorageOptions { alone: true, ..LARGE });
-    let said = alone.err().map(|error| error.to_string());
+    let message = alone.err().map(|error| error.to_string());
     let nobody = "; there is no other member to send it again";
-    assert_eq!(said, Some(format!("snapshot-1-*.snap: {what}{nobody}")));
+    assert_eq!(message, Some(format!("snapshot-1-*.snap: {what}{nobody}")));
     let seen =
         quorate_storage::inspect(&TestDisk::with(files.clone()), &IDENTITY).expect("it reads");
-    assert_eq!(seen.start, Start::Mends);
+    assert_eq!(seen.start, Start::Repairs);
     assert_eq!(seen.problems.len(), 1, "{:?}", seen.problems);
     assert_eq!(seen.problems[0].what, what);
     let (mut bench, groups) = Bench::open(files, LARGE).expect("others have it");
     assert_eq!((groups[&G1].base, groups[&G1].lost), (id(0, 0), Some(LogIndex(6))));
     for mark in 3..6 {
-        bench.settle();
+        bench.run_until_idle();
         bench.write(G1, mark, vote(mark, 0));
         let (next, groups) = bench.reopen(LARGE).expect("it opens");
         assert_eq!(groups[&G1].lost, Some(LogIndex(6)), "it is still lost");
-        assert!(next.disk.found().contains_key("000001.log"), "what is left is kept");
+        assert!(next.disk.durable_files().contains_key("000001.log"), "what is left is kept");
         bench = next;
     }
     take(&mut bench, 6, &["anew"]);
@@ -246,7 +249,7 @@ fn a_damaged_snapshot_falls_back_to_an_older_one_and_the_log() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=9, 1));
     take(&mut bench, 4, &["older"]);
-    let older = bench.disk.found()["snapshot-1-4-1.snap"].clone();
+    let older = bench.disk.durable_files()["snapshot-1-4-1.snap"].clone();
     take(&mut bench, 7, &["newer"]);
     let mut bad = flip(&bench, "snapshot-1-7-1.snap", 520);
     bad.insert("snapshot-1-4-1.snap".to_string(), older);
@@ -255,8 +258,8 @@ fn a_damaged_snapshot_falls_back_to_an_older_one_and_the_log() {
     assert!(groups[&G1].is_whole());
     assert_eq!(groups[&G1].last, id(9, 1));
     assert_eq!(load(&mut next), "older");
-    next.settle();
-    assert!(!next.disk.found().contains_key("snapshot-1-7-1.snap"), "it is of no use");
+    next.run_until_idle();
+    assert!(!next.disk.durable_files().contains_key("snapshot-1-7-1.snap"), "it is of no use");
 }
 
 /// A full disk cancels only the current snapshot. The log and the previous snapshot are unaffected,
@@ -283,10 +286,10 @@ fn a_full_disk_during_a_snapshot_cancels_only_the_snapshot() {
             }
         }
         let cancelled = |event: &&StorageEvent| {
-            matches!(event, StorageEvent::Snapshot { news: SnapshotInput::Cancelled { .. }, .. })
+            matches!(event, StorageEvent::Snapshot { result: SnapshotInput::Cancelled { .. }, .. })
         };
         assert_eq!(bench.events.iter().filter(cancelled).count(), 1, "operation {fails}");
-        assert!(!bench.disk.found().keys().any(|name| name.ends_with(".unfinished")));
+        assert!(!bench.disk.durable_files().keys().any(|name| name.ends_with(".unfinished")));
         bench.write(G1, 2, append(10..=10, 1));
         assert_eq!((bench.durable(G1), load(&mut bench).as_str()), (2, "old"), "operation {fails}");
         take(&mut bench, 9, &["newer"]);
@@ -323,20 +326,20 @@ fn a_snapshot_with_a_failed_write_is_never_finalized() {
 #[test]
 fn snapshot_pieces_are_synced_separately_without_blocking_the_log() {
     let mut bench = Bench::new(LARGE);
-    bench.settle();
+    bench.run_until_idle();
     let mut synced = Vec::new();
     for work in work(4, &["one ", "two ", "three"]) {
-        let told = bench.events.len();
+        let reported = bench.events.len();
         bench.storage.snapshot(G1, work, &mut bench.events);
         let mut waiting = Vec::new();
         while let Some((ticket, operation)) = bench.disk.next() {
-            assert!(operation.is_aside(), "{operation:?}");
+            assert!(operation.is_background(), "{operation:?}");
             if let Operation::Write { data, sync: true, .. } = &operation {
                 synced.push(data.len());
             }
             waiting.push((ticket, operation));
         }
-        assert_eq!(bench.events.len(), told, "nothing is told of before it is durable");
+        assert_eq!(bench.events.len(), reported, "nothing is told of before it is durable");
         for (ticket, operation) in waiting {
             let result = bench.disk.execute(&operation, usize::MAX);
             bench.storage.complete(Completion { ticket, result }, &mut bench.events);
@@ -351,7 +354,7 @@ fn snapshot_pieces_are_synced_separately_without_blocking_the_log() {
     bench.flush();
     let mut aside = 0;
     while let Some((ticket, operation)) = bench.disk.next() {
-        if operation.is_aside() {
+        if operation.is_background() {
             aside += 1;
             continue;
         }
@@ -374,7 +377,7 @@ fn snapshots_are_paced() {
     for i in 0..4 {
         let write = SnapshotOutput::Write { offset: i * 1_000, bytes: piece.clone() };
         bench.storage.snapshot(G1, write, &mut bench.events);
-        bench.settle();
+        bench.run_until_idle();
         if bench.events.is_empty() {
             now = bench.storage.deadline().expect("a piece is to be told of");
             bench.flush_at(now);
@@ -391,7 +394,7 @@ fn reading_an_exported_snapshot_detects_truncation_and_corruption() {
     let mut bench = Bench::new(LARGE);
     bench.write(G1, 1, append(1..=4, 1));
     take(&mut bench, 4, &["one ", "two"]);
-    let whole = Bytes::from(bench.disk.found()[&finished_name(G1, id(4, 1))].clone());
+    let whole = Bytes::from(bench.disk.durable_files()[&finished_name(G1, id(4, 1))].clone());
     let (group, meta, content) = in_pieces(&mut &whole[..]).expect("it is whole");
     assert_eq!((group, meta, &content[..]), (G1, self::meta(4), &b"one two"[..]));
     for at in 0..whole.len() {

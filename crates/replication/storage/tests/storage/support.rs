@@ -62,7 +62,7 @@ impl TestDisk {
     }
 
     /// The files that a restart would find.
-    pub(crate) fn found(&self) -> Files {
+    pub(crate) fn durable_files(&self) -> Files {
         self.files.borrow().clone()
     }
 
@@ -116,7 +116,7 @@ impl Disk for TestDisk {
         Ok(files.iter().map(info).collect())
     }
 
-    fn settle(&self, _: &str) -> io::Result<()> {
+    fn sync_existing(&self, _: &str) -> io::Result<()> {
         Ok(())
     }
 
@@ -163,7 +163,7 @@ impl Bench {
     }
 
     /// Runs operations until none remain.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         while let Some((ticket, operation)) = self.disk.next() {
             let result = self.disk.execute(&operation, usize::MAX);
             self.storage.complete(Completion { ticket, result }, &mut self.events);
@@ -171,7 +171,7 @@ impl Bench {
     }
 
     /// Runs at most `operations` pending operations and returns how much of that budget is left.
-    pub(crate) fn settle_at_most(&mut self, mut operations: usize) -> usize {
+    pub(crate) fn run_at_most(&mut self, mut operations: usize) -> usize {
         while operations > 0
             && let Some((ticket, operation)) = self.disk.next()
         {
@@ -201,7 +201,7 @@ impl Bench {
     pub(crate) fn write(&mut self, group: GroupId, mark: u64, record: Record) {
         self.persist(group, mark, record);
         self.flush();
-        self.settle();
+        self.run_until_idle();
     }
 
     /// The group's newest mark that was reported as durable.
@@ -215,7 +215,7 @@ impl Bench {
 
     /// Restarts from the current disk contents.
     pub(crate) fn reopen(&self, options: StorageOptions) -> Result<(Self, Groups), OpenError> {
-        Self::open(self.disk.found(), options)
+        Self::open(self.disk.durable_files(), options)
     }
 }
 
@@ -262,7 +262,7 @@ pub(crate) fn snapshot(bench: &mut Bench, group: GroupId, last: EntryId, pieces:
     work.push(SnapshotOutput::Finish);
     for work in work {
         bench.storage.snapshot(group, work, &mut bench.events);
-        bench.settle();
+        bench.run_until_idle();
     }
 }
 
@@ -270,9 +270,10 @@ pub(crate) fn snapshot(bench: &mut Bench, group: GroupId, last: EntryId, pieces:
 pub(crate) fn load(bench: &mut Bench) -> String {
     bench.events.clear();
     bench.storage.snapshot(G1, SnapshotOutput::Load, &mut bench.events);
-    bench.settle();
+    bench.run_until_idle();
     for event in bench.events.drain(..) {
-        if let StorageEvent::Snapshot { news: SnapshotInput::Loaded { mut reader, .. }, .. } = event
+        if let StorageEvent::Snapshot { result: SnapshotInput::Loaded { mut reader, .. }, .. } =
+            event
         {
             let mut text = String::new();
             reader.read_to_string(&mut text).expect("it reads");

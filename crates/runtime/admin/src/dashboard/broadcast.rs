@@ -125,8 +125,8 @@ impl Broadcaster {
     }
 }
 
-fn event(news: &Value) -> Bytes {
-    format!("data: {news}\n\n").into()
+fn event(update: &Value) -> Bytes {
+    format!("data: {update}\n\n").into()
 }
 
 /// A monotonic clock in milliseconds. Its initial value is the current Unix time, so that

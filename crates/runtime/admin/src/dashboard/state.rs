@@ -51,16 +51,16 @@ impl ClusterState {
         let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
         let (mut links, mut points) = (BTreeMap::new(), BTreeMap::new());
         for (id, answer) in gathered.answers {
-            let Some(mut news) = answer else {
+            let Some(mut update) = answer else {
                 unreachable.push(id);
                 continue;
             };
-            let fresh = self.nodes.entry(id).or_default().take(at_ms, &mut news);
+            let fresh = self.nodes.entry(id).or_default().take(at_ms, &mut update);
             if !fresh.is_empty() {
                 points.insert(id, fresh);
             }
-            links.insert(id, news["trips_us"].take());
-            nodes.push(news["status"].take());
+            links.insert(id, update["trips_us"].take());
+            nodes.push(update["status"].take());
         }
         // Forget removed members.
         self.nodes.retain(|id, _| gathered.members.contains_key(id) || *id == self.by);
@@ -76,12 +76,12 @@ impl ClusterState {
 
 impl TimeSeries {
     /// Stores and returns the new points.
-    fn take(&mut self, at_ms: u64, news: &mut Value) -> Vec<Value> {
-        let now_there = news["status"]["uptime_ms"].as_u64().unwrap_or_default();
-        let Value::Array(mut points) = news["points"].take() else { return Vec::new() };
+    fn take(&mut self, at_ms: u64, update: &mut Value) -> Vec<Value> {
+        let now_there = update["status"]["uptime_ms"].as_u64().unwrap_or_default();
+        let Value::Array(mut points) = update["points"].take() else { return Vec::new() };
         for point in &mut points {
             let there = point[0].as_u64().unwrap_or_default();
-            let incarnation = news["life"].as_u64().unwrap_or_default();
+            let incarnation = update["life"].as_u64().unwrap_or_default();
             self.seen = Cursor { incarnation, through_ms: there };
             point[0] = at_ms.saturating_sub(now_there.saturating_sub(there)).into();
         }
@@ -161,8 +161,8 @@ mod tests {
     fn answers_at(uptime_ms: u64, commit: u64, points: &Value) -> ClusterAnswers {
         let status =
             json!({ "uptime_ms": uptime_ms, "groups": [{ "name": "kv", "commit": commit }] });
-        let news = json!({ "status": status, "life": 7, "points": points, "trips_us": {} });
-        let answers = [(1, Some(news)), (2, None)].into();
+        let update = json!({ "status": status, "life": 7, "points": points, "trips_us": {} });
+        let answers = [(1, Some(update)), (2, None)].into();
         ClusterAnswers {
             workers: BTreeMap::new(),
             answers,

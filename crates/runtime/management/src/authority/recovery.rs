@@ -25,7 +25,7 @@ use super::{Authority, Signer, Signers, Trust};
 const PREFIX: &str = "quorate-recovery-1-";
 /// The key's record in [`Section::KEYS`].
 const KEY: &str = "recovery key";
-/// The record in [`Section::BACKUPS`] that only a backup has: an id, a nonce, and the sealed [`Kept`].
+/// The record in [`Section::BACKUPS`] that only a backup has: an id, a nonce, and the sealed [`SavedAuthority`].
 const SEALED: &str = "sealed authority";
 const ID_BYTES: usize = 8;
 
@@ -35,7 +35,7 @@ pub struct RecoveryKey([u8; 32]);
 
 /// What a backup keeps of the authority.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct SavedAuthority {
     signer: Signer,
     /// The CA that signed before, during a rotation.
     former: Option<Signer>,
@@ -120,7 +120,7 @@ impl RecoveryKey {
         let (key, authority) =
             stored.ok_or_else(|| io::Error::other("only a voter can save the authority"))?;
         let nonce = random::<NONCE_LEN>()?;
-        let mut bytes = serde_json::to_vec(&Kept::of(authority))?;
+        let mut bytes = serde_json::to_vec(&SavedAuthority::of(authority))?;
         key.cipher()
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
@@ -147,7 +147,8 @@ impl RecoveryKey {
         let mut bytes = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let opened = self.cipher().open_in_place(nonce, covered(backup), &mut bytes);
-        serde_json::from_slice::<Kept>(opened.map_err(|_| altered())?)?.into_authority(lifetime)
+        serde_json::from_slice::<SavedAuthority>(opened.map_err(|_| altered())?)?
+            .into_authority(lifetime)
     }
 
     /// The edit that removes the sealed authority from a backup's records, if they hold it.
@@ -156,7 +157,7 @@ impl RecoveryKey {
     }
 }
 
-impl Kept {
+impl SavedAuthority {
     fn of(authority: Authority) -> Self {
         Self {
             is_rotating: authority.is_rotating(),

@@ -29,12 +29,12 @@ impl Signer {
                 )));
             }
         }
-        for (whose, purpose) in
+        for (holder, purpose) in
             [("a server's", Purpose::ServerAuth), ("a user's", Purpose::ClientAuth)]
         {
             self.verify_probe(&[], purpose, now_s).map_err(|error| {
                 io::Error::other(format!(
-                    "{whose} certificate from this CA does not verify: {error}"
+                    "{holder} certificate from this CA does not verify: {error}"
                 ))
             })?;
         }

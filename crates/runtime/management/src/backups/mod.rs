@@ -20,7 +20,7 @@ use quorate_runtime::tasks::{LocalFuture, keep_running};
 use crate::roles::Roles;
 use run::Site;
 
-pub use quorate_controller::backups::{Keep, Run, S3Access, Schedule, Wish};
+pub use quorate_controller::backups::{Keep, Run, S3Access, Schedule, ScheduleRequest};
 
 const ROUND: Duration = Duration::from_millis(500);
 
@@ -60,8 +60,8 @@ async fn rounds(site: Rc<Site>, roles: Rc<Roles>, records: ClusterRecords) {
         let view = known.view();
         let schedule = Schedule::read(view.records);
         let is_due = schedule.as_ref().is_some_and(|it| it.is_due(view));
-        let is_sick = is_due && roles.report().await.is_none_or(|it| it.sickness.is_some());
-        match runner.next(Time::ZERO + start.elapsed(), view, &token, is_sick) {
+        let is_impaired = is_due && roles.report().await.is_none_or(|it| it.impairment.is_some());
+        match runner.next(Time::ZERO + start.elapsed(), view, &token, is_impaired) {
             // A later round repeats what has failed.
             Some(Step::Propose(edit)) => _ = records.commit(vec![edit]).await,
             Some(Step::Start) => {

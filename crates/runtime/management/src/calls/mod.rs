@@ -147,7 +147,7 @@ impl MemberRequest {
                 Ok(text) => Outcome::Done(text.into()),
                 Err(text) => Outcome::Failed(text),
             },
-            Self::News(seen) => in_json(reporter.news(seen).await),
+            Self::News(seen) => in_json(reporter.dashboard_update(seen).await),
             Self::Clients => in_json(reporter.clients().await),
             Self::Relay(to, request) => match Self::from_bytes(&request) {
                 Ok(request) => reporter.client().pass_on(to, request).await,
@@ -329,7 +329,7 @@ impl Calls {
         client.relay.set(relay.filter(|_| !voters.contains(&client.own)));
     }
 
-    fn settle(&mut self, shared: &Shared) {
+    fn reconcile(&mut self, shared: &Shared) {
         for (to, message) in self.out.drain(..) {
             let left = self.link.send(to, &message) || shared.members.push(to, CALLS, &message);
             if let (false, Message::Call(call)) = (left, &message) {
@@ -370,7 +370,7 @@ impl quorate_node::Hosted<Shared> for Calls {
             Event::Second { .. } => return self.choose_relay(shared),
             _ => return,
         }
-        self.settle(shared);
+        self.reconcile(shared);
     }
 
     fn received(
@@ -381,7 +381,7 @@ impl quorate_node::Hosted<Shared> for Calls {
         shared: &mut Shared,
     ) -> Result<(), Malformed> {
         self.receive(now, from, body)?;
-        self.settle(shared);
+        self.reconcile(shared);
         Ok(())
     }
 }

@@ -187,7 +187,7 @@ impl Reporter {
     }
 
     /// Returns this node's dashboard data, or `None` if the node is shutting down.
-    pub async fn news(&self, seen: Cursor) -> Option<Value> {
+    pub async fn dashboard_update(&self, seen: Cursor) -> Option<Value> {
         let status = self.status().await?;
         // Only leaders measure round-trip times, because the dashboard shows them only between a
         // leader and its followers.

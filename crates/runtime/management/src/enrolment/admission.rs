@@ -139,8 +139,8 @@ impl Enrolment {
         let node = NodeId(request.node);
         let catalog = self.reporter.client().catalog;
         // A node that is cut off has an old view, and would only wait for its proposal to time out.
-        let progress = self.roles.node.membership.is_through().await;
-        progress.filter(|(_, is_through)| *is_through).ok_or_else(not_ready)?;
+        let progress = self.roles.node.membership.has_converged().await;
+        progress.filter(|(_, has_converged)| *has_converged).ok_or_else(not_ready)?;
         loop {
             let moved = |member: &_, address: &str| catalog.moved(member, address);
             let known = self.roles.survey_members().await;

@@ -28,7 +28,7 @@ fn request(token: &Token, key: &NodeKey, host: &str, replaces: Replaces) -> Join
     JoinRequest { secret: token.secret.clone(), applicant, replaces, signature }
 }
 
-fn found() -> Founding {
+fn new_cluster() -> Founding {
     let authority = Authority::create(None, Duration::from_secs(60)).unwrap();
     let shape = Shape { voters: 3, services: None };
     Founding::new(Records::default(), &authority, shape, applicant(&key(), "host1")).unwrap()
@@ -36,7 +36,7 @@ fn found() -> Founding {
 
 #[test]
 fn a_token_survives_its_text_and_any_damage_is_noticed() {
-    let token = found().invite("[fd00::1]:8080".into(), ONCE).unwrap();
+    let token = new_cluster().invite("[fd00::1]:8080".into(), ONCE).unwrap();
     let (text, read) = (token.text(), token.text().parse::<Token>().unwrap());
     assert_eq!((read.text(), read.addresses), (text.clone(), token.addresses));
     for at in 0..text.len() {
@@ -46,7 +46,7 @@ fn a_token_survives_its_text_and_any_damage_is_noticed() {
 
 #[test]
 fn a_token_vouches_only_for_its_own_cluster() {
-    let (mut own, mut other) = (found(), found());
+    let (mut own, mut other) = (new_cluster(), new_cluster());
     let (printed, shared) = (own.invite("a:1".into(), ONCE).unwrap(), "s".repeat(32));
     let (shared, guess) =
         (Token::shared(&shared).unwrap(), Token::shared(&"g".repeat(32)).unwrap());
@@ -69,7 +69,7 @@ fn a_token_vouches_only_for_its_own_cluster() {
 
 #[test]
 fn a_join_needs_the_signature_of_its_own_key() {
-    let token = found().invite("host1:8080".into(), ONCE).unwrap();
+    let token = new_cluster().invite("host1:8080".into(), ONCE).unwrap();
     let [first, second] = [key(), key()].map(|it| request(&token, &it, "new", Replaces::Nothing));
     let forged = JoinRequest { applicant: first.applicant.clone(), ..second };
     assert_eq!(first.application().unwrap().token, token.key());

@@ -200,7 +200,7 @@ mod tests {
             (1..=3).map(|id| (NodeId(id), root.join(format!("n{id}")))).collect();
         let founding = StartPosition::after(Zxid(0x3_0000_0007));
         let imported = ImportedTree::default();
-        let mut tree = Tree::found(&imported, founding).unwrap();
+        let mut tree = Tree::bootstrap(&imported, founding).unwrap();
         let mut foundation = Bootstrap::begin(ClusterId(7), &directories).unwrap();
         foundation.add(GroupId::COORDINATION, &mut tree).unwrap();
         foundation.add(GroupId::KEY_VALUE, &mut Store::default()).unwrap();

@@ -53,8 +53,8 @@ impl Disk for OfflineDisk {
         self.files.list()
     }
 
-    fn settle(&self, name: &str) -> io::Result<()> {
-        if self.is_writable { self.files.settle(name) } else { Ok(()) }
+    fn sync_existing(&self, name: &str) -> io::Result<()> {
+        if self.is_writable { self.files.sync_existing(name) } else { Ok(()) }
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -133,13 +133,13 @@ impl Offline {
         to: LogIndex,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, OfflineError> {
-        let mut news = Vec::new();
-        self.storage.read_log(group, from, to, bytes_max, &mut news);
+        let mut events = Vec::new();
+        self.storage.read_log(group, from, to, bytes_max, &mut events);
         let entries = |event| match event {
             StorageEvent::Read { entries, .. } => Some(entries),
             _ => None,
         };
-        match news.pop().and_then(entries) {
+        match events.pop().and_then(entries) {
             Some(entries) => Ok(entries),
             None => self.wait(entries),
         }
@@ -161,7 +161,7 @@ impl Offline {
         self.work(group, SnapshotOutput::Write { offset, bytes });
         self.offset += length;
         self.wait(|event| match event {
-            StorageEvent::Snapshot { news: SnapshotInput::Written { .. }, .. } => Some(()),
+            StorageEvent::Snapshot { events: SnapshotInput::Written { .. }, .. } => Some(()),
             _ => None,
         })
     }
@@ -170,7 +170,7 @@ impl Offline {
     pub(crate) fn finish_snapshot(&mut self, group: GroupId) -> Result<(), OfflineError> {
         self.work(group, SnapshotOutput::Finish);
         self.wait(|event| match event {
-            StorageEvent::Snapshot { news: SnapshotInput::Finished { .. }, .. } => Some(()),
+            StorageEvent::Snapshot { events: SnapshotInput::Finished { .. }, .. } => Some(()),
             _ => None,
         })
     }
@@ -187,11 +187,11 @@ impl Offline {
         mut wanted: impl FnMut(StorageEvent) -> Option<T>,
     ) -> Result<T, OfflineError> {
         let failed = |path: &Path, reason| OfflineError::Disk { path: path.to_path_buf(), reason };
-        let mut news = Vec::new();
+        let mut events = Vec::new();
         loop {
             self.now = self.storage.deadline().map_or(self.now, |due| due.max(self.now));
-            self.storage.flush(self.now, &mut news);
-            for event in news.drain(..) {
+            self.storage.flush(self.now, &mut events);
+            for event in events.drain(..) {
                 if let Some(reason) = failure(&event) {
                     return Err(failed(&self.path, reason));
                 }
@@ -202,7 +202,7 @@ impl Offline {
             let Ok(completion) = self.completions.recv() else {
                 return Err(failed(&self.path, "its disk thread ended".to_owned()));
             };
-            self.storage.complete(completion, &mut news);
+            self.storage.complete(completion, &mut events);
         }
     }
 }
@@ -211,8 +211,8 @@ impl Offline {
 fn failure(event: &StorageEvent) -> Option<String> {
     match event {
         StorageEvent::Failed { reason }
-        | StorageEvent::Room { lack: Some(reason), .. }
-        | StorageEvent::Snapshot { news: SnapshotInput::Cancelled { reason }, .. } => {
+        | StorageEvent::DiskSpace { lack: Some(reason), .. }
+        | StorageEvent::Snapshot { events: SnapshotInput::Cancelled { reason }, .. } => {
             Some(reason.clone())
         }
         _ => None,

@@ -24,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// The control thread's side of `ClusterRecords`.
-pub(crate) struct Keeper {
+pub(crate) struct RecordsDriver {
     pub(crate) client: MemberClient,
     pub(crate) membership: MembershipHandle,
     pub(crate) links: Links,
@@ -32,7 +32,7 @@ pub(crate) struct Keeper {
     pub(crate) is_worker: bool,
 }
 
-impl Keeper {
+impl RecordsDriver {
     /// Serves this node's requests, and returns the function that answers workers.
     pub(crate) fn start(self, mut requests: Requests) -> Handler {
         let keeper = Rc::new(self);

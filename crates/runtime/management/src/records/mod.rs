@@ -11,5 +11,5 @@ mod keeper;
 mod stored;
 
 pub use backup::{for_backup, from_backup};
-pub(crate) use keeper::Keeper;
+pub(crate) use keeper::RecordsDriver;
 pub(crate) use stored::{keep_stored, load, store};

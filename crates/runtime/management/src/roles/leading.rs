@@ -149,7 +149,7 @@ impl Roles {
     /// Turns a hold in the data directory into the cluster's, which outlasts this node.
     async fn pass_on_hold(&self) -> Option<()> {
         (self.holds_level.get() && self.node.level.get() >= USERS_AND_OBJECTS).then_some(())?;
-        self.node.membership.is_through().await?.1.then_some(())?;
+        self.node.membership.has_converged().await?.1.then_some(())?;
         let known = self.knowledge();
         // An unchanged record is written too, because this node's copy may be out of date.
         let held @ Level { level, .. } = levels::hold(known.view());

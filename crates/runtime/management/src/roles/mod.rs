@@ -44,11 +44,11 @@ use crate::settings::Settings;
 pub use operations::{Operation, OperationError, RestartProgress, RoleList};
 pub use quorate_controller::draining::DrainProgress;
 pub use quorate_controller::levels::Level;
-pub use quorate_controller::restarts::{End, Restart, Wish};
+pub use quorate_controller::restarts::{End, Restart, RestartRequest};
 pub use quorate_roster::REMOVED;
 pub use restarting::{RestartCheck, Restarter};
 pub(crate) use skipping::OwnSkips;
-pub use skipping::{SkipWish, Skipped};
+pub use skipping::{SkipRequest, Skipped};
 
 /// A request about roles from another node.
 enum Request {

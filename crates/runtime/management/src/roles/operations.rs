@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use super::{DrainProgress, Request, Roles, SkipWish};
+use super::{DrainProgress, Request, Roles, SkipRequest};
 
 use OperationError::{NotFound, Refused, Unknown};
 
@@ -38,7 +38,7 @@ pub enum Operation {
     },
     /// Makes a voter or learner a worker.
     Demote(NodeId),
-    /// Begins a rolling restart with this `Wish` in JSON, and returns its id.
+    /// Begins a rolling restart with this `RestartRequest` in JSON, and returns its id.
     Restart(String),
     /// Returns the [`RestartProgress`].
     RestartProgress,
@@ -49,7 +49,7 @@ pub enum Operation {
     /// Ends the hold, and returns the new [`Level`].
     FinishUpgrade,
     /// Skips the entry at which a group is parked, and returns [`Skipped`](super::Skipped).
-    Skip(SkipWish),
+    Skip(SkipRequest),
 }
 
 impl Operation {
@@ -167,11 +167,11 @@ impl Roles {
 
     async fn attempt(&self, operation: &Operation) -> Result<Value, Attempt> {
         match *operation {
-            Operation::Progress(node) => Ok(json!(self.found(node).await?)),
+            Operation::Progress(node) => Ok(json!(self.require_progress(node).await?)),
             Operation::Drain(node, is_draining) => {
                 self.placement().role(node).ok_or(NotFound)?;
                 self.node.membership.edit_table(TableEdit::Drain(node, is_draining)).await?;
-                Ok(json!(self.found(node).await?))
+                Ok(json!(self.require_progress(node).await?))
             }
             Operation::Remove { node, force } => self.remove(node, force).await,
             Operation::Demote(node) => self.demote(node).await,
@@ -195,13 +195,13 @@ impl Roles {
         }
     }
 
-    async fn found(&self, node: NodeId) -> Result<DrainProgress, OperationError> {
+    async fn require_progress(&self, node: NodeId) -> Result<DrainProgress, OperationError> {
         self.progress(node).await.ok_or(NotFound)
     }
 
     async fn remove(&self, node: NodeId, force: bool) -> Result<Value, Attempt> {
         self.wait_for_connections().await;
-        let progress = self.found(node).await?;
+        let progress = self.require_progress(node).await?;
         self.propose(progress.removal(force)?).await?;
         let next = if progress.up { "; stop it" } else { "" };
         Ok(json!({ "done": format!("node {} is removed{next}", node.0) }))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{ClusterId, GroupId, LogIndex, NodeId, WireFormat};
-use quorate_controller::{ReplicaReport, Report, RosterReport, Sickness, Survey, View};
+use quorate_controller::{Impairment, ReplicaReport, Report, RosterReport, Survey, View};
 use quorate_roster::{Placement, Records};
 use quorate_rpc::Failure;
 use quorate_runtime::catalog::{Backup, Descriptor};
@@ -26,7 +26,7 @@ const SYNC_PAUSE: Duration = Duration::from_millis(50);
 pub(super) const RECONNECT: Duration = Duration::from_secs(2);
 
 /// What this node knows at one moment.
-pub(crate) struct Knowledge {
+pub(crate) struct LocalState {
     node: NodeId,
     cluster: ClusterId,
     level: u32,
@@ -36,7 +36,7 @@ pub(crate) struct Knowledge {
     reports: BTreeMap<NodeId, Report>,
 }
 
-impl Knowledge {
+impl LocalState {
     pub(crate) fn view(&self) -> View<'_> {
         let Self { node, cluster, level, unix_s, ref placement, ref records, .. } = *self;
         View { node, cluster, level, unix_s, placement, records }
@@ -49,8 +49,8 @@ impl Knowledge {
 
 impl Roles {
     /// What this node knows without asking others.
-    pub(crate) fn knowledge(&self) -> Knowledge {
-        Knowledge {
+    pub(crate) fn knowledge(&self) -> LocalState {
+        LocalState {
             node: self.node.client.own,
             cluster: self.node.cluster,
             level: self.node.level.get(),
@@ -62,13 +62,13 @@ impl Roles {
     }
 
     /// Asks the members, once this node has had the time to hear all that run.
-    pub(crate) async fn survey_members(&self) -> Knowledge {
+    pub(crate) async fn survey_members(&self) -> LocalState {
         self.wait_for_connections().await;
         self.survey(self.placement().roster.members.into_keys().collect()).await
     }
 
     /// Asks all nodes.
-    pub(crate) async fn survey_all(&self) -> Knowledge {
+    pub(crate) async fn survey_all(&self) -> LocalState {
         self.survey(self.placement().addresses().into_keys().collect()).await
     }
 
@@ -76,7 +76,7 @@ impl Roles {
         tokio::time::sleep(RECONNECT.saturating_sub(self.start.elapsed())).await;
     }
 
-    pub(super) async fn survey(&self, mut nodes: BTreeSet<NodeId>) -> Knowledge {
+    pub(super) async fn survey(&self, mut nodes: BTreeSet<NodeId>) -> LocalState {
         // A call to a dead member would delay each survey by its timeout.
         let members = self.placement().roster.members;
         let heard = self.heard();
@@ -102,7 +102,7 @@ impl Roles {
         }
         reports.extend(self.ask_older(older).await);
         // The view is read last, so it holds all that the own report has caught up with.
-        Knowledge { reports, ..self.knowledge() }
+        LocalState { reports, ..self.knowledge() }
     }
 
     /// Makes reports from what builds without a controller tell.
@@ -134,10 +134,10 @@ impl Roles {
     }
 
     pub(super) async fn roster_report(&self) -> Option<RosterReport> {
-        let (version, is_through) = self.node.membership.is_through().await?;
+        let (version, has_converged) = self.node.membership.has_converged().await?;
         self.record_silences();
         let silent_ms = self.silences.borrow().durations_ms(self.now());
-        Some(RosterReport { version, is_through, silent_ms })
+        Some(RosterReport { version, has_converged, silent_ms })
     }
 
     pub(crate) async fn report(&self) -> Option<Report> {
@@ -148,10 +148,10 @@ impl Roles {
         let services = self.node.client.catalog.services().zip(status.services.all());
         let mut running = services.filter(|(service, _)| !is_parked(service, &status.groups));
         let shortfall = running.find_map(|(_, service)| service.shortfall());
-        let sickness = match () {
-            () if self.node.restarter.is_stopping() => Some(Sickness::Stopping),
-            () if !self.syncs(&status).await? => Some(Sickness::DiskHangs),
-            () => quorate_health::sickness(&status),
+        let impairment = match () {
+            () if self.node.restarter.is_stopping() => Some(Impairment::Stopping),
+            () if !self.syncs(&status).await? => Some(Impairment::DiskHangs),
+            () => quorate_health::impairment(&status),
         };
         Some(Report {
             run: self.node.run,
@@ -159,7 +159,7 @@ impl Roles {
             roster: self.roster_report().await?,
             records,
             hears: self.heard(),
-            sickness,
+            impairment,
             shortfall,
             replicas: status.groups.iter().map(|it| replica_report(it, has_all_skips)).collect(),
             ..from_status(&status)

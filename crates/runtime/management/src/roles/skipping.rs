@@ -29,7 +29,7 @@ const _: () = assert!(skips::LEVEL == CONTAINMENT);
 
 /// An operator's wish to skip an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SkipWish {
+pub struct SkipRequest {
     /// The name of the group, or of its service.
     pub group: String,
     /// The entry's index.
@@ -38,7 +38,7 @@ pub struct SkipWish {
     pub give_up: BTreeSet<NodeId>,
 }
 
-wire_format!(struct SkipWish { group, index, give_up });
+wire_format!(struct SkipRequest { group, index, give_up });
 
 /// An entry that has been skipped.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -124,22 +124,22 @@ impl Roles {
     }
 
     /// Proposes a skip, and waits until the leader has decided it. A repeated wish succeeds.
-    pub(super) async fn skip(&self, wish: &SkipWish) -> Result<Skipped, Attempt> {
+    pub(super) async fn skip(&self, request: &SkipRequest) -> Result<Skipped, Attempt> {
         let status = self.node.client.inbox.status().await;
         let groups = status.ok_or_else(|| Refused("this node is stopping".into()))?.groups;
-        let group = find_group(&groups, &wish.group)?;
+        let group = find_group(&groups, &request.group)?;
         let id = GroupId(group.id);
-        let entry = match self.recorded(id, wish.index) {
+        let entry = match self.recorded(id, request.index) {
             Some((entry, _)) => entry,
             None => {
-                let entry = stuck_entry(group, wish.index)?;
+                let entry = stuck_entry(group, request.index)?;
                 let known = self.survey_members().await;
-                self.propose(skips::propose(known.survey(), id, entry, &wish.give_up)?).await?;
+                self.propose(skips::propose(known.survey(), id, entry, &request.give_up)?).await?;
                 entry
             }
         };
         let mut records = self.node.client.members.watch_records();
-        let state = || self.recorded(id, wish.index).map(|(_, skip)| skip);
+        let state = || self.recorded(id, request.index).map(|(_, skip)| skip);
         let ended =
             async { while state() == Some(Skip::Proposed) && records.changed().await.is_ok() {} };
         _ = timeout(DECISION_TIMEOUT, ended).await;

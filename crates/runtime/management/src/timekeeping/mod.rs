@@ -170,7 +170,7 @@ impl Timekeeping {
     }
 
     /// Asks the voters if that is due, and passes the result on.
-    fn settle(&mut self, now: Time, shared: &mut Shared) {
+    fn reconcile(&mut self, now: Time, shared: &mut Shared) {
         if !self.clock.is_on() {
             return;
         }
@@ -231,7 +231,7 @@ impl quorate_node::Hosted<Shared> for Timekeeping {
                 self.link.close(from);
             }
         }
-        self.settle(now, shared);
+        self.reconcile(now, shared);
     }
 
     fn received(
@@ -242,7 +242,7 @@ impl quorate_node::Hosted<Shared> for Timekeeping {
         shared: &mut Shared,
     ) -> Result<(), Malformed> {
         self.receive(from, body, shared)?;
-        self.settle(now, shared);
+        self.reconcile(now, shared);
         Ok(())
     }
 }

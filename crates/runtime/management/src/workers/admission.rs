@@ -101,9 +101,9 @@ impl Admission {
 
     /// Tells a former member if it may become a worker.
     async fn release(self: Rc<Self>, connection: Rc<Connection>, directory: Incarnation) {
-        let (found, placement) = (self.membership.is_through().await, self.known.placement());
-        let is_through = found == Some((placement.roster.version, true));
-        if placement.releases(connection.peer, directory, is_through) {
+        let (found, placement) = (self.membership.has_converged().await, self.known.placement());
+        let has_converged = found == Some((placement.roster.version, true));
+        if placement.releases(connection.peer, directory, has_converged) {
             connection.send(&Control::Released(placement.roster));
         }
         connection.close();

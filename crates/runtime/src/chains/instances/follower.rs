@@ -106,25 +106,25 @@ impl Follower {
 
     /// Returns whether anything may have changed for the chains.
     fn run_tasks(&self, shared: &Shared) -> bool {
-        let mut has_news = false;
+        let mut has_changes = false;
         for task in self.tasks.take() {
             match task {
                 Task::Link(LinkEvent::Message(from, body)) => {
                     self.receive(from, &body, shared).unwrap_or_else(|_| self.link.close(from));
                 }
-                _ => has_news = true,
+                _ => has_changes = true,
             }
         }
         for supervisor in self.supervisors() {
             for task in supervisor.tasks.take() {
                 match task {
                     Task::Announce(notice) => self.notices(&supervisor, shared).announce(notice),
-                    Task::Refresh => has_news = true,
+                    Task::Refresh => has_changes = true,
                     Task::MarkUsed | Task::Link(_) => {}
                 }
             }
         }
-        has_news
+        has_changes
     }
 
     fn receive(&self, from: NodeId, body: &Bytes, shared: &Shared) -> Result<(), Malformed> {

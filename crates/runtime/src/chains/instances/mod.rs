@@ -23,7 +23,7 @@ use quorate_contracts::NodeId;
 use tokio::sync::watch;
 
 use super::{Chain, ChainObserver};
-use crate::budget::{Budgets, InstanceRoom};
+use crate::budget::{Budgets, InstanceCapacity};
 use crate::members::{Connector, Lane, PlacementWatch};
 use crate::records::{ClusterRecords, RecordError, Records};
 use crate::service::StartContext;
@@ -108,7 +108,7 @@ impl InstanceChains {
     }
 
     /// The nodes' memory for instances.
-    pub fn room(&self) -> InstanceRoom {
+    pub fn room(&self) -> InstanceCapacity {
         self.room_in(&self.records.current())
     }
 
@@ -137,9 +137,9 @@ impl InstanceChains {
         self.connector.clone()
     }
 
-    fn room_in(&self, records: &Records) -> InstanceRoom {
+    fn room_in(&self, records: &Records) -> InstanceCapacity {
         let service = self.chain.supervisor.name.name;
-        self.budgets.room_for_instances(records, &self.placement.borrow(), service)
+        self.budgets.capacity_for_instances(records, &self.placement.borrow(), service)
     }
 
     fn with_cluster<T>(&self, records: &Records, work: impl FnOnce(&Cluster<'_>) -> T) -> T {

@@ -10,10 +10,10 @@ use super::ReadError;
 use super::edn::{Form, Reader};
 use super::events::{Answered, Event, Events};
 use crate::history::{ClientId, History};
-use crate::models::Said;
+use crate::models::Invocation;
 use crate::value::Value;
 
-pub(super) fn read(text: &str) -> Result<(History<Said, Value>, Vec<u32>), ReadError> {
+pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
     let mut events = Events::default();
     let mut reader = Reader::new(text, 1);
     let in_vector = reader.accept('[');
@@ -58,7 +58,7 @@ fn add(events: &mut Events, line: u32, form: &Form) -> Result<(), ReadError> {
     let event = match needed("type")?.as_text() {
         Some("invoke") => {
             let key = field("key").map(|key| events.word(&key.as_key()));
-            Event::Invoke(Said { f: events.word(f), key, value })
+            Event::Invoke(Invocation { f: events.word(f), key, value })
         }
         Some("ok") => Event::Ok(value),
         Some("fail") => failed(f, form.field("error").is_some()),
@@ -100,20 +100,24 @@ impl Keys {
     /// Detects whether the history uses independent keys. It does if every argument is a pair and
     /// every read has the argument `[key nil]`. Looking only at writes is not enough, because a
     /// history without keys can also write pairs.
-    fn of(history: &History<Said, Value>) -> Self {
+    fn of(history: &History<Invocation, Value>) -> Self {
         let mut reads = 0;
-        let is_pair = |said: &Said| said.value.as_list().is_some_and(|list| list.len() == 2);
+        let is_pair = |invocation: &Invocation| {
+            invocation.value.as_list().is_some_and(|list| list.len() == 2)
+        };
         let all = history.operations().iter().all(|operation| {
-            let said = &operation.input;
-            let is_read = &*said.f == "read";
+            let invocation = &operation.input;
+            let is_read = &*invocation.f == "read";
             reads += usize::from(is_read);
-            let asks = |said: &Said| said.value.as_list().is_some_and(|list| list[1] == Value::Nil);
-            said.key.is_none() && is_pair(said) && (!is_read || asks(said))
+            let asks = |invocation: &Invocation| {
+                invocation.value.as_list().is_some_and(|list| list[1] == Value::Nil)
+            };
+            invocation.key.is_none() && is_pair(invocation) && (!is_read || asks(invocation))
         });
         Self { independent: all && reads > 0 }
     }
 
-    fn split_off(&self, history: History<Said, Value>) -> History<Said, Value> {
+    fn split_off(&self, history: History<Invocation, Value>) -> History<Invocation, Value> {
         if !self.independent {
             return history;
         }
@@ -121,14 +125,14 @@ impl Keys {
             Some([_, value]) => value.clone(),
             _ => value,
         };
-        let Ok(split) = history.translate(|_, _, said, outcome| {
-            let key = said.value.as_list().map(|pair| pair[0].as_key());
-            let said = Said { key, value: second(said.value), ..said };
+        let Ok(split) = history.translate(|_, _, invocation, outcome| {
+            let key = invocation.value.as_list().map(|pair| pair[0].as_key());
+            let invocation = Invocation { key, value: second(invocation.value), ..invocation };
             let outcome = match outcome {
                 crate::Outcome::Returned(value) => crate::Outcome::Returned(second(value)),
                 other => other,
             };
-            Ok::<_, std::convert::Infallible>((said, outcome))
+            Ok::<_, std::convert::Infallible>((invocation, outcome))
         });
         split
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::ReadError;
 use crate::history::{ClientId, History, Nanos, OpId, Position};
-use crate::models::Said;
+use crate::models::Invocation;
 use crate::value::Value;
 
 /// An invocation or completion.
 pub(super) enum Event {
-    Invoke(Said),
+    Invoke(Invocation),
     /// The operation succeeded with this result.
     Ok(Value),
     /// The operation had no effect.
@@ -33,7 +33,7 @@ pub(super) struct Answered<'a> {
 /// A history under construction.
 #[derive(Default)]
 pub(super) struct Events {
-    pub(super) history: History<Said, Value>,
+    pub(super) history: History<Invocation, Value>,
     lines: Vec<u32>,
     open: BTreeMap<Thread, OpId>,
     words: BTreeMap<String, Arc<str>>,
@@ -68,8 +68,8 @@ impl Events {
         answered: Answered<'_>,
     ) -> Result<(), ReadError> {
         let client = thread.0;
-        if let Event::Invoke(said) = event {
-            let id = self.history.invoke(client, at, said);
+        if let Event::Invoke(invocation) = event {
+            let id = self.history.invoke(client, at, invocation);
             self.lines.push(line);
             if let Some(earlier) = self.open.insert(thread, id) {
                 let began = self.lines[earlier.index()];
@@ -97,7 +97,7 @@ impl Events {
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> (History<Said, Value>, Vec<u32>) {
+    pub(super) fn finish(mut self) -> (History<Invocation, Value>, Vec<u32>) {
         if !self.any_time {
             self.history.untimed();
         }

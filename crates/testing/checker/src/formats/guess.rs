@@ -1,7 +1,7 @@
 //! Infers a history's model when none is specified.
 
 use crate::history::History;
-use crate::models::Said;
+use crate::models::Invocation;
 use crate::value::Value;
 
 /// A model, identified by its command-line name.
@@ -22,7 +22,7 @@ pub enum Guess {
 }
 
 /// Infers the model from the operation names. An empty history defaults to a register.
-pub fn guess_model(history: &History<Said, Value>) -> Guess {
+pub fn guess_model(history: &History<Invocation, Value>) -> Guess {
     let has = |names: &[&str]| {
         history.operations().iter().any(|operation| names.contains(&&*operation.input.f))
     };
@@ -43,7 +43,7 @@ pub fn guess_model(history: &History<Said, Value>) -> Guess {
 
 /// Infers the value that represents a missing key. It is the empty string if a read returned an
 /// empty string that no client wrote, and no read returned nil. Otherwise it is nil.
-fn missing(history: &History<Said, Value>) -> Value {
+fn missing(history: &History<Invocation, Value>) -> Value {
     let empty = Value::from("");
     let operations = history.operations();
     let writes = |name: &str| matches!(name, "write" | "put" | "set");

@@ -9,10 +9,10 @@ use super::edn::Reader;
 use super::edn_history::failed;
 use super::events::{Answered, Event, Events};
 use crate::history::{ClientId, History};
-use crate::models::Said;
+use crate::models::Invocation;
 use crate::value::Value;
 
-pub(super) fn read(text: &str) -> Result<(History<Said, Value>, Vec<u32>), ReadError> {
+pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
     let mut events = Events::default();
     let mut nonsense = None;
     let mut any = false;
@@ -67,7 +67,7 @@ fn add(events: &mut Events, line: u32, found: Found<'_>) -> Result<(), ReadError
     let value = reader.form()?.map(|form| form.to_value()).unwrap_or_default();
     let timed_out = value.as_text().is_some_and(|text| text.starts_with("timed-out"));
     let event = match found.kind {
-        ":invoke" => Event::Invoke(Said { f: events.word(&f), key: None, value }),
+        ":invoke" => Event::Invoke(Invocation { f: events.word(&f), key: None, value }),
         ":ok" => Event::Ok(value),
         ":info" => Event::Info,
         _ => failed(&f, timed_out || value == Value::Nil),

@@ -21,7 +21,7 @@ use super::ReadError;
 use super::events::{Answered, Event, Events};
 use crate::check::HistoryOf;
 use crate::history::{ClientId, History, Interval, Nanos, Outcome, Position};
-use crate::models::{Said, Spoken};
+use crate::models::{HistoryFormat, Invocation};
 use crate::value::Value;
 
 #[derive(Deserialize)]
@@ -48,7 +48,7 @@ struct Line<'a> {
     note: Option<String>,
 }
 
-pub(super) fn read(text: &str) -> Result<(History<Said, Value>, Vec<u32>), ReadError> {
+pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
     let mut reader = LineReader::default();
     for (number, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
         let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
@@ -62,7 +62,7 @@ pub(super) fn read(text: &str) -> Result<(History<Said, Value>, Vec<u32>), ReadE
 #[derive(Default)]
 struct LineReader {
     events: Events,
-    intervals: Vec<Interval<Said, Value>>,
+    intervals: Vec<Interval<Invocation, Value>>,
     interval_lines: Vec<u32>,
     first_event: Option<u32>,
     last_time: u64,
@@ -102,7 +102,7 @@ impl LineReader {
         let at = self.events.time(line.time);
         let thread = (client, line.id);
         let event = match line.kind.as_deref() {
-            Some("invoke") => Event::Invoke(self.said(number, &line)?),
+            Some("invoke") => Event::Invoke(self.invocation(number, &line)?),
             Some("ok") => {
                 let result = if line.value == Value::Nil { line.result } else { line.value };
                 Event::Ok(result)
@@ -130,7 +130,7 @@ impl LineReader {
         client: ClientId,
         line: Line<'_>,
     ) -> Result<(), ReadError> {
-        let said = self.said(number, &line)?;
+        let invocation = self.invocation(number, &line)?;
         let called =
             line.call.ok_or_else(|| ReadError::new(number, "there is no `type` and no `call`"))?;
         if line.ret.is_some_and(|ret| ret < called) {
@@ -147,7 +147,7 @@ impl LineReader {
         };
         self.intervals.push(Interval {
             client,
-            input: said,
+            input: invocation,
             outcome,
             called: Nanos(called),
             ended: line.ret.map(Nanos),
@@ -158,13 +158,13 @@ impl LineReader {
         Ok(())
     }
 
-    fn said(&mut self, number: u32, line: &Line<'_>) -> Result<Said, ReadError> {
+    fn invocation(&mut self, number: u32, line: &Line<'_>) -> Result<Invocation, ReadError> {
         let f = line.f.as_deref().ok_or_else(|| ReadError::new(number, "there is no `f`"))?;
         let key = line.key.as_ref().map(|key| self.events.word(&key.as_key()));
-        Ok(Said { f: self.events.word(f), key, value: line.value.clone() })
+        Ok(Invocation { f: self.events.word(f), key, value: line.value.clone() })
     }
 
-    fn finish(self) -> Result<(History<Said, Value>, Vec<u32>), ReadError> {
+    fn finish(self) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
         if self.intervals.is_empty() {
             return Ok(self.events.finish());
         }
@@ -189,13 +189,13 @@ fn lines_by_call(mut numbered: Vec<(Nanos, u32)>) -> Vec<u32> {
 }
 
 /// Serializes a history in chronological order. Each operation is written as two events.
-pub fn write<M: Spoken>(model: &M, history: &HistoryOf<M>) -> String {
+pub fn write<M: HistoryFormat>(model: &M, history: &HistoryOf<M>) -> String {
     let mut events = Vec::new();
     for (id, operation) in (0_u64..).zip(history.operations()) {
-        let (said, result) = model.say(&operation.input, operation.outcome.output());
+        let (invocation, result) = model.say(&operation.input, operation.outcome.output());
         let invoke = json!({
             "type": "invoke", "client": operation.client.0, "id": id, "time": operation.called.0,
-            "f": &*said.f, "key": said.key.as_deref(), "value": said.value,
+            "f": &*invocation.f, "key": invocation.key.as_deref(), "value": invocation.value,
         });
         events.push((operation.called, operation.call.0, invoke));
         let kind = match operation.outcome {

@@ -6,7 +6,7 @@
 //! | EDN | `{:process 3, :type :invoke, :f :cas, :value [1 2]}`, one map per line or a vector of maps | `edn`, `edn_history` |
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
 //!
-//! Every parser produces a history of [`Said`] values, which [`understand`] converts to a model's
+//! Every parser produces a history of [`Invocation`] values, which [`understand`] converts to a model's
 //! types. `docs/testing/histories.md` documents the formats.
 
 mod edn;
@@ -19,7 +19,7 @@ pub mod json_lines;
 use std::fmt;
 
 use crate::history::{History, OpId};
-use crate::models::{Said, Spoken};
+use crate::models::{HistoryFormat, Invocation};
 use crate::value::Value;
 
 pub use guess::{Guess, guess_model};
@@ -39,7 +39,7 @@ pub enum Format {
 #[derive(Clone, Debug)]
 pub struct Written {
     /// The parsed operations.
-    pub history: History<Said, Value>,
+    pub history: History<Invocation, Value>,
     /// The one-based line number of each operation's invocation.
     pub lines: Vec<u32>,
     /// The input format.
@@ -87,15 +87,15 @@ pub fn read(text: &str, format: Option<Format>) -> Result<Written, ReadError> {
 ///
 /// # Errors
 /// Reports the first operation that the model does not support.
-pub fn understand<M: Spoken>(
+pub fn understand<M: HistoryFormat>(
     model: &M,
     written: Written,
 ) -> Result<History<M::Input, M::Output>, ReadError> {
     let Written { history, lines, .. } = written;
-    history.translate(|id: OpId, client, said, outcome| {
-        let heard = model.hear(&said, outcome);
+    history.translate(|id: OpId, client, invocation, outcome| {
+        let parse_outcome = model.hear(&invocation, outcome);
         let (mut input, outcome) =
-            heard.map_err(|reason| ReadError::new(lines[id.index()], reason))?;
+            parse_outcome.map_err(|reason| ReadError::new(lines[id.index()], reason))?;
         model.asked_by(client, &mut input);
         Ok((input, outcome))
     })

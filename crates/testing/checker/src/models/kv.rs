@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::register::{self, Register};
-use super::{Heard, Said, Spoken, parts};
+use super::{HistoryFormat, Invocation, ParsedOperation, parts};
 use crate::history::Outcome;
 use crate::model::{Access, Model, Step};
 use crate::value::Value;
@@ -95,14 +95,18 @@ impl Kv {
     }
 }
 
-impl Spoken for Kv {
-    fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String> {
-        let key = said.key.clone().ok_or_else(|| format!("`{}` has no key", said.f))?;
-        let (op, outcome) = register::hear(said, outcome)?;
+impl HistoryFormat for Kv {
+    fn hear(
+        &self,
+        invocation: &Invocation,
+        outcome: Outcome<Value>,
+    ) -> Result<ParsedOperation<Self>, String> {
+        let key = invocation.key.clone().ok_or_else(|| format!("`{}` has no key", invocation.f))?;
+        let (op, outcome) = register::hear(invocation, outcome)?;
         Ok((Input { key, op }, outcome))
     }
 
-    fn say(&self, input: &Input, output: Option<&Output>) -> (Said, Value) {
+    fn say(&self, input: &Input, output: Option<&Output>) -> (Invocation, Value) {
         register::say(Some(input.key.clone()), &input.op, output)
     }
 }

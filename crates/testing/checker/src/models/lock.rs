@@ -9,7 +9,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Heard, Said, Spoken, heard, parts, said, unknown_name};
+use super::{
+    HistoryFormat, Invocation, ParsedOperation, invocation, parse_outcome, parts, unknown_name,
+};
 use crate::history::{ClientId, Outcome};
 use crate::model::{Model, Step};
 use crate::value::Value;
@@ -162,9 +164,13 @@ impl Model for Lock {
     }
 }
 
-impl Spoken for Lock {
+impl HistoryFormat for Lock {
     /// Parses the operation. [`Lock::asked_by`] fills in the client afterwards.
-    fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String> {
+    fn hear(
+        &self,
+        invocation: &Invocation,
+        outcome: Outcome<Value>,
+    ) -> Result<ParsedOperation<Self>, String> {
         let granted = |value| match value {
             Value::Bool(false) => Ok(Output::Busy),
             Value::Int(token) => Ok(Output::Granted(Some(token))),
@@ -172,18 +178,18 @@ impl Spoken for Lock {
         };
         let accepted =
             |value| Ok(if value == Value::Bool(false) { Output::Rejected } else { Output::Done });
-        let (ask, outcome) = match (&*said.f, &said.value) {
-            ("acquire", _) => (Ask::Acquire, heard(outcome, granted)?),
-            ("release", _) => (Ask::Release, heard(outcome, accepted)?),
-            ("use", Value::Int(token)) => (Ask::Use(*token), heard(outcome, accepted)?),
+        let (ask, outcome) = match (&*invocation.f, &invocation.value) {
+            ("acquire", _) => (Ask::Acquire, parse_outcome(outcome, granted)?),
+            ("release", _) => (Ask::Release, parse_outcome(outcome, accepted)?),
+            ("use", Value::Int(token)) => (Ask::Use(*token), parse_outcome(outcome, accepted)?),
             ("use", other) => return Err(format!("`use` needs a token, not {other}")),
             (other, _) => return Err(unknown_name("lock", other, "acquire, release, use")),
         };
-        let name = said.key.clone().unwrap_or_else(|| "lock".into());
+        let name = invocation.key.clone().unwrap_or_else(|| "lock".into());
         Ok((Input { name, client: ClientId(0), ask }, outcome))
     }
 
-    fn say(&self, input: &Input, output: Option<&Output>) -> (Said, Value) {
+    fn say(&self, input: &Input, output: Option<&Output>) -> (Invocation, Value) {
         let (f, value) = match input.ask {
             Ask::Acquire => ("acquire", Value::Nil),
             Ask::Release => ("release", Value::Nil),
@@ -194,7 +200,7 @@ impl Spoken for Lock {
             Some(Output::Busy | Output::Rejected) => Value::Bool(false),
             _ => Value::Nil,
         };
-        (said(f, Some(input.name.clone()), value), result)
+        (invocation(f, Some(input.name.clone()), value), result)
     }
 
     fn asked_by(&self, client: ClientId, input: &mut Input) {

@@ -1,5 +1,5 @@
 //! The built-in models. Each has a sequential specification ([`Model`]) and a representation in history files
-//! ([`Spoken`]).
+//! ([`HistoryFormat`]).
 //!
 //! | model | operation names | partitioned |
 //! | --- | --- | --- |
@@ -25,6 +25,10 @@ pub use register::Register;
 pub use set::Set;
 pub use txn::Txn;
 
+// Released names, which other programs may use.
+#[doc(hidden)]
+pub use self::{HistoryFormat as Spoken, Invocation as Said, ParsedOperation as Heard};
+
 use std::sync::Arc;
 
 use crate::history::{ClientId, Outcome};
@@ -33,7 +37,7 @@ use crate::value::Value;
 
 /// A request as it appears in a history file, such as `cas` on key `x` with `[1 2]`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Said {
+pub struct Invocation {
     /// The operation's name.
     pub f: Arc<str>,
     /// The key, if any.
@@ -43,25 +47,29 @@ pub struct Said {
 }
 
 /// An input and its outcome.
-pub type Heard<M> = (<M as Model>::Input, Outcome<<M as Model>::Output>);
+pub type ParsedOperation<M> = (<M as Model>::Input, Outcome<<M as Model>::Output>);
 
 /// A model whose operations can be read from and written to history files.
-pub trait Spoken: Model {
+pub trait HistoryFormat: Model {
     /// Parses an operation and its outcome.
     ///
     /// # Errors
     /// Returns a message that completes "line 7: ...".
-    fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String>;
+    fn hear(
+        &self,
+        invocation: &Invocation,
+        outcome: Outcome<Value>,
+    ) -> Result<ParsedOperation<Self>, String>;
 
     /// Adds the calling client to the input, for models that need it.
     fn asked_by(&self, _client: ClientId, _input: &mut Self::Input) {}
 
     /// Serializes an operation and its result, if any.
-    fn say(&self, input: &Self::Input, output: Option<&Self::Output>) -> (Said, Value);
+    fn say(&self, input: &Self::Input, output: Option<&Self::Output>) -> (Invocation, Value);
 }
 
 /// Converts an outcome's value to the model's output type.
-fn heard<O>(
+fn parse_outcome<O>(
     outcome: Outcome<Value>,
     words: impl FnOnce(Value) -> Result<O, String>,
 ) -> Result<Outcome<O>, String> {
@@ -76,6 +84,6 @@ fn unknown_name(model: &str, f: &str, known: &str) -> String {
     format!("the {model} model has no operation `{f}`; it has {known}")
 }
 
-fn said(f: &str, key: Option<Arc<str>>, value: Value) -> Said {
-    Said { f: f.into(), key, value }
+fn invocation(f: &str, key: Option<Arc<str>>, value: Value) -> Invocation {
+    Invocation { f: f.into(), key, value }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Heard, Said, Spoken, heard, said, unknown_name};
+use super::{HistoryFormat, Invocation, ParsedOperation, invocation, parse_outcome, unknown_name};
 use crate::history::Outcome;
 use crate::model::{Model, Step};
 use crate::value::Value;
@@ -90,27 +90,32 @@ impl Model for Queue {
     }
 }
 
-impl Spoken for Queue {
-    fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String> {
+impl HistoryFormat for Queue {
+    fn hear(
+        &self,
+        invocation: &Invocation,
+        outcome: Outcome<Value>,
+    ) -> Result<ParsedOperation<Self>, String> {
         let taken = |value| Ok(Output::Taken(Some(value).filter(|value| *value != Value::Nil)));
-        Ok(match &*said.f {
-            "enqueue" => {
-                (Input::Enqueue(said.value.clone()), heard(outcome, |_| Ok(Output::Done))?)
-            }
-            "dequeue" => (Input::Dequeue, heard(outcome, taken)?),
+        Ok(match &*invocation.f {
+            "enqueue" => (
+                Input::Enqueue(invocation.value.clone()),
+                parse_outcome(outcome, |_| Ok(Output::Done))?,
+            ),
+            "dequeue" => (Input::Dequeue, parse_outcome(outcome, taken)?),
             other => return Err(unknown_name("queue", other, "enqueue, dequeue")),
         })
     }
 
-    fn say(&self, input: &Input, output: Option<&Output>) -> (Said, Value) {
-        let said = match input {
-            Input::Enqueue(value) => said("enqueue", None, value.clone()),
-            Input::Dequeue => said("dequeue", None, Value::Nil),
+    fn say(&self, input: &Input, output: Option<&Output>) -> (Invocation, Value) {
+        let invocation = match input {
+            Input::Enqueue(value) => invocation("enqueue", None, value.clone()),
+            Input::Dequeue => invocation("dequeue", None, Value::Nil),
         };
         let result = match output {
             Some(Output::Taken(Some(value))) => value.clone(),
             _ => Value::Nil,
         };
-        (said, result)
+        (invocation, result)
     }
 }

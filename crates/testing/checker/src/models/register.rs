@@ -1,6 +1,6 @@
 //! A model of a single variable that supports read, write, compare-and-set, append and delete.
 
-use super::{Heard, Said, Spoken, heard, said, unknown_name};
+use super::{HistoryFormat, Invocation, ParsedOperation, invocation, parse_outcome, unknown_name};
 use crate::history::Outcome;
 use crate::model::{Access, Model, Step};
 use crate::value::Value;
@@ -143,24 +143,28 @@ pub(super) fn refusal(state: &Value, input: &Input, output: Option<&Output>) -> 
     }
 }
 
-impl Spoken for Register {
-    fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String> {
-        hear(said, outcome)
+impl HistoryFormat for Register {
+    fn hear(
+        &self,
+        invocation: &Invocation,
+        outcome: Outcome<Value>,
+    ) -> Result<ParsedOperation<Self>, String> {
+        hear(invocation, outcome)
     }
 
-    fn say(&self, input: &Input, output: Option<&Output>) -> (Said, Value) {
+    fn say(&self, input: &Input, output: Option<&Output>) -> (Invocation, Value) {
         say(None, input, output)
     }
 }
 
 pub(super) fn hear(
-    operation: &Said,
+    operation: &Invocation,
     outcome: Outcome<Value>,
 ) -> Result<(Input, Outcome<Output>), String> {
     let value = operation.value.clone();
-    let done = |outcome| heard(outcome, |_| Ok(Output::Done));
+    let done = |outcome| parse_outcome(outcome, |_| Ok(Output::Done));
     Ok(match &*operation.f {
-        "read" | "get" => (Input::Read, heard(outcome, |seen| Ok(Output::Value(seen)))?),
+        "read" | "get" => (Input::Read, parse_outcome(outcome, |seen| Ok(Output::Value(seen)))?),
         "write" | "put" | "set" => (Input::Write(value), done(outcome)?),
         "append" => (Input::Append(value), done(outcome)?),
         "delete" | "del" => (Input::Delete, done(outcome)?),
@@ -169,7 +173,7 @@ pub(super) fn hear(
                 return Err(format!("`cas` needs [from to], not {value}"));
             };
             let swapped = |value| Ok(Output::Swapped(value != Value::Bool(false)));
-            (Input::Cas(from.clone(), to.clone()), heard(outcome, swapped)?)
+            (Input::Cas(from.clone(), to.clone()), parse_outcome(outcome, swapped)?)
         }
         other => return Err(unknown_name("register", other, "read, write, cas, append, delete")),
     })
@@ -179,7 +183,7 @@ pub(super) fn say(
     key: Option<std::sync::Arc<str>>,
     input: &Input,
     output: Option<&Output>,
-) -> (Said, Value) {
+) -> (Invocation, Value) {
     let (f, value) = match input {
         Input::Read => ("read", Value::Nil),
         Input::Write(value) => ("write", value.clone()),
@@ -192,5 +196,5 @@ pub(super) fn say(
         Some(Output::Swapped(swapped)) => Value::Bool(*swapped),
         Some(Output::Done) | None => Value::Nil,
     };
-    (said(f, key, value), result)
+    (invocation(f, key, value), result)
 }

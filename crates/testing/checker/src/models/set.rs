@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::{Heard, Said, Spoken, heard, said, unknown_name};
+use super::{HistoryFormat, Invocation, ParsedOperation, invocation, parse_outcome, unknown_name};
 use crate::history::Outcome;
 use crate::model::{Model, Step};
 use crate::value::Value;
@@ -114,9 +114,13 @@ impl Model for Set {
     }
 }
 
-impl Spoken for Set {
-    fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String> {
-        let value = said.value.clone();
+impl HistoryFormat for Set {
+    fn hear(
+        &self,
+        invocation: &Invocation,
+        outcome: Outcome<Value>,
+    ) -> Result<ParsedOperation<Self>, String> {
+        let value = invocation.value.clone();
         let told = |value| match value {
             Value::Bool(yes) => Ok(Output::Told(yes)),
             other => Err(format!("`contains` is answered by true or false, not {other}")),
@@ -128,16 +132,16 @@ impl Spoken for Set {
             None if value == Value::Nil => Ok(Output::Members(BTreeSet::new())),
             None => Err(format!("`read` is answered by a list of members, not {value}")),
         };
-        Ok(match &*said.f {
-            "add" => (Input::Add(value), heard(outcome, changed)?),
-            "remove" => (Input::Remove(value), heard(outcome, changed)?),
-            "contains" => (Input::Contains(value), heard(outcome, told)?),
-            "read" => (Input::Read, heard(outcome, members)?),
+        Ok(match &*invocation.f {
+            "add" => (Input::Add(value), parse_outcome(outcome, changed)?),
+            "remove" => (Input::Remove(value), parse_outcome(outcome, changed)?),
+            "contains" => (Input::Contains(value), parse_outcome(outcome, told)?),
+            "read" => (Input::Read, parse_outcome(outcome, members)?),
             other => return Err(unknown_name("set", other, "add, remove, contains, read")),
         })
     }
 
-    fn say(&self, input: &Input, output: Option<&Output>) -> (Said, Value) {
+    fn say(&self, input: &Input, output: Option<&Output>) -> (Invocation, Value) {
         let (f, value) = match input {
             Input::Add(value) => ("add", value.clone()),
             Input::Remove(value) => ("remove", value.clone()),
@@ -149,6 +153,6 @@ impl Spoken for Set {
             Some(Output::Members(members)) => members.iter().cloned().collect::<Vec<_>>().into(),
             Some(Output::Done) | None => Value::Nil,
         };
-        (said(f, None, value), result)
+        (invocation(f, None, value), result)
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Heard, Said, Spoken, heard, parts, said, unknown_name};
+use super::{
+    HistoryFormat, Invocation, ParsedOperation, invocation, parse_outcome, parts, unknown_name,
+};
 use crate::history::Outcome;
 use crate::model::{Model, Step};
 use crate::value::Value;
@@ -104,17 +106,22 @@ impl Model for Txn {
     }
 }
 
-impl Spoken for Txn {
-    fn hear(&self, said: &Said, outcome: Outcome<Value>) -> Result<Heard<Self>, String> {
-        if &*said.f != "txn" {
-            return Err(unknown_name("txn", &said.f, "txn"));
+impl HistoryFormat for Txn {
+    fn hear(
+        &self,
+        invocation: &Invocation,
+        outcome: Outcome<Value>,
+    ) -> Result<ParsedOperation<Self>, String> {
+        if &*invocation.f != "txn" {
+            return Err(unknown_name("txn", &invocation.f, "txn"));
         }
-        let micros: Vec<_> = micros(&said.value)?.into_iter().map(|(micro, _)| micro).collect();
-        let outcome = heard(outcome, |value| reads(&micros, &value))?;
+        let micros: Vec<_> =
+            micros(&invocation.value)?.into_iter().map(|(micro, _)| micro).collect();
+        let outcome = parse_outcome(outcome, |value| reads(&micros, &value))?;
         Ok((micros, outcome))
     }
 
-    fn say(&self, input: &Input, output: Option<&Output>) -> (Said, Value) {
+    fn say(&self, input: &Input, output: Option<&Output>) -> (Invocation, Value) {
         let list = |f: &str, key: &Arc<str>, value: &Value| -> Value {
             vec![f.into(), Value::Text(key.clone()), value.clone()].into()
         };
@@ -127,7 +134,7 @@ impl Spoken for Txn {
             });
             micros.collect::<Vec<_>>().into()
         };
-        (said("txn", None, all(None)), output.map_or(Value::Nil, |output| all(Some(output))))
+        (invocation("txn", None, all(None)), output.map_or(Value::Nil, |output| all(Some(output))))
     }
 }
 

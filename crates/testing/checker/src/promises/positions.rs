@@ -14,26 +14,26 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use super::Broken;
 use crate::check::{HistoryOf, split};
 use crate::history::{ClientId, OpId, Operation, Position};
-use crate::messages::tell;
+use crate::messages::describe_operation;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
 /// Finds contradictions between the reported order and client observations. It reports at most one
 /// for each key and one for each client.
 pub(super) fn broken<M: Model>(model: &M, history: &HistoryOf<M>) -> Vec<Broken> {
-    let told = Describer { model, history };
-    let positioned = |id: &OpId| told.position(*id).is_some();
+    let describer = Describer { model, history };
+    let positioned = |id: &OpId| describer.position(*id).is_some();
     if !history.ids().any(|id| positioned(&id)) {
         return Vec::new();
     }
     let mut clients: BTreeMap<ClientId, Vec<OpId>> = BTreeMap::new();
     for id in history.ids().filter(positioned) {
-        clients.entry(told.operation(id).client).or_default().push(id);
+        clients.entry(describer.operation(id).client).or_default().push(id);
     }
-    let back = clients.values().filter_map(|ids| told.goes_back(ids));
+    let back = clients.values().filter_map(|ids| describer.goes_back(ids));
     let keys = split(model, history);
     let shows = keys.iter().filter_map(|(key, ids)| {
-        told.shows_another_state(ids).map(|broken| Broken { key: key.clone(), ..broken })
+        describer.shows_another_state(ids).map(|broken| Broken { key: key.clone(), ..broken })
     });
     back.chain(shows).collect()
 }
@@ -58,8 +58,8 @@ impl<'h, M: Model> Describer<'h, M> {
             if let Some((before, known)) = newest.filter(|(before, _)| at < *before) {
                 let why = format!(
                     "{} stood at {before}, and after it {} at {at}.",
-                    self.tell(known),
-                    self.tell(*id)
+                    self.describe_operation(known),
+                    self.describe_operation(*id)
                 );
                 return Some(Broken {
                     kind: "back in the order",
@@ -103,7 +103,11 @@ impl<'h, M: Model> Describer<'h, M> {
     }
 
     fn one_place(&self, one: OpId, other: OpId, at: Position) -> Broken {
-        let why = format!("{} and {} both stand at {at}.", self.tell(one), self.tell(other));
+        let why = format!(
+            "{} and {} both stand at {at}.",
+            self.describe_operation(one),
+            self.describe_operation(other)
+        );
         Broken { kind: "two changes at one place", key: None, operations: vec![one, other], why }
     }
 
@@ -115,9 +119,9 @@ impl<'h, M: Model> Describer<'h, M> {
     ) -> Broken {
         let write = last.map(|(_, (write, _))| write);
         let what = last.map_or("nothing had been written".to_owned(), |(at, (write, _))| {
-            format!("{} of {at} is the last change", self.tell(write))
+            format!("{} of {at} is the last change", self.describe_operation(write))
         });
-        let why = format!("{} stands at {at}, where {what}.", self.tell(read));
+        let why = format!("{} stands at {at}, where {what}.", self.describe_operation(read));
         let operations = write.into_iter().chain([read]).collect();
         Broken { kind: "another state than it says", key: None, operations, why }
     }
@@ -137,12 +141,12 @@ impl<'h, M: Model> Describer<'h, M> {
         self.model.access(&operation.input, operation.outcome.output())
     }
 
-    pub(super) fn tell(&self, id: OpId) -> String {
+    pub(super) fn describe_operation(&self, id: OpId) -> String {
         let server = self
             .operation(id)
             .server
             .as_ref()
             .map_or(String::new(), |server| format!(" at {server}"));
-        format!("{}{server}", tell(self.model, self.history, id))
+        format!("{}{server}", describe_operation(self.model, self.history, id))
     }
 }

@@ -12,7 +12,7 @@ use super::positions::Describer;
 use super::{Broken, Kept, Promise, positions};
 use crate::check::{HistoryOf, split};
 use crate::history::{ClientId, OpId, Outcome};
-use crate::messages::tell;
+use crate::messages::describe_operation;
 use crate::model::{Access, Model};
 use crate::value::Value;
 
@@ -39,7 +39,7 @@ pub fn keeps<M: Model>(model: &M, history: &HistoryOf<M>, promise: Promise) -> K
 
 /// Why one write comes before another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Why {
+enum EdgeKind {
     /// The first value is the initial value.
     Initial,
     /// The first write returned before the second was called.
@@ -53,7 +53,7 @@ enum Why {
 
 /// The history of one key.
 struct Key<'h, M: Model> {
-    told: Describer<'h, M>,
+    describer: Describer<'h, M>,
     /// The operation that wrote each value, or `None` for the initial value.
     writers: Vec<Option<OpId>>,
     events: Vec<Event>,
@@ -75,7 +75,7 @@ impl<'h, M: Model> Key<'h, M> {
         let initial =
             model.initial_value().ok_or("this model has no values that are read and written")?;
         let mut key = Self {
-            told: Describer { model, history },
+            describer: Describer { model, history },
             writers: vec![None],
             events: Vec::new(),
             swaps: Vec::new(),
@@ -84,7 +84,8 @@ impl<'h, M: Model> Key<'h, M> {
         let mut values: BTreeMap<&Value, u32> = BTreeMap::from([(&initial, 0)]);
         let happened = ids.iter().filter(|id| history.operation(**id).outcome != Outcome::Refused);
         for id in happened.clone() {
-            let (Access::Writes(value) | Access::Swaps(_, value)) = key.told.access(*id) else {
+            let (Access::Writes(value) | Access::Swaps(_, value)) = key.describer.access(*id)
+            else {
                 continue;
             };
             if values.insert(value, key.new_value(*id)).is_some() {
@@ -95,7 +96,7 @@ impl<'h, M: Model> Key<'h, M> {
         }
         for id in happened {
             let number = |value: &Value| values.get(value).copied();
-            let (saw, wrote) = match key.told.access(*id) {
+            let (saw, wrote) = match key.describer.access(*id) {
                 Access::Reads(value) => (number(value), None),
                 Access::Writes(value) => (None, number(value)),
                 Access::Swaps(from, to) if history.operation(*id).outcome.output().is_some() => {
@@ -109,11 +110,11 @@ impl<'h, M: Model> Key<'h, M> {
                 Access::Other | Access::Appends(_) => {
                     return Err(format!(
                         "{}: appends and deletes are not understood here",
-                        tell(model, history, *id)
+                        describe_operation(model, history, *id)
                     ));
                 }
             };
-            match (saw, key.told.access(*id)) {
+            match (saw, key.describer.access(*id)) {
                 (None, Access::Reads(_)) => key.phantoms.push(*id),
                 (None, Access::Swaps(..)) if history.operation(*id).outcome.output().is_some() => {
                     key.phantoms.push(*id);
@@ -126,8 +127,8 @@ impl<'h, M: Model> Key<'h, M> {
     }
 
     fn observes(&self, id: OpId) -> bool {
-        let operation = self.told.operation(id);
-        self.told.model.observes(&operation.input, operation.outcome.output())
+        let operation = self.describer.operation(id);
+        self.describer.model.observes(&operation.input, operation.outcome.output())
     }
 
     fn new_value(&mut self, writer: OpId) -> u32 {
@@ -139,7 +140,7 @@ impl<'h, M: Model> Key<'h, M> {
         let mut graph = self.order_of_writes();
         if promise == Promise::LinearizableWrites {
             return self
-                .out_of_the_air()
+                .read_of_unwritten_value()
                 .or_else(|| self.seen_before_written())
                 .or_else(|| self.circle(&graph, promise));
         }
@@ -149,39 +150,39 @@ impl<'h, M: Model> Key<'h, M> {
             return None;
         }
         for (one, other, first, second) in self.client_order(promise) {
-            graph.before(one, other, Why::Client(first, second));
+            graph.before(one, other, EdgeKind::Client(first, second));
         }
         self.circle(&graph, promise)
     }
 
-    fn order_of_writes(&self) -> Graph<Why> {
+    fn order_of_writes(&self) -> Graph<EdgeKind> {
         let mut graph = Graph::new(self.writers.len());
         let writes =
             (0..).zip(&self.writers).filter_map(|(value, writer)| Some((value, (*writer)?)));
         let spans: Vec<_> = writes
             .map(|(value, writer)| {
-                let operation = self.told.operation(writer);
+                let operation = self.describer.operation(writer);
                 (value, operation.call, operation.ret)
             })
             .collect();
-        spans.iter().for_each(|(value, ..)| graph.before(0, *value, Why::Initial));
-        self.swaps.iter().for_each(|(from, to)| graph.before(*from, *to, Why::Swap));
-        graph.real_time(&spans, Why::RealTime);
+        spans.iter().for_each(|(value, ..)| graph.before(0, *value, EdgeKind::Initial));
+        self.swaps.iter().for_each(|(from, to)| graph.before(*from, *to, EdgeKind::Swap));
+        graph.real_time(&spans, EdgeKind::RealTime);
         graph
     }
 
-    fn out_of_the_air(&self) -> Option<Broken> {
+    fn read_of_unwritten_value(&self) -> Option<Broken> {
         let id = *self.phantoms.first()?;
-        let why = format!("nobody ever wrote what {} saw.", self.told.tell(id));
+        let why = format!("nobody ever wrote what {} saw.", self.describer.describe_operation(id));
         Some(Broken { kind: "out of the air", key: None, operations: vec![id], why })
     }
 
     fn seen_before_written(&self) -> Option<Broken> {
         let early = self.events.iter().find_map(|event| {
             let writer = self.writers[event.saw? as usize]?;
-            self.told
+            self.describer
                 .operation(event.id)
-                .precedes(self.told.operation(writer))
+                .precedes(self.describer.operation(writer))
                 .then_some((event.id, writer))
         });
         early.map(|(read, write)| Broken {
@@ -190,8 +191,8 @@ impl<'h, M: Model> Key<'h, M> {
             operations: vec![read, write],
             why: format!(
                 "{} was answered before {} began.",
-                self.told.tell(read),
-                self.told.tell(write)
+                self.describer.describe_operation(read),
+                self.describer.describe_operation(write)
             ),
         })
     }
@@ -201,7 +202,7 @@ impl<'h, M: Model> Key<'h, M> {
     fn client_order(&self, promise: Promise) -> Vec<(u32, u32, OpId, OpId)> {
         let mut clients: BTreeMap<ClientId, Vec<Event>> = BTreeMap::new();
         for event in &self.events {
-            clients.entry(self.told.operation(event.id).client).or_default().push(*event);
+            clients.entry(self.describer.operation(event.id).client).or_default().push(*event);
         }
         let mut found = Vec::new();
         for events in clients.values() {
@@ -219,12 +220,12 @@ impl<'h, M: Model> Key<'h, M> {
         found
     }
 
-    fn circle(&self, graph: &Graph<Why>, promise: Promise) -> Option<Broken> {
+    fn circle(&self, graph: &Graph<EdgeKind>, promise: Promise) -> Option<Broken> {
         let circle = graph.circle(|_| true)?;
         let writers = circle.iter().filter_map(|(node, _)| *self.writers.get(*node as usize)?);
         let mut operations: Vec<_> = writers.collect();
         for (_, why) in &circle {
-            if let Why::Client(first, second) = why {
+            if let EdgeKind::Client(first, second) = why {
                 operations.extend([*first, *second]);
             }
         }
@@ -233,7 +234,7 @@ impl<'h, M: Model> Key<'h, M> {
         Some(Broken { kind: promise.name(), key: None, operations, why: self.words(&circle) })
     }
 
-    fn words(&self, circle: &[(u32, Why)]) -> String {
+    fn words(&self, circle: &[(u32, EdgeKind)]) -> String {
         let mut sentences: Vec<String> = Vec::new();
         // Collapse consecutive real-time edges into a single edge between two writes.
         let real: Vec<_> =
@@ -242,11 +243,15 @@ impl<'h, M: Model> Key<'h, M> {
             let next = real[(i + 1) % real.len()].0;
             let [one, other] = [*node, next].map(|value| self.value(value));
             sentences.push(match why {
-                Why::Initial => format!("{one} comes before {other}"),
-                Why::RealTime => format!("{one} was done before {other} began"),
-                Why::Swap => format!("{other} found {one}"),
-                Why::Client(first, second) => {
-                    format!("{}, then {}", self.told.tell(*first), self.told.tell(*second))
+                EdgeKind::Initial => format!("{one} comes before {other}"),
+                EdgeKind::RealTime => format!("{one} was done before {other} began"),
+                EdgeKind::Swap => format!("{other} found {one}"),
+                EdgeKind::Client(first, second) => {
+                    format!(
+                        "{}, then {}",
+                        self.describer.describe_operation(*first),
+                        self.describer.describe_operation(*second)
+                    )
                 }
             });
         }
@@ -254,8 +259,9 @@ impl<'h, M: Model> Key<'h, M> {
     }
 
     fn value(&self, value: u32) -> String {
-        self.writers[value as usize]
-            .map_or("the initial value".to_owned(), |writer| self.told.tell(writer))
+        self.writers[value as usize].map_or("the initial value".to_owned(), |writer| {
+            self.describer.describe_operation(writer)
+        })
     }
 }
 
@@ -276,11 +282,11 @@ impl Known {
         promise: Promise,
     ) -> Vec<(u32, OpId)> {
         let (is_read, waited) = (event.saw.is_some(), |known: &(u32, OpId)| {
-            key.told.operation(known.1).precedes(key.told.operation(event.id))
+            key.describer.operation(known.1).precedes(key.describer.operation(event.id))
         });
         let moved = |known: &(u32, OpId)| {
             let [before, now] =
-                [known.1, event.id].map(|id| key.told.operation(id).server.as_deref());
+                [known.1, event.id].map(|id| key.describer.operation(id).server.as_deref());
             before.is_some() && now.is_some() && before != now
         };
         let (saw, wrote) = (self.saw.into_iter(), self.wrote.into_iter());
@@ -292,7 +298,7 @@ impl Known {
             }
             Promise::Fifo => saw
                 .chain(wrote)
-                .filter(|known| key.told.operation(known.1).outcome.output().is_some())
+                .filter(|known| key.describer.operation(known.1).outcome.output().is_some())
                 .collect(),
             _ => Vec::new(),
         }

@@ -24,7 +24,7 @@ use super::{Broken, Kept, Promise};
 use crate::check::{HistoryOf, check};
 use crate::history::{History, Moment, OpId, Outcome};
 use crate::limits::Limits;
-use crate::messages::tell;
+use crate::messages::describe_operation;
 use crate::model::{Model, Step};
 use crate::models::Txn;
 use crate::models::txn::Micro;
@@ -35,8 +35,8 @@ use crate::verdict::Answer;
 pub fn serializable(history: &HistoryOf<Txn>, promise: Promise, limits: &Limits<'_>) -> Kept {
     let strict = promise == Promise::StrictSerializable;
     match Dependencies::of(history) {
-        Err(Trouble::Broken(broken)) => Kept::No(vec![broken]),
-        Err(Trouble::Ambiguous(why)) => by_search(history, strict, limits, why),
+        Err(GraphError::Broken(broken)) => Kept::No(vec![broken]),
+        Err(GraphError::Ambiguous(why)) => by_search(history, strict, limits, why),
         Ok(dependencies) => match dependencies.anomaly(strict) {
             Some(broken) => Kept::No(vec![broken]),
             None if dependencies.order_explains(strict) => Kept::Yes,
@@ -93,13 +93,13 @@ fn all_at_once(history: &HistoryOf<Txn>) -> HistoryOf<Txn> {
 }
 
 /// Why the dependency graph could not be built.
-enum Trouble {
+enum GraphError {
     Broken(Broken),
     Ambiguous(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Why {
+enum EdgeKind {
     Ww,
     Wr,
     Rw,
@@ -115,7 +115,7 @@ struct Dependencies<'h> {
     writers: BTreeMap<Version, u32>,
     /// The observed order of each list's elements.
     lists: BTreeMap<Arc<str>, Vec<Value>>,
-    graph: Graph<Why>,
+    graph: Graph<EdgeKind>,
 }
 
 /// A transaction's externally visible reads and writes of one key.
@@ -129,7 +129,7 @@ struct Footprint {
 }
 
 impl<'h> Dependencies<'h> {
-    fn of(history: &'h HistoryOf<Txn>) -> Result<Self, Trouble> {
+    fn of(history: &'h HistoryOf<Txn>) -> Result<Self, GraphError> {
         let mut found = Self {
             history,
             nodes: Vec::new(),
@@ -153,13 +153,13 @@ impl<'h> Dependencies<'h> {
                 (node, operation.call, operation.ret)
             })
             .collect();
-        found.graph.real_time(&spans, Why::RealTime);
+        found.graph.real_time(&spans, EdgeKind::RealTime);
         Ok(found)
     }
 
     /// Checks that no value is written twice to the same key, and that no key receives both appends
     /// and plain writes.
-    fn unambiguous(&self) -> Result<(), Trouble> {
+    fn unambiguous(&self) -> Result<(), GraphError> {
         let mut versions = std::collections::BTreeSet::new();
         let mut appended: BTreeMap<&str, bool> = BTreeMap::new();
         for micro in self.history.operations().iter().flat_map(|operation| &operation.input) {
@@ -170,7 +170,7 @@ impl<'h> Dependencies<'h> {
                 || matches!(value, Value::List(_) | Value::Nil)
                 || !versions.insert((key, value))
             {
-                return Err(Trouble::Ambiguous(format!(
+                return Err(GraphError::Ambiguous(format!(
                     "{key}: written twice with {value}, or both written and appended to"
                 )));
             }
@@ -180,7 +180,7 @@ impl<'h> Dependencies<'h> {
 
     /// Collects the committed transactions. A transaction counts as committed if it returned, or if
     /// its outcome is unknown but one of its writes was observed.
-    fn gather_writers(&mut self) -> Result<(), Trouble> {
+    fn gather_writers(&mut self) -> Result<(), GraphError> {
         let seen = self.seen_values();
         for id in self.history.ids() {
             let operation = self.history.operation(id);
@@ -197,9 +197,16 @@ impl<'h> Dependencies<'h> {
                 Outcome::Returned(_) => true,
                 Outcome::Unknown => was_seen,
                 Outcome::Refused if was_seen => {
-                    let why =
-                        format!("{} was refused, but somebody saw what it wrote.", self.tell(id));
-                    return Err(Trouble::Broken(broken("G1a (aborted read)", None, vec![id], why)));
+                    let why = format!(
+                        "{} was refused, but somebody saw what it wrote.",
+                        self.describe_operation(id)
+                    );
+                    return Err(GraphError::Broken(broken(
+                        "G1a (aborted read)",
+                        None,
+                        vec![id],
+                        why,
+                    )));
                 }
                 Outcome::Refused => false,
             };
@@ -231,11 +238,11 @@ impl<'h> Dependencies<'h> {
 
     /// Collects each transaction's reads and writes, grouped by key. Fails if a transaction does
     /// not see its own writes.
-    fn footprints(&self) -> Result<Vec<BTreeMap<Arc<str>, Footprint>>, Trouble> {
+    fn footprints(&self) -> Result<Vec<BTreeMap<Arc<str>, Footprint>>, GraphError> {
         self.nodes.iter().map(|id| self.footprint(*id)).collect()
     }
 
-    fn footprint(&self, id: OpId) -> Result<BTreeMap<Arc<str>, Footprint>, Trouble> {
+    fn footprint(&self, id: OpId) -> Result<BTreeMap<Arc<str>, Footprint>, GraphError> {
         let operation = self.history.operation(id);
         let mut reads = operation.outcome.output().into_iter().flatten();
         let mut keys: BTreeMap<Arc<str>, Footprint> = BTreeMap::new();
@@ -252,9 +259,14 @@ impl<'h> Dependencies<'h> {
                     if !footprint.sees(seen) {
                         let why = format!(
                             "{} does not see what it did itself, or saw before.",
-                            self.tell(id)
+                            self.describe_operation(id)
                         );
-                        return Err(Trouble::Broken(broken("internal", Some(key), vec![id], why)));
+                        return Err(GraphError::Broken(broken(
+                            "internal",
+                            Some(key),
+                            vec![id],
+                            why,
+                        )));
                     }
                 }
             }
@@ -263,7 +275,10 @@ impl<'h> Dependencies<'h> {
     }
 
     /// Finds the longest observed list for each key. All other observed lists must be prefixes of it.
-    fn order_lists(&mut self, footprints: &[BTreeMap<Arc<str>, Footprint>]) -> Result<(), Trouble> {
+    fn order_lists(
+        &mut self,
+        footprints: &[BTreeMap<Arc<str>, Footprint>],
+    ) -> Result<(), GraphError> {
         let mut longest: BTreeMap<Arc<str>, (u32, Vec<Value>)> = BTreeMap::new();
         for (node, footprint) in (0..).zip(footprints) {
             for (key, footprint) in footprint {
@@ -274,10 +289,10 @@ impl<'h> Dependencies<'h> {
                     let operations = vec![self.nodes[*by as usize], self.nodes[node as usize]];
                     let why = format!(
                         "{} and {} saw the elements of {key} in different orders.",
-                        self.tell(operations[0]),
-                        self.tell(operations[1])
+                        self.describe_operation(operations[0]),
+                        self.describe_operation(operations[1])
                     );
-                    return Err(Trouble::Broken(broken(
+                    return Err(GraphError::Broken(broken(
                         "incompatible order",
                         Some(key),
                         operations,
@@ -296,7 +311,7 @@ impl<'h> Dependencies<'h> {
                 list.iter().map(|e| self.writers.get(&(key.clone(), e.clone())).copied()).collect();
             for pair in writers.windows(2) {
                 if let [Some(one), Some(other)] = pair {
-                    self.before(*one, *other, Why::Ww);
+                    self.before(*one, *other, EdgeKind::Ww);
                 }
             }
         }
@@ -310,7 +325,7 @@ impl<'h> Dependencies<'h> {
         key: &Arc<str>,
         footprint: &Footprint,
         all: &[BTreeMap<Arc<str>, Footprint>],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), GraphError> {
         let version = |value: &Value| (key.clone(), value.clone());
         // An append that no read observed must come after all the appends that were observed.
         let list = self.lists.get(key).cloned().unwrap_or_default();
@@ -318,7 +333,7 @@ impl<'h> Dependencies<'h> {
         if let Some(last) = list.last().filter(|_| unseen)
             && let Some(last) = self.writers.get(&version(last)).copied()
         {
-            self.before(last, node, Why::Ww);
+            self.before(last, node, EdgeKind::Ww);
         }
         let Some(read) = &footprint.read else { return Ok(()) };
         match read {
@@ -337,7 +352,7 @@ impl<'h> Dependencies<'h> {
                         .map(|(_, w)| *w)
                         .collect(),
                 };
-                writers.into_iter().for_each(|writer| self.before(node, writer, Why::Rw));
+                writers.into_iter().for_each(|writer| self.before(node, writer, EdgeKind::Rw));
                 Ok(())
             }
             value => self.link_value(node, key, value, footprint, all),
@@ -351,18 +366,18 @@ impl<'h> Dependencies<'h> {
         seen: &[Value],
         list: &[Value],
         all: &[BTreeMap<Arc<str>, Footprint>],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), GraphError> {
         for element in seen {
             self.writer(node, key, element)?;
         }
         if let Some(last) = seen.last() {
             let writer = self.writer(node, key, last)?;
             self.unless_intermediate(writer, node, key, last, all)?;
-            self.before(writer, node, Why::Wr);
+            self.before(writer, node, EdgeKind::Wr);
         }
         if let Some(next) = list.get(seen.len()) {
             let writer = self.writer(node, key, next)?;
-            self.before(node, writer, Why::Rw);
+            self.before(node, writer, EdgeKind::Rw);
         } else {
             // A read that returned the longest list must precede every append that was never
             // observed.
@@ -372,7 +387,7 @@ impl<'h> Dependencies<'h> {
                     .is_some_and(|f| f.appends && !f.written.iter().any(|v| list.contains(v)))
             });
             let unseen: Vec<u32> = unseen.map(|(node, _)| node).collect();
-            unseen.into_iter().for_each(|writer| self.before(node, writer, Why::Rw));
+            unseen.into_iter().for_each(|writer| self.before(node, writer, EdgeKind::Rw));
         }
         Ok(())
     }
@@ -386,26 +401,29 @@ impl<'h> Dependencies<'h> {
         value: &Value,
         footprint: &Footprint,
         all: &[BTreeMap<Arc<str>, Footprint>],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), GraphError> {
         let writer = self.writer(node, key, value)?;
         self.unless_intermediate(writer, node, key, value, all)?;
-        self.before(writer, node, Why::Wr);
+        self.before(writer, node, EdgeKind::Wr);
         if !footprint.written.is_empty() {
-            self.before(writer, node, Why::Ww);
+            self.before(writer, node, EdgeKind::Ww);
             let readers = (0..).zip(all).filter(|(_, other)| {
                 other.get(key).is_some_and(|f| f.read.as_ref() == Some(value))
             });
             let readers: Vec<u32> = readers.map(|(reader, _)| reader).collect();
-            readers.into_iter().for_each(|reader| self.before(reader, node, Why::Rw));
+            readers.into_iter().for_each(|reader| self.before(reader, node, EdgeKind::Rw));
         }
         Ok(())
     }
 
-    fn writer(&self, reader: u32, key: &Arc<str>, value: &Value) -> Result<u32, Trouble> {
+    fn writer(&self, reader: u32, key: &Arc<str>, value: &Value) -> Result<u32, GraphError> {
         self.writers.get(&(key.clone(), value.clone())).copied().ok_or_else(|| {
             let id = self.nodes[reader as usize];
-            let why = format!("{} saw {value} in {key}, which nobody wrote.", self.tell(id));
-            Trouble::Broken(broken("garbage read", Some(key), vec![id], why))
+            let why = format!(
+                "{} saw {value} in {key}, which nobody wrote.",
+                self.describe_operation(id)
+            );
+            GraphError::Broken(broken("garbage read", Some(key), vec![id], why))
         })
     }
 
@@ -417,18 +435,21 @@ impl<'h> Dependencies<'h> {
         key: &Arc<str>,
         value: &Value,
         all: &[BTreeMap<Arc<str>, Footprint>],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), GraphError> {
         let last = all[writer as usize].get(key).and_then(|footprint| footprint.written.last());
         if writer == reader || last == Some(value) {
             return Ok(());
         }
         let operations = vec![self.nodes[writer as usize], self.nodes[reader as usize]];
-        let why =
-            format!("{} saw the middle of {}.", self.tell(operations[1]), self.tell(operations[0]));
-        Err(Trouble::Broken(broken("G1b (intermediate read)", Some(key), operations, why)))
+        let why = format!(
+            "{} saw the middle of {}.",
+            self.describe_operation(operations[1]),
+            self.describe_operation(operations[0])
+        );
+        Err(GraphError::Broken(broken("G1b (intermediate read)", Some(key), operations, why)))
     }
 
-    fn before(&mut self, one: u32, other: u32, why: Why) {
+    fn before(&mut self, one: u32, other: u32, why: EdgeKind) {
         if one != other {
             self.graph.before(one, other, why);
         }
@@ -437,35 +458,35 @@ impl<'h> Dependencies<'h> {
     /// Finds the simplest kind of cycle in the graph.
     fn anomaly(&self, strict: bool) -> Option<Broken> {
         let plain = [
-            ("G0 (write cycle)", self.graph.circle(|why| why == Why::Ww)),
+            ("G0 (write cycle)", self.graph.circle(|why| why == EdgeKind::Ww)),
             (
                 "G1c (circular information flow)",
-                self.graph.circle(|why| matches!(why, Why::Ww | Why::Wr)),
+                self.graph.circle(|why| matches!(why, EdgeKind::Ww | EdgeKind::Wr)),
             ),
-            ("G2 (anti-dependency cycle)", self.graph.circle(|why| why != Why::RealTime)),
+            ("G2 (anti-dependency cycle)", self.graph.circle(|why| why != EdgeKind::RealTime)),
         ];
         let found = plain.into_iter().find_map(|(kind, circle)| Some((kind, circle?)));
         let with_time =
             || Some(("not in real time", strict.then(|| self.graph.circle(|_| true)).flatten()?));
         let (kind, circle) = found.or_else(with_time)?;
-        let rws = circle.iter().filter(|(_, why)| *why == Why::Rw).count();
+        let rws = circle.iter().filter(|(_, why)| *why == EdgeKind::Rw).count();
         let kind = if kind.starts_with("G2") && rws == 1 { "G-single (read skew)" } else { kind };
-        Some(self.tell_circle(kind, &circle))
+        Some(self.describe_cycle(kind, &circle))
     }
 
-    fn tell_circle(&self, kind: &'static str, circle: &[(u32, Why)]) -> Broken {
+    fn describe_cycle(&self, kind: &'static str, circle: &[(u32, EdgeKind)]) -> Broken {
         // Skip the auxiliary nodes that represent real time.
         let real: Vec<_> =
             circle.iter().filter(|(node, _)| (*node as usize) < self.nodes.len()).collect();
         let operations: Vec<_> = real.iter().map(|(node, _)| self.nodes[*node as usize]).collect();
         let steps = real.iter().enumerate().map(|(i, (_, why))| {
-            let [one, other] =
-                [operations[i], operations[(i + 1) % operations.len()]].map(|id| self.tell(id));
+            let [one, other] = [operations[i], operations[(i + 1) % operations.len()]]
+                .map(|id| self.describe_operation(id));
             match why {
-                Why::Ww => format!("({other}) wrote what came after ({one})"),
-                Why::Wr => format!("({other}) saw what ({one}) wrote"),
-                Why::Rw => format!("({one}) did not see what ({other}) wrote"),
-                Why::RealTime => format!("({one}) was answered before ({other}) began"),
+                EdgeKind::Ww => format!("({other}) wrote what came after ({one})"),
+                EdgeKind::Wr => format!("({other}) saw what ({one}) wrote"),
+                EdgeKind::Rw => format!("({one}) did not see what ({other}) wrote"),
+                EdgeKind::RealTime => format!("({one}) was answered before ({other}) began"),
             }
         });
         broken(
@@ -478,7 +499,7 @@ impl<'h> Dependencies<'h> {
 
     /// Whether replaying the transactions in topological order reproduces their reads.
     fn order_explains(&self, strict: bool) -> bool {
-        let Ok(order) = self.graph.order(&|why| strict || why != Why::RealTime) else {
+        let Ok(order) = self.graph.order(&|why| strict || why != EdgeKind::RealTime) else {
             return false;
         };
         let mut state = Txn.initial();
@@ -495,8 +516,8 @@ impl<'h> Dependencies<'h> {
         })
     }
 
-    fn tell(&self, id: OpId) -> String {
-        tell(&Txn, self.history, id)
+    fn describe_operation(&self, id: OpId) -> String {
+        describe_operation(&Txn, self.history, id)
     }
 }
 

@@ -3,7 +3,7 @@
 use quorate_checker::models::{Kv, Lock, Queue, Register, Set, Txn};
 use quorate_checker::{Answer, HistoryOf, Limits, Model, Operation, Outcome, Step, check};
 
-use crate::generate::{Dice, Invented, history};
+use crate::generate::{Generate, Rng, history};
 use crate::models::{GrowingText, UniqueRegister};
 
 /// The number of random histories per model.
@@ -42,16 +42,16 @@ fn by_force<M: Model>(model: &M, history: &HistoryOf<M>) -> Answer {
     if found { Answer::Linearizable } else { Answer::NotLinearizable }
 }
 
-fn agree<M: Invented>(name: &str, model: &M) {
+fn agree<M: Generate>(name: &str, model: &M) {
     let mut yes = 0;
     for seed in 0..HISTORIES {
-        let mut dice = Dice::new(seed);
-        let operations = 2 + dice.below(5);
-        let history = history(model, &mut dice, operations);
+        let mut rng = Rng::new(seed);
+        let operations = 2 + rng.below(5);
+        let history = history(model, &mut rng, operations);
         let expected = by_force(model, &history);
         let verdict = check(model, &history, &Limits::default());
         yes += u64::from(expected == Answer::Linearizable);
-        assert_eq!(verdict.answer, expected, "{name}, seed {seed}: {}", told(model, &history));
+        assert_eq!(verdict.answer, expected, "{name}, seed {seed}: {}", reported(model, &history));
         for (_, breach) in verdict.breaches() {
             let core =
                 breach.core.as_ref().unwrap_or_else(|| panic!("{name}, seed {seed}: no core"));
@@ -62,7 +62,7 @@ fn agree<M: Invented>(name: &str, model: &M) {
     assert!(yes > HISTORIES / 20 && yes < HISTORIES / 20 * 19, "{name}: {yes} are linearizable");
 }
 
-fn told<M: Model>(model: &M, history: &HistoryOf<M>) -> String {
+fn reported<M: Model>(model: &M, history: &HistoryOf<M>) -> String {
     let words = history.operations().iter().map(|o| {
         let unknown = if o.outcome == Outcome::Unknown { " (unknown)" } else { "" };
         format!(

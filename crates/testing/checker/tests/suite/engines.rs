@@ -6,7 +6,7 @@ use quorate_checker::{
     Answer, ClientId, Engine, History, HistoryOf, Limits, Model, Nanos, Step, Value, check,
 };
 
-use crate::generate::{Dice, history, well_behaved};
+use crate::generate::{Rng, history, well_behaved};
 use crate::models::{GrowingText, UniqueRegister};
 
 /// Wraps a model and hides its optimization hints.
@@ -30,12 +30,12 @@ impl<M: Model> Model for Plain<M> {
     }
 }
 
-fn engines_agree<M: crate::generate::Invented>(model: M, again: M) {
+fn engines_agree<M: crate::generate::Generate>(model: M, again: M) {
     let plain = Plain(again);
     let mut chained = 0;
     for seed in 0..3000 {
-        let mut dice = Dice::new(seed);
-        let history = history(&model, &mut dice, 5 + seed % 4);
+        let mut rng = Rng::new(seed);
+        let history = history(&model, &mut rng, 5 + seed % 4);
         let (one, other) = (
             check(&model, &history, &Limits::default()),
             check(&plain, &history, &Limits::steps(2_000_000)),

@@ -30,13 +30,13 @@ fn every_format_parses_to_the_same_history() {
         {"client":0,"f":"write","value":3,"call":1,"return":2}"#;
     for text in [log, edn, events, intervals] {
         let history = register(text);
-        let told: Vec<_> = history
+        let reported: Vec<_> = history
             .operations()
             .iter()
             .map(|o| (o.client.0, o.input.clone(), o.outcome.clone()))
             .collect();
         assert_eq!(
-            format!("{told:?}"),
+            format!("{reported:?}"),
             "[(0, Write(Int(3)), Returned(Done)), (1, Cas(Int(3), Int(4)), Returned(Swapped(false)))]",
             "{text}"
         );
@@ -83,8 +83,8 @@ fn histories_round_trip_through_json_lines() {
     };
     let first = read(text);
     let again = read(&json_lines::write(&Kv::default(), &first));
-    let told = |history: &HistoryOf<Kv>| format!("{:?}", history.operations());
-    assert_eq!(told(&first), told(&again));
+    let reported = |history: &HistoryOf<Kv>| format!("{:?}", history.operations());
+    assert_eq!(reported(&first), reported(&again));
 }
 
 /// Each error names the line and says what is wrong.

@@ -8,9 +8,9 @@ use quorate_checker::models::{Kv, kv};
 use quorate_checker::{ClientId, History, HistoryOf, Model, Nanos, OpId, Step, Value};
 
 /// A small deterministic random number generator.
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
     }
@@ -28,23 +28,23 @@ impl Dice {
 }
 
 /// Generates random operations for a model.
-pub(crate) trait Invented: Model {
-    fn input(&self, dice: &mut Dice, number: i64) -> Self::Input;
+pub(crate) trait Generate: Model {
+    fn input(&self, rng: &mut Rng, number: i64) -> Self::Input;
     /// All outputs that the model could allow for this input in some state.
-    fn outputs(&self, dice: &mut Dice, input: &Self::Input) -> Vec<Self::Output>;
+    fn outputs(&self, rng: &mut Rng, input: &Self::Input) -> Vec<Self::Output>;
 }
 
 type Started<M> = (OpId, <M as Model>::Input, Option<<M as Model>::Output>);
 
 /// Generates a short random history. Each operation takes effect between its call and its return. Some results are
 /// deliberately wrong.
-pub(crate) fn history<M: Invented>(
+pub(crate) fn history<M: Generate>(
     model: &M,
-    dice: &mut Dice,
+    rng: &mut Rng,
     operations: u64,
 ) -> History<M::Input, M::Output> {
-    let clients = 1 + dice.below(4);
-    let (lies, losses) = ([0, 10, 40][dice.below(3) as usize], [0, 10, 40][dice.below(3) as usize]);
+    let clients = 1 + rng.below(4);
+    let (lies, losses) = ([0, 10, 40][rng.below(3) as usize], [0, 10, 40][rng.below(3) as usize]);
     let mut history = History::new();
     let mut state = model.initial();
     // The pending operations, with their inputs and, once they take effect, their outputs.
@@ -52,18 +52,18 @@ pub(crate) fn history<M: Invented>(
     let (mut time, mut begun) = (0, 0);
     while begun < operations || !open.is_empty() {
         time += 1;
-        let client = dice.below(clients);
+        let client = rng.below(clients);
         let client = *open.keys().nth(client as usize).unwrap_or(&client);
         match open.get_mut(&client) {
             None if begun < operations => {
                 begun += 1;
-                let input = model.input(dice, begun as i64);
+                let input = model.input(rng, begun as i64);
                 let id = history.invoke(ClientId(client), Nanos(time), input.clone());
                 open.insert(client, (id, input, None));
             }
             None => {}
-            Some((_, input, output @ None)) if dice.chance(70) => {
-                let mut possible = model.outputs(dice, input);
+            Some((_, input, output @ None)) if rng.chance(70) => {
+                let mut possible = model.outputs(rng, input);
                 let right = possible
                     .iter()
                     .position(|o| !matches!(model.step(&state, input, Some(o)), Step::Impossible));
@@ -76,17 +76,17 @@ pub(crate) fn history<M: Invented>(
                 if let Step::Moves(next) = model.step(&state, input, Some(&possible[right])) {
                     state = next;
                 }
-                let told = if dice.chance(lies) {
-                    dice.below(possible.len() as u64) as usize
+                let reported = if rng.chance(lies) {
+                    rng.below(possible.len() as u64) as usize
                 } else {
                     right
                 };
-                *output = Some(possible.swap_remove(told));
+                *output = Some(possible.swap_remove(reported));
             }
             Some(_) => {
                 let (id, _, output) = open.remove(&client).expect("it is open");
                 match output {
-                    Some(output) if !dice.chance(losses) => {
+                    Some(output) if !rng.chance(losses) => {
                         history.returned(id, Nanos(time), output)
                     }
                     _ => history.unknown(id, Nanos(time)),
@@ -104,16 +104,16 @@ pub(crate) fn well_behaved(
     keys: u64,
     unique: bool,
 ) -> HistoryOf<Kv> {
-    let (mut dice, mut history) = (Dice::new(7), History::new());
+    let (mut rng, mut history) = (Rng::new(7), History::new());
     let mut values = vec![Value::Nil; keys as usize];
     let mut open = vec![None; clients as usize];
     for number in 0..2 * operations as u64 {
-        let client = dice.below(clients);
+        let client = rng.below(clients);
         match open[client as usize].take() {
             None => {
-                let key = dice.below(keys) as usize;
-                let value = Value::Int(if unique { number as i64 } else { dice.below(5) as i64 });
-                let op = match dice.below(3) {
+                let key = rng.below(keys) as usize;
+                let value = Value::Int(if unique { number as i64 } else { rng.below(5) as i64 });
+                let op = match rng.below(3) {
                     0 => Input::Write(value),
                     _ => Input::Read,
                 };

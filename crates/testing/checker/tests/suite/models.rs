@@ -7,10 +7,10 @@ use quorate_checker::models::{
 };
 use quorate_checker::{ClientId, Model, Step, Value};
 
-use crate::generate::{Dice, Invented};
+use crate::generate::{Generate, Rng};
 
-fn small(dice: &mut Dice) -> Value {
-    match dice.below(4) {
+fn small(rng: &mut Rng) -> Value {
+    match rng.below(4) {
         0 => Value::Nil,
         n => Value::Int(n as i64),
     }
@@ -30,26 +30,26 @@ fn all_small() -> Vec<Value> {
     vec![Value::Nil, Value::Int(1), Value::Int(2), Value::Int(3)]
 }
 
-impl Invented for Register {
-    fn input(&self, dice: &mut Dice, _: i64) -> register::Input {
-        match dice.below(7) {
+impl Generate for Register {
+    fn input(&self, rng: &mut Rng, _: i64) -> register::Input {
+        match rng.below(7) {
             0..3 => register::Input::Read,
-            3..5 => register::Input::Write(small(dice)),
-            5 => register::Input::Cas(small(dice), small(dice)),
+            3..5 => register::Input::Write(small(rng)),
+            5 => register::Input::Cas(small(rng), small(rng)),
             _ => register::Input::Delete,
         }
     }
-    fn outputs(&self, _: &mut Dice, input: &register::Input) -> Vec<register::Output> {
+    fn outputs(&self, _: &mut Rng, input: &register::Input) -> Vec<register::Output> {
         register_outputs(input, all_small())
     }
 }
 
-impl Invented for Kv {
-    fn input(&self, dice: &mut Dice, number: i64) -> kv::Input {
-        kv::Input::new(["x", "y"][dice.below(2) as usize], Register::default().input(dice, number))
+impl Generate for Kv {
+    fn input(&self, rng: &mut Rng, number: i64) -> kv::Input {
+        kv::Input::new(["x", "y"][rng.below(2) as usize], Register::default().input(rng, number))
     }
-    fn outputs(&self, dice: &mut Dice, input: &kv::Input) -> Vec<kv::Output> {
-        Register::default().outputs(dice, &input.op)
+    fn outputs(&self, rng: &mut Rng, input: &kv::Input) -> Vec<kv::Output> {
+        Register::default().outputs(rng, &input.op)
     }
 }
 
@@ -97,17 +97,17 @@ macro_rules! delegate {
 pub(crate) struct UniqueRegister;
 delegate!(UniqueRegister, Register::default());
 
-impl Invented for UniqueRegister {
-    fn input(&self, dice: &mut Dice, number: i64) -> register::Input {
-        let earlier = Value::Int(1 + dice.below(number as u64) as i64);
-        match dice.below(8) {
+impl Generate for UniqueRegister {
+    fn input(&self, rng: &mut Rng, number: i64) -> register::Input {
+        let earlier = Value::Int(1 + rng.below(number as u64) as i64);
+        match rng.below(8) {
             0..4 => register::Input::Read,
             4..6 => register::Input::Write(Value::Int(number)),
             6 => register::Input::Cas(earlier, Value::Int(number)),
             _ => register::Input::Cas(Value::Nil, Value::Int(number)),
         }
     }
-    fn outputs(&self, _: &mut Dice, input: &register::Input) -> Vec<register::Output> {
+    fn outputs(&self, _: &mut Rng, input: &register::Input) -> Vec<register::Output> {
         match input {
             register::Input::Cas(..) => vec![register::Output::Swapped(true)],
             _ => register_outputs(
@@ -122,23 +122,23 @@ impl Invented for UniqueRegister {
 pub(crate) struct GrowingText;
 delegate!(GrowingText, Register { initial: "".into() });
 
-impl Invented for GrowingText {
-    fn input(&self, dice: &mut Dice, number: i64) -> register::Input {
+impl Generate for GrowingText {
+    fn input(&self, rng: &mut Rng, number: i64) -> register::Input {
         let letter = Value::from(["a", "b", "c", "d", "e", "f", "g", "h"][number as usize % 8]);
-        match dice.below(8) {
+        match rng.below(8) {
             0..2 if number == 1 => register::Input::Write("".into()),
             0..3 => register::Input::Read,
             3 => register::Input::Write(letter),
             _ => register::Input::Append(letter),
         }
     }
-    fn outputs(&self, dice: &mut Dice, input: &register::Input) -> Vec<register::Output> {
+    fn outputs(&self, rng: &mut Rng, input: &register::Input) -> Vec<register::Output> {
         // Generate random strings of up to three letters, to get a variety of wrong results.
         let letters = ["a", "b", "c", "d", "e", "f"];
         let mut texts: Vec<Value> = vec!["".into()];
         for length in 1..4 {
             for _ in 0..20 * length {
-                let text: String = (0..length).map(|_| letters[dice.below(6) as usize]).collect();
+                let text: String = (0..length).map(|_| letters[rng.below(6) as usize]).collect();
                 texts.push(text.as_str().into());
             }
         }
@@ -146,15 +146,15 @@ impl Invented for GrowingText {
     }
 }
 
-impl Invented for Queue {
-    fn input(&self, dice: &mut Dice, _: i64) -> queue::Input {
-        if dice.chance(50) {
-            queue::Input::Enqueue(Value::Int(dice.below(3) as i64))
+impl Generate for Queue {
+    fn input(&self, rng: &mut Rng, _: i64) -> queue::Input {
+        if rng.chance(50) {
+            queue::Input::Enqueue(Value::Int(rng.below(3) as i64))
         } else {
             queue::Input::Dequeue
         }
     }
-    fn outputs(&self, _: &mut Dice, input: &queue::Input) -> Vec<queue::Output> {
+    fn outputs(&self, _: &mut Rng, input: &queue::Input) -> Vec<queue::Output> {
         match input {
             queue::Input::Enqueue(_) => vec![queue::Output::Done],
             queue::Input::Dequeue => [None, Some(0), Some(1), Some(2)]
@@ -164,64 +164,64 @@ impl Invented for Queue {
     }
 }
 
-impl Invented for Set {
-    fn input(&self, dice: &mut Dice, _: i64) -> set::Input {
-        let member = Value::Int(dice.below(2) as i64);
-        match dice.below(if self.by_member { 5 } else { 7 }) {
+impl Generate for Set {
+    fn input(&self, rng: &mut Rng, _: i64) -> set::Input {
+        let member = Value::Int(rng.below(2) as i64);
+        match rng.below(if self.by_member { 5 } else { 7 }) {
             0..2 => set::Input::Add(member),
             2 => set::Input::Remove(member),
             3..5 => set::Input::Contains(member),
             _ => set::Input::Read,
         }
     }
-    fn outputs(&self, dice: &mut Dice, input: &set::Input) -> Vec<set::Output> {
+    fn outputs(&self, rng: &mut Rng, input: &set::Input) -> Vec<set::Output> {
         let members = [vec![], vec![0], vec![1], vec![0, 1]];
-        let told = vec![set::Output::Told(true), set::Output::Told(false)];
+        let reported = vec![set::Output::Told(true), set::Output::Told(false)];
         match input {
             set::Input::Read => members
                 .map(|m| {
                     set::Output::Members(m.into_iter().map(Value::Int).collect::<BTreeSet<_>>())
                 })
                 .to_vec(),
-            set::Input::Contains(_) => told,
-            _ if dice.chance(50) => vec![set::Output::Done],
-            _ => told,
+            set::Input::Contains(_) => reported,
+            _ if rng.chance(50) => vec![set::Output::Done],
+            _ => reported,
         }
     }
 }
 
-impl Invented for Lock {
-    fn input(&self, dice: &mut Dice, _: i64) -> lock::Input {
-        let ask = match dice.below(5) {
+impl Generate for Lock {
+    fn input(&self, rng: &mut Rng, _: i64) -> lock::Input {
+        let ask = match rng.below(5) {
             0..2 => lock::Ask::Acquire,
             2..4 => lock::Ask::Release,
-            _ => lock::Ask::Use(1 + dice.below(3) as i64),
+            _ => lock::Ask::Use(1 + rng.below(3) as i64),
         };
-        lock::Input { name: "l".into(), client: ClientId(dice.below(2)), ask }
+        lock::Input { name: "l".into(), client: ClientId(rng.below(2)), ask }
     }
-    fn outputs(&self, dice: &mut Dice, input: &lock::Input) -> Vec<lock::Output> {
+    fn outputs(&self, rng: &mut Rng, input: &lock::Input) -> Vec<lock::Output> {
         use lock::Output::{Busy, Done, Granted, Rejected};
         match input.ask {
-            lock::Ask::Acquire if dice.chance(20) => vec![Granted(None), Busy],
+            lock::Ask::Acquire if rng.chance(20) => vec![Granted(None), Busy],
             lock::Ask::Acquire => vec![Granted(Some(1)), Granted(Some(2)), Granted(Some(3)), Busy],
             _ => vec![Done, Rejected],
         }
     }
 }
 
-impl Invented for Txn {
-    fn input(&self, dice: &mut Dice, _: i64) -> txn::Input {
-        let micro = |dice: &mut Dice| {
-            let key = ["x", "y"][dice.below(2) as usize].into();
-            match dice.below(3) {
+impl Generate for Txn {
+    fn input(&self, rng: &mut Rng, _: i64) -> txn::Input {
+        let micro = |rng: &mut Rng| {
+            let key = ["x", "y"][rng.below(2) as usize].into();
+            match rng.below(3) {
                 0 => txn::Micro::Read(key),
-                1 => txn::Micro::Write(key, Value::Int(dice.below(2) as i64)),
+                1 => txn::Micro::Write(key, Value::Int(rng.below(2) as i64)),
                 _ => txn::Micro::Read(key),
             }
         };
-        (0..1 + dice.below(2)).map(|_| micro(dice)).collect()
+        (0..1 + rng.below(2)).map(|_| micro(rng)).collect()
     }
-    fn outputs(&self, _: &mut Dice, input: &txn::Input) -> Vec<txn::Output> {
+    fn outputs(&self, _: &mut Rng, input: &txn::Input) -> Vec<txn::Output> {
         let reads = input.iter().filter(|micro| matches!(micro, txn::Micro::Read(_))).count();
         let values = [Value::Nil, Value::Int(0), Value::Int(1)];
         let mut all = vec![vec![]];
@@ -258,27 +258,27 @@ impl Model for Appends {
     }
 }
 
-impl Invented for Appends {
-    fn input(&self, dice: &mut Dice, number: i64) -> txn::Input {
-        let micro = |dice: &mut Dice, which: i64| {
-            let key = ["x", "y"][dice.below(2) as usize].into();
-            match dice.below(2) {
+impl Generate for Appends {
+    fn input(&self, rng: &mut Rng, number: i64) -> txn::Input {
+        let micro = |rng: &mut Rng, which: i64| {
+            let key = ["x", "y"][rng.below(2) as usize].into();
+            match rng.below(2) {
                 0 => txn::Micro::Read(key),
                 _ => txn::Micro::Append(key, Value::Int(10 * number + which)),
             }
         };
-        (0..1 + dice.below(2)).map(|which| micro(dice, which as i64)).collect()
+        (0..1 + rng.below(2)).map(|which| micro(rng, which as i64)).collect()
     }
     /// Returns plausible read results, which are lists that contain some of the elements.
-    fn outputs(&self, dice: &mut Dice, input: &txn::Input) -> Vec<txn::Output> {
-        let list = |dice: &mut Dice| -> Value {
-            let length = dice.below(3);
+    fn outputs(&self, rng: &mut Rng, input: &txn::Input) -> Vec<txn::Output> {
+        let list = |rng: &mut Rng| -> Value {
+            let length = rng.below(3);
             let elements: Vec<_> = (0..length)
-                .map(|_| Value::Int(10 * (1 + dice.below(4) as i64) + dice.below(2) as i64))
+                .map(|_| Value::Int(10 * (1 + rng.below(4) as i64) + rng.below(2) as i64))
                 .collect();
             if elements.is_empty() { Value::Nil } else { elements.into() }
         };
         let reads = input.iter().filter(|micro| matches!(micro, txn::Micro::Read(_))).count();
-        (0..60).map(|_| (0..reads).map(|_| list(dice)).collect()).collect()
+        (0..60).map(|_| (0..reads).map(|_| list(rng)).collect()).collect()
     }
 }

@@ -5,7 +5,7 @@ use quorate_checker::models::{Kv, Txn};
 use quorate_checker::promises::{Kept, Promise, keeps, serializable};
 use quorate_checker::{Answer, HistoryOf, Limits, check};
 
-use crate::generate::{Dice, history};
+use crate::generate::{Rng, history};
 use crate::models::Appends;
 
 fn kv(lines: &str) -> HistoryOf<Kv> {
@@ -280,8 +280,8 @@ fn transaction_anomalies_are_classified_by_name() {
 fn cycle_detection_agrees_with_the_search_engine() {
     let mut yes = 0;
     for seed in 0..30_000 {
-        let mut dice = Dice::new(seed);
-        let history = history(&Appends, &mut dice, 2 + seed % 5);
+        let mut rng = Rng::new(seed);
+        let history = history(&Appends, &mut rng, 2 + seed % 5);
         let verdict = check(&Txn, &history, &Limits::default());
         assert_ne!(verdict.answer, Answer::Unknown, "seed {seed}");
         let by_search = verdict.is_linearizable();

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use quorate_checker::formats::{self, Guess};
-use quorate_checker::models::{Kv, Register, Spoken};
+use quorate_checker::models::{HistoryFormat, Kv, Register};
 use quorate_checker::{Answer, Limits, Verdict, check};
 
-fn verdict<M: Spoken>(model: &M, written: formats::Written) -> Verdict {
+fn verdict<M: HistoryFormat>(model: &M, written: formats::Written) -> Verdict {
     let history = formats::understand(model, written).expect("the model knows these operations");
     check(model, &history, &Limits::default())
 }

@@ -84,9 +84,9 @@ fn history(drawing: &str) -> HistoryOf<Register> {
     history
 }
 
-fn says(history: &HistoryOf<Register>, verdict: &Verdict) -> String {
+fn explanation(history: &HistoryOf<Register>, verdict: &Verdict) -> String {
     let model = Register::default();
-    let told = |id| {
+    let reported = |id| {
         let operation = history.operation(id);
         format!(
             "{} {}",
@@ -96,14 +96,14 @@ fn says(history: &HistoryOf<Register>, verdict: &Verdict) -> String {
     };
     let mut lines = vec![verdict.answer.to_string()];
     let part = &verdict.parts[0];
-    let order: Vec<_> = part.order.iter().map(|id| told(*id)).collect();
+    let order: Vec<_> = part.order.iter().map(|id| reported(*id)).collect();
     lines.push(format!(
         "order: {}",
         if order.is_empty() { "none".to_owned() } else { order.join(", ") }
     ));
     if let Some(breach) = &part.breach {
-        lines.push(format!("stuck: {}", told(breach.stuck)));
-        lines.extend(breach.refused.iter().map(|(id, why)| format!("  {}: {why}", told(*id))));
+        lines.push(format!("stuck: {}", reported(breach.stuck)));
+        lines.extend(breach.refused.iter().map(|(id, why)| format!("  {}: {why}", reported(*id))));
         lines.push(breach.why.clone());
         lines.extend(timeline(&model, history, breach.core.as_deref().unwrap_or_default()));
     }
@@ -157,7 +157,7 @@ fn verdicts_match_the_golden_scripts() {
     for script in scripts().into_iter().map(Script::read) {
         let history = script.history();
         let verdict = check(&Register::default(), &history, &Limits::default());
-        let found = format!("{}\n---\n{}", script.drawing, says(&history, &verdict));
+        let found = format!("{}\n---\n{}", script.drawing, explanation(&history, &verdict));
         golden(&script.path, &script.text, &found);
     }
 }

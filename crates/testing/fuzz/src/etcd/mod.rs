@@ -65,7 +65,7 @@ impl Generator for Commands {
     fn notice(&mut self, at: LogIndex, event: &Event) {
         match event {
             Event::ClientUsed(client) => _ = self.last_used.insert(*client, at),
-            Event::Reign(term) => self.term = term.0,
+            Event::TakeOverExpiry(term) => self.term = term.0,
             _ => {}
         }
     }
@@ -79,8 +79,8 @@ impl Generator for Commands {
         format!("{:?}", (range, hash, leased, sizes))
     }
 
-    fn begin_anew(store: &mut Store) {
-        store.begin_anew();
+    fn reset_for_new_cluster(store: &mut Store) {
+        store.reset_for_new_cluster();
     }
 
     fn describe(command: &[u8]) -> String {
@@ -107,18 +107,18 @@ impl Commands {
     }
 
     fn internal(&mut self, c: &mut Choices<'_>) -> Body {
-        let reign = Term(c.near(self.term));
+        let expiry_term = Term(c.near(self.term));
         match c.below(16) {
             ..3 => Body::OpenClient(client(c)),
             3..5 => Body::Probe(self.probe(c)),
             5 => Body::IssueToken { user: auth::user(c), token: c.text() },
-            6 => Body::Reign(Term(c.near(self.term.saturating_add(1)))),
-            7..9 => Body::ExpireLease { lease: LeaseId(requests::lease(c)), reign },
+            6 => Body::TakeOverExpiry(Term(c.near(self.term.saturating_add(1)))),
+            7..9 => Body::ExpireLease { lease: LeaseId(requests::lease(c)), expiry_term },
             9..11 => {
                 c.kind(&[("expire client", 1)]);
                 let client = client(c);
                 let last_used = LogIndex(c.near(self.last_used.get(&client).map_or(0, |it| it.0)));
-                Body::ExpireClient { client, last_used, reign }
+                Body::ExpireClient { client, last_used, expiry_term }
             }
             11..13 => Body::CollectGarbage,
             13..15 => Body::FinishCompaction,

@@ -48,8 +48,8 @@ impl Generator for Batches {
         self.commands.read(c, state.namespace())
     }
 
-    fn begin_anew(state: &mut State) {
-        state.begin_anew(1);
+    fn reset_for_new_cluster(state: &mut State) {
+        state.reset_for_new_cluster(1);
     }
 }
 

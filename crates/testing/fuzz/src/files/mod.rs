@@ -116,8 +116,8 @@ impl Generator for Commands {
         format!("{:?}", (answer, names.memory_bytes(), names.collect_due_ms()))
     }
 
-    fn begin_anew(names: &mut Namespace) {
-        names.begin_anew(1);
+    fn reset_for_new_cluster(names: &mut Namespace) {
+        names.reset_for_new_cluster(1);
     }
 
     fn describe(command: &[u8]) -> String {

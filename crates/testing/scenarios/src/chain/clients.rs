@@ -12,7 +12,7 @@ use quorate_checker::{History, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::{LogIndex, NodeId, Random, Time};
 
 use super::exactly_once::{CallResult, ClientId};
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::register::{Answer, Ask, Key, Op, RegisterService, Reply, Ticket, WriteResult};
 use super::server::Setting;
 use super::workload::Workload;
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A client's pending call.
 #[derive(Clone, Copy)]
-struct Calling {
+struct PendingCall {
     ask: Ask,
     /// The call's id in the history, if it is recorded.
     op: Option<OpId>,
@@ -41,7 +41,7 @@ struct Calling {
 struct Client {
     id: Option<ClientId>,
     number: u64,
-    calling: Option<Calling>,
+    calling: Option<PendingCall>,
     rest_until: Time,
 }
 
@@ -69,7 +69,7 @@ impl Workload for Clients {
 
     const NAME: &str = super::NAME;
 
-    fn new(random: Random, profile: &Weather) -> Self {
+    fn new(random: Random, profile: &FaultProfile) -> Self {
         let client = || Client { id: None, number: 0, calling: None, rest_until: Time::ZERO };
         Self {
             random,
@@ -105,16 +105,16 @@ impl Workload for Clients {
         };
         let done = match (answer, calling.ask) {
             (Answer::Refused, _) => return Ok(()),
-            (Answer::Told(CallResult::Forgotten), _) => {
+            (Answer::Completed(CallResult::Forgotten), _) => {
                 self.clients[client].id = None;
                 self.give_up(now, client);
                 return Ok(());
             }
-            (Answer::Told(CallResult::Opened(id)), _) => {
+            (Answer::Completed(CallResult::Opened(id)), _) => {
                 (self.clients[client].id, self.clients[client].number) = (Some(id), 0);
                 None
             }
-            (Answer::Told(CallResult::Done(did)), ask) => {
+            (Answer::Completed(CallResult::Done(did)), ask) => {
                 self.writes += 1;
                 self.commits(now, ask, at);
                 Some(match did {
@@ -179,17 +179,17 @@ impl Clients {
         self.next
     }
 
-    fn begin(&mut self, now: Time, client: usize) -> Calling {
+    fn begin(&mut self, now: Time, client: usize) -> PendingCall {
         let ask = self.draw(client);
         let input = match ask {
             Ask::Open => None,
             Ask::Read { staleness_max, .. } if staleness_max > Duration::ZERO => None,
             Ask::Read { key, .. } => Some(kv::Input::new(&name(key), Input::Read)),
-            Ask::Do { key, op, .. } => Some(kv::Input::new(&name(key), said(op))),
+            Ask::Do { key, op, .. } => Some(kv::Input::new(&name(key), to_input(op))),
         };
         let (caller, at) = (quorate_checker::ClientId(client as u64), Nanos(now.as_nanos()));
         let op = input.map(|input| self.history.invoke(caller, at, input));
-        Calling { ask, op, ticket: 0, asked_at: now, since: now }
+        PendingCall { ask, op, ticket: 0, asked_at: now, since: now }
     }
 
     fn draw(&mut self, client: usize) -> Ask {
@@ -238,7 +238,7 @@ impl Clients {
         // Allow for clocks that run up to 20% slow.
         let allowed = max.saturating_add(max / 3);
         let known = self.acknowledged.get(&key).map_or(&[][..], Vec::as_slice);
-        let old = known.partition_point(|(told, _)| *told + allowed < asked);
+        let old = known.partition_point(|(reply, _)| *reply + allowed < asked);
         let owed = old.checked_sub(1).map_or(LogIndex::ZERO, |last| known[last].1);
         if at >= owed {
             return Ok(());
@@ -254,7 +254,7 @@ fn name(key: Key) -> String {
     format!("{}{key}", if u64::from(key) < REGISTERS { 'r' } else { 'l' })
 }
 
-fn said(op: Op) -> Input {
+fn to_input(op: Op) -> Input {
     let value = |value: u64| Value::Int(value as i64);
     match op {
         Op::Write(new) | Op::Stamp(new) => Input::Write(value(new)),

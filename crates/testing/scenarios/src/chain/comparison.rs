@@ -10,7 +10,7 @@ use quorate_contracts::{NodeId, Time};
 use quorate_sim::{StoreOptions, TraceEvent, TraceEventKind, World, WorldOptions};
 
 use super::exactly_once::{CallResult, ClientId, ExactlyOnce};
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::node::Command;
 use super::register::{Answer, Ask, Key, Op, RegisterService, Reply, Ticket};
 use super::run::Run;
@@ -71,7 +71,7 @@ pub fn trace_chain(seed: u64) -> Vec<TraceEvent> {
 }
 
 /// A protocol that replicates the registers.
-trait Carrier {
+trait Protocol {
     fn nodes(&self) -> Vec<NodeId>;
     /// The node that orders writes: Raft's leader or the chain's head.
     fn orders(&self) -> Option<NodeId>;
@@ -102,7 +102,7 @@ impl OnRaft {
     }
 }
 
-impl Carrier for OnRaft {
+impl Protocol for OnRaft {
     fn nodes(&self) -> Vec<NodeId> {
         self.0.ids().into_iter().filter(|id| self.0.is_up(*id)).collect()
     }
@@ -142,11 +142,11 @@ struct OnChain(Run);
 
 impl OnChain {
     fn new(seed: u64) -> Self {
-        Self(Run::new(seed, Weather::quiet(3, Duration::from_secs(1))))
+        Self(Run::new(seed, FaultProfile::quiet(3, Duration::from_secs(1))))
     }
 }
 
-impl Carrier for OnChain {
+impl Protocol for OnChain {
     fn nodes(&self) -> Vec<NodeId> {
         self.0.setting.members().filter(|id| self.0.status(*id).is_some()).collect()
     }
@@ -200,7 +200,7 @@ struct Client<C> {
     idle: f64,
 }
 
-impl<C: Carrier> Client<C> {
+impl<C: Protocol> Client<C> {
     fn measure(seed: u64, carrier: impl Fn(u64) -> C) -> Vec<(String, String)> {
         let mut client = Self::new(carrier(seed));
         let mut rows = client.latencies();
@@ -234,7 +234,7 @@ impl<C: Carrier> Client<C> {
         client.carrier.request(node, (client.ticket, Ask::Open));
         client.id = loop {
             let opened = client.pass().into_iter().find_map(|(_, _, answer)| match answer {
-                Answer::Told(CallResult::Opened(id)) => Some(id),
+                Answer::Completed(CallResult::Opened(id)) => Some(id),
                 _ => None,
             });
             if let Some(id) = opened {

@@ -10,7 +10,7 @@ use quorate_checker::HistoryOf;
 use quorate_checker::models::Kv;
 use quorate_contracts::{Incarnation, NodeId, Random, Time};
 
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::node::Command;
 use super::run::Run;
 use super::workload::Workload;
@@ -25,7 +25,7 @@ const CALM_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut profile = Weather::of_seed(seed);
+    let mut profile = FaultProfile::of_seed(seed);
     (profile.digest_interval, profile.is_upgraded) = (Some(INTERVAL), true);
     let mut script = Script {
         run: Run::new(seed, profile),
@@ -56,7 +56,7 @@ impl Workload for Adders {
     const NAME: &str = NAME;
     const DIVERGES: bool = true;
 
-    fn new(random: Random, profile: &Weather) -> Self {
+    fn new(random: Random, profile: &FaultProfile) -> Self {
         let nodes = profile.setting().members().collect();
         Self { random, nodes, is_stopped: false, writes: 0, history: HistoryOf::<Kv>::default() }
     }
@@ -116,7 +116,7 @@ impl Script {
             self.run.harm();
         }
         self.run.calm()?;
-        self.settle()?;
+        self.converge()?;
         self.final_round()
     }
 
@@ -146,7 +146,7 @@ impl Script {
     }
 
     /// Writes for a while, and then waits until the chain has settled.
-    fn settle(&mut self) -> Result<(), Failure> {
+    fn converge(&mut self) -> Result<(), Failure> {
         let (began, writes) = (self.run.peers.now(), self.run.clients.writes);
         self.run.clients.is_stopped = false;
         while !self.run.clients.is_stopped || !self.is_settled() {
@@ -175,7 +175,7 @@ impl Script {
                 .for_each(|it| *it.1 = error);
         }
         let expected = tally::after_rebuilds(&errors);
-        self.settle()?;
+        self.converge()?;
         let were_wrong = errors.iter().zip(&expected).map(|(was, is)| was != is);
         let were_rebuilt = before.into_iter().zip(self.incarnations()).map(|(was, is)| was != is);
         if self.errors() == expected && were_wrong.eq(were_rebuilt) {

@@ -13,7 +13,7 @@ use quorate_chain::Durability;
 use quorate_contracts::{NodeId, Random, Time};
 
 use super::exactly_once::CallResult;
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, LIST};
 use super::node::Command;
 use super::register::Answer;
@@ -34,7 +34,7 @@ const LEAVING_MAX: Duration = Duration::from_millis(300);
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     use Durability::{Always, Everysec, Memory};
     let mut random = Random::new(seed).derive("script");
-    let mut profile = Weather::quiet(random.between(3, 4), LEASE);
+    let mut profile = FaultProfile::quiet(random.between(3, 4), LEASE);
     profile.durability = [Always, Everysec, Everysec, Memory][random.below(4) as usize];
     profile.snapshot_log_bytes = 1 << random.between(10, 16);
     super::run_script(NAME, seed, profile, options, |fixture| {
@@ -98,7 +98,9 @@ impl Script<'_> {
             let (write, sent_at) = (self.fixture.write(node), self.fixture.now());
             let is_over = |it: &Fixture| it.is_answered(write) || it.now() >= end;
             longest = longest.max(self.fixture.until("a write", Duration::MAX, is_over));
-            if let Some((_, Answer::Told(CallResult::Done(_)))) = self.fixture.answers.get(&write) {
+            if let Some((_, Answer::Completed(CallResult::Done(_)))) =
+                self.fixture.answers.get(&write)
+            {
                 self.acknowledged.push((self.fixture.number, sent_at));
             }
             self.fixture.pass(REST);

@@ -66,7 +66,7 @@ pub(super) struct ExactlyOnce<M: StateMachine> {
     /// The same clients, least recently active first.
     by_call: BTreeMap<LogIndex, ClientId>,
     /// The encoded client table, captured when the current snapshot started.
-    aside: Option<Bytes>,
+    pending_snapshot: Option<Bytes>,
     restored_table: bool,
 }
 
@@ -76,7 +76,7 @@ impl<M: StateMachine> Default for ExactlyOnce<M> {
             inner: M::default(),
             clients: BTreeMap::new(),
             by_call: BTreeMap::new(),
-            aside: None,
+            pending_snapshot: None,
             restored_table: false,
         }
     }
@@ -131,12 +131,12 @@ where
     }
 
     fn begin_snapshot(&mut self) {
-        self.aside = Some(self.table());
+        self.pending_snapshot = Some(self.table());
         self.inner.begin_snapshot();
     }
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
-        if let Some(table) = self.aside.take() {
+        if let Some(table) = self.pending_snapshot.take() {
             let length = u32::try_from(table.len()).expect("the table is bounded");
             out.extend_from_slice(&length.to_be_bytes());
             out.extend_from_slice(&table);

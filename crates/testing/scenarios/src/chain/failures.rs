@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Time};
 
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, TICK};
 use super::node::Command;
 use super::register::{Ask, Key, Op, Ticket};
@@ -23,10 +23,10 @@ const QUIET: Key = 9;
 
 impl Fixture {
     fn new(seed: u64) -> Self {
-        Self::start(seed, Weather::quiet(3, LEASE))
+        Self::start(seed, FaultProfile::quiet(3, LEASE))
     }
 
-    fn start(seed: u64, profile: Weather) -> Self {
+    fn start(seed: u64, profile: FaultProfile) -> Self {
         let mut fixture = Self::on(Run::new(seed, profile));
         fixture.open();
         fixture
@@ -255,7 +255,7 @@ fn an_orderly_removal_stops_writes_for_milliseconds() {
 #[test]
 fn a_damaged_log_is_set_aside_only_if_other_replicas_have_its_writes() {
     for writes_min in [1, 2] {
-        let mut profile = Weather::quiet(3, LEASE);
+        let mut profile = FaultProfile::quiet(3, LEASE);
         profile.writes_min = writes_min;
         let mut fixture = Fixture::start(13, profile);
         let victim = fixture.line()[0];

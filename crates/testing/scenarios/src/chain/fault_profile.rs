@@ -13,7 +13,7 @@ use super::server::{CHAINS, Setting, ViewStore};
 
 /// The fault settings of one run. Probabilities are per tick, in parts per million.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Weather {
+pub(super) struct FaultProfile {
     pub(super) nodes: u64,
     /// How many of the nodes are workers. With workers, planners place the replicas.
     pub(super) workers: u64,
@@ -69,7 +69,7 @@ pub(super) struct Weather {
     append_bytes: usize,
 }
 
-impl Weather {
+impl FaultProfile {
     pub(super) fn of_seed(seed: u64) -> Self {
         let random = &mut Random::new(seed).derive("weather");
         let mut some = |ppm_max| some_of(random, ppm_max);
@@ -232,7 +232,7 @@ fn some_of(random: &mut Random, ppm_max: u64) -> u32 {
     if random.below(2) == 0 { 0 } else { random.below(ppm_max) as u32 }
 }
 
-impl fmt::Display for Weather {
+impl fmt::Display for FaultProfile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self:?}")
     }

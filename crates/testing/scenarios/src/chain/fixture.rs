@@ -40,7 +40,7 @@ impl Fixture {
             self.until("the chain heals", 20 * LEASE, |fixture| fixture.is_whole(chain));
             let open = self.ask(chain, NodeId(2), Ask::Open);
             match self.answer(open) {
-                Answer::Told(CallResult::Opened(client)) => self.clients.push(client),
+                Answer::Completed(CallResult::Opened(client)) => self.clients.push(client),
                 other => panic!("{other:?}"),
             }
         }

@@ -16,7 +16,7 @@ use super::workload::{MessageOf, ReplyOf, RequestOf, Workload};
 /// The maximum latency of an operation that syncs, and of one that does not.
 const SYNC_MAX: Duration = Duration::from_millis(4);
 const CACHED_MAX: Duration = Duration::from_micros(100);
-const LANES: [Lane; 2] = [Lane::Log, Lane::Aside];
+const LANES: [Lane; 2] = [Lane::Log, Lane::Background];
 
 /// A replica's directory, which outlives the replica.
 pub(super) struct Volume {

@@ -62,7 +62,7 @@ use quorate_checker::models::Kv;
 
 use crate::{Failure, Report, RunOptions, Summary, guarded};
 pub use comparison::{Comparison, compare, trace_chain, trace_raft};
-use fault_profile::Weather;
+use fault_profile::FaultProfile;
 use fixture::Fixture;
 use run::Run;
 use workload::Workload;
@@ -72,13 +72,13 @@ pub const NAME: &str = "chain";
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    run_in::<clients::Clients>(clients::Clients::NAME, seed, Weather::of_seed(seed), options)
+    run_in::<clients::Clients>(clients::Clients::NAME, seed, FaultProfile::of_seed(seed), options)
 }
 
 fn run_in<W: Workload>(
     name: &str,
     seed: u64,
-    profile: Weather,
+    profile: FaultProfile,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
     let mut run = Run::<W>::new(seed, profile);
@@ -95,7 +95,7 @@ fn run_in<W: Workload>(
 fn run_script(
     name: &str,
     seed: u64,
-    profile: Weather,
+    profile: FaultProfile,
     options: &RunOptions,
     script: impl FnOnce(&mut Fixture),
 ) -> Result<Summary, Box<Report>> {

@@ -120,11 +120,13 @@ impl<W: Workload> Node<W> {
 
     pub(super) fn step(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
         match input {
-            Input::Requested(Request::News(to, update)) if to != self.id => {
-                return out.push(send(to, Message::Views(ViewsMessage::News(update))));
+            Input::Requested(Request::Update(to, update)) if to != self.id => {
+                return out.push(send(to, Message::Views(ViewsMessage::Update(update))));
             }
-            Input::Received { message: Message::Views(ViewsMessage::News(update)), .. }
-            | Input::Requested(Request::News(_, update)) => self.receive_update(now, &update, out),
+            Input::Received { message: Message::Views(ViewsMessage::Update(update)), .. }
+            | Input::Requested(Request::Update(_, update)) => {
+                self.receive_update(now, &update, out)
+            }
             Input::Received { from, message: Message::Views(message) } => {
                 return out.push(reply(Reply::Views(ViewServerInput::Worker(from, message))));
             }

@@ -6,7 +6,7 @@
 //! properties. Traces show the group's elections, but not its messages.
 
 use super::clients::Clients;
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::server::ViewStore;
 use crate::{Report, RunOptions, Summary};
 
@@ -15,7 +15,7 @@ pub const NAME: &str = "chain-views";
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut profile = Weather::of_seed(seed);
+    let mut profile = FaultProfile::of_seed(seed);
     profile.view_store = ViewStore::RaftGroup;
     super::run_in::<Clients>(NAME, seed, profile, options)
 }

@@ -8,7 +8,7 @@
 //! only if that does not shorten the chain, and the chain must end with its length on the right nodes.
 
 use super::clients::Clients;
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
@@ -16,7 +16,7 @@ pub const NAME: &str = "chain-placement";
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    super::run_in::<Clients>(NAME, seed, Weather::with_workers(seed), options)
+    super::run_in::<Clients>(NAME, seed, FaultProfile::with_workers(seed), options)
 }
 
 #[cfg(test)]

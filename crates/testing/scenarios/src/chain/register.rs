@@ -40,7 +40,7 @@ pub(super) struct Registers {
     /// The last entry that was applied.
     at: LogIndex,
     digest: u64,
-    aside: Vec<u8>,
+    pending_snapshot: Vec<u8>,
 }
 
 impl Registers {
@@ -81,7 +81,7 @@ impl Registers {
             let values = (0..input.count(8)?).map(|_| input.u64());
             keys.insert(key, values.collect::<Result<_, _>>()?);
         }
-        Ok(Self { keys, at, digest, aside: Vec::new() })
+        Ok(Self { keys, at, digest, pending_snapshot: Vec::new() })
     }
 }
 
@@ -105,14 +105,14 @@ impl StateMachine for Registers {
     }
 
     fn begin_snapshot(&mut self) {
-        self.aside = self.encode();
+        self.pending_snapshot = self.encode();
     }
 
     fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
-        let rest = self.aside.split_off(bytes.max(1).min(self.aside.len()));
-        out.append(&mut self.aside);
-        self.aside = rest;
-        if self.aside.is_empty() { Progress::Done } else { Progress::More }
+        let rest = self.pending_snapshot.split_off(bytes.max(1).min(self.pending_snapshot.len()));
+        out.append(&mut self.pending_snapshot);
+        self.pending_snapshot = rest;
+        if self.pending_snapshot.is_empty() { Progress::Done } else { Progress::More }
     }
 
     fn restore_slice(&mut self, from: &mut dyn Read, _: usize) -> Result<Progress, BadSnapshot> {
@@ -190,7 +190,7 @@ pub(super) enum Ask {
 /// A reply to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
-    Told(CallResult<WriteResult>),
+    Completed(CallResult<WriteResult>),
     Read(Vec<u64>),
     /// The read was rejected.
     Refused,
@@ -323,7 +323,11 @@ impl Service for RegisterService {
             ServiceInput::Requested(question) => self.ask(now, question, out),
             ServiceInput::Applied { id: Some(id), outcome, .. } => {
                 if let Some(proposed) = self.proposed.remove(&id) {
-                    out.push(ServiceOutput::Reply((proposed.ticket, at, Answer::Told(outcome))));
+                    out.push(ServiceOutput::Reply((
+                        proposed.ticket,
+                        at,
+                        Answer::Completed(outcome),
+                    )));
                 }
             }
             ServiceInput::ReadReady { id } => {

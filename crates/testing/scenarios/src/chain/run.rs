@@ -17,7 +17,7 @@ use quorate_storage::SnapshotContent;
 use quorate_views::{Epoch, Member, Role, View};
 
 use super::clients::Clients;
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::machine::{Backup, SharedVolume, Volume};
 use super::node::{Command, Node};
 use super::server::{Host, MAIN, Reply, Request, Server, Setting, ViewStore};
@@ -42,7 +42,7 @@ pub(super) const DURING_VIEW_CHANGE: &str = ", during a view change";
 type StateOf<W> = <<W as Workload>::Service as Service>::Machine;
 
 pub(super) struct Run<W: Workload = Clients> {
-    pub(super) profile: Weather,
+    pub(super) profile: FaultProfile,
     pub(super) setting: Setting,
     pub(super) peers: Peers<Server<W>>,
     /// The Raft group that stores the views, if the run has one.
@@ -72,11 +72,11 @@ pub(super) struct Run<W: Workload = Clients> {
     /// Whether any link is cut.
     is_cut: bool,
     /// A trace of the injected faults and resulting views.
-    story: Vec<TraceEvent>,
+    fault_log: Vec<TraceEvent>,
 }
 
 impl<W: Workload> Run<W> {
-    pub(super) fn new(seed: u64, profile: Weather) -> Self {
+    pub(super) fn new(seed: u64, profile: FaultProfile) -> Self {
         let random = Random::new(seed);
         let (setting, starts) = (profile.setting(), Cell::new(0));
         let mut disks = random.derive("volumes");
@@ -115,7 +115,7 @@ impl<W: Workload> Run<W> {
             down_since: BTreeMap::new(),
             stranded_until: None,
             is_cut: false,
-            story: Vec::new(),
+            fault_log: Vec::new(),
         };
         for id in setting.servers() {
             let clock = Clock::draw(&mut run.random, u64::from(profile.drift_ppm));
@@ -150,7 +150,7 @@ impl<W: Workload> Run<W> {
     }
 
     pub(super) fn trace(&self) -> Vec<TraceEvent> {
-        traces::merge(self.peers.trace(), &self.story)
+        traces::merge(self.peers.trace(), &self.fault_log)
     }
 
     /// The number of steps on all servers.
@@ -189,7 +189,7 @@ impl<W: Workload> Run<W> {
                 return Err(Failure::safety("the log survives", error));
             }
             if self.placing.is_none() {
-                self.say(id, error);
+                self.annotate(id, error);
             }
         }
         if self.placing.is_none() {
@@ -225,12 +225,12 @@ impl<W: Workload> Run<W> {
     fn advance_group(&mut self) -> Result<(), Failure> {
         let Some(group) = &mut self.group else { return Ok(()) };
         group.world.run_until(self.peers.now())?;
-        for (node, (to, news)) in group.world.take_replies() {
-            self.peers.request(node, Request::News(to, news));
+        for (node, (to, update)) in group.world.take_replies() {
+            self.peers.request(node, Request::Update(to, update));
         }
         if let Some((leader, term)) = group.take_new_leader() {
             let note = if group.is_reconfiguring(leader) { DURING_VIEW_CHANGE } else { "" };
-            self.say(leader, format!("leads the views group in term {}{note}", term.0));
+            self.annotate(leader, format!("leads the views group in term {}{note}", term.0));
         }
         Ok(())
     }
@@ -293,7 +293,7 @@ impl<W: Workload> Run<W> {
             let Some(status) = self.status(id) else { continue };
             if status.epoch > self.epochs {
                 self.epochs = status.epoch;
-                self.tell_view(id);
+                self.trace_view(id);
             }
             for value in [id.0, status.epoch.0, status.last.index.0, status.applied.index.0] {
                 self.hash.mix(value);
@@ -349,17 +349,17 @@ impl<W: Workload> Run<W> {
         Ok(())
     }
 
-    fn tell(&mut self, what: TraceEventKind) {
-        self.story.push(TraceEvent { at: self.peers.now(), what });
+    fn add_to_trace(&mut self, what: TraceEventKind) {
+        self.fault_log.push(TraceEvent { at: self.peers.now(), what });
     }
 
-    fn say(&mut self, node: NodeId, text: String) {
-        self.tell(TraceEventKind::Note { node: Some(node), text });
+    fn annotate(&mut self, node: NodeId, text: String) {
+        self.add_to_trace(TraceEventKind::Note { node: Some(node), text });
     }
 
     /// Adds a view to the trace. A question mark indicates a joining node, as in
     /// `e7 of n2, n3 and n4?`.
-    fn tell_view(&mut self, node: NodeId) {
+    fn trace_view(&mut self, node: NodeId) {
         let Some(view) = self.view(node) else { return };
         let member = |member: &Member| {
             let joins = if member.role == Role::Joining { "?" } else { "" };
@@ -368,7 +368,7 @@ impl<W: Workload> Run<W> {
         let members: Vec<String> = view.members.iter().map(member).collect();
         let settled = if view.is_settled() { "" } else { ", not settled" };
         let text = format!("hears of {}: {}{settled}", view.epoch, members.join(" "));
-        self.say(node, text);
+        self.annotate(node, text);
     }
 
     /// Tells the clients that a node has started, and sets the node's wall-clock time. From then

@@ -50,7 +50,7 @@ pub(super) enum Request<R> {
     /// The time of day, in milliseconds.
     WallClock(i64),
     /// An update from this host's member of the `views` group, for this node or for a worker.
-    News(NodeId, ViewUpdate),
+    Update(NodeId, ViewUpdate),
 }
 
 /// A reply from a server.
@@ -232,7 +232,7 @@ impl Host {
                 ServiceOutput::ReadBarrier { id } => {
                     self.serve(now, ServiceInput::ReadReady { id }, out);
                 }
-                ServiceOutput::Tell { to, message } => {
+                ServiceOutput::Send { to, message } => {
                     let message = Message::Views(message);
                     out.push(Output::Send { when: When::Now, to, message });
                 }

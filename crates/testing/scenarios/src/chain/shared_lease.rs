@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random};
 use quorate_views::Epoch;
 
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, LIST};
 use super::node::{Command, Hold};
 use super::register::{Answer, Ask};
@@ -31,7 +31,7 @@ const WATCHDOG_TICK: Duration = Duration::from_millis(100);
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut random = Random::new(seed).derive("script");
-    let mut profile = Weather::quiet(random.between(2, 4), LEASE);
+    let mut profile = FaultProfile::quiet(random.between(2, 4), LEASE);
     (profile.chains, profile.drift_ppm) =
         (random.between(1, 3) as usize, random.below(50_000) as u32);
     super::run_script(NAME, seed, profile, options, |fixture| {

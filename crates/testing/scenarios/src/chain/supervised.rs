@@ -6,7 +6,7 @@
 //! only after its replica has retired.
 
 use super::clients::Clients;
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use crate::{Report, RunOptions, Summary};
 
 /// The scenario's name.
@@ -14,7 +14,7 @@ pub const NAME: &str = "chain-supervision";
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
-    let mut profile = Weather::with_workers(seed);
+    let mut profile = FaultProfile::with_workers(seed);
     profile.has_process_faults = true;
     super::run_in::<Clients>(NAME, seed, profile, options)
 }

@@ -18,8 +18,8 @@ pub(super) fn describe<M: std::fmt::Debug>(message: &Message<quorate_chain::Mess
     match message {
         Message::Views(ViewsMessage::Ask(_)) => "AskLease".into(),
         Message::Views(ViewsMessage::Change(change)) => format!("ChangeView from {}", change.from),
-        Message::Views(ViewsMessage::News(news)) if news.granted.is_some() => "Lease".into(),
-        Message::Views(ViewsMessage::News(_)) => "View".into(),
+        Message::Views(ViewsMessage::Update(update)) if update.granted.is_some() => "Lease".into(),
+        Message::Views(ViewsMessage::Update(_)) => "View".into(),
         Message::Views(ViewsMessage::Remove(name)) => format!("RemoveView {name}"),
         Message::Chain(_, message) => match &message.body {
             Body::Append { prev, entries, synced, .. } => {

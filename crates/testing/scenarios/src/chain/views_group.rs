@@ -20,7 +20,7 @@ use quorate_raft::{Limits, Timing};
 use quorate_sim::{StoreOptions, World, WorldOptions};
 use quorate_views::{Epoch, Role, View, ViewServer, Views};
 
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::server::{CHAINS, MAIN};
 
 /// The maximum delay of the channels between a replica and its local view server.
@@ -51,7 +51,7 @@ pub(super) struct ViewsGroup {
 }
 
 impl ViewsGroup {
-    pub(super) fn new(seed: u64, profile: &Weather) -> Self {
+    pub(super) fn new(seed: u64, profile: &FaultProfile) -> Self {
         let mut random = Random::new(seed).derive("views group");
         let terms = profile.setting().terms;
         let options = WorldOptions {

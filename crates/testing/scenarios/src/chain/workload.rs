@@ -5,7 +5,7 @@ use quorate_checker::HistoryOf;
 use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, Service, Time};
 
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use crate::Failure;
 
 pub(super) type RequestOf<W> = <<W as Workload>::Service as Service>::Request;
@@ -23,7 +23,7 @@ pub(super) trait Workload: 'static {
     /// Whether the scenario makes the replicas' states differ on purpose.
     const DIVERGES: bool = false;
 
-    fn new(random: Random, profile: &Weather) -> Self;
+    fn new(random: Random, profile: &FaultProfile) -> Self;
 
     /// Builds a node's service. `generation` has a different value each time the node starts.
     fn service(config: &Config, generation: u64) -> Self::Service;

@@ -195,7 +195,7 @@ impl Run {
             }
             1 | 2 => self.reboot(node),
             3 => {
-                self.tell(node, "is paused".to_owned());
+                self.add_to_trace(node, "is paused".to_owned());
                 self.peers.pause(node);
             }
             4 if node != other => {
@@ -207,7 +207,7 @@ impl Run {
                 self.peers.network().heal();
             }
             _ => {
-                self.tell(node, "is resumed, or started".to_owned());
+                self.add_to_trace(node, "is resumed, or started".to_owned());
                 self.peers.resume(node);
                 self.peers.restart(node);
             }
@@ -240,7 +240,7 @@ impl Run {
         self.machines.borrow_mut().entry(new).or_default().is_new = true;
         self.reboot(new);
         self.run_for(CALM)?;
-        self.tell(last, "an operator confirms the time".to_owned());
+        self.add_to_trace(last, "an operator confirms the time".to_owned());
         self.peers.request(last, Confirm(self.peers.true_unix_ms() + jump_ms));
         self.peers.run_for(CALM);
         self.reboot(absent);
@@ -302,12 +302,12 @@ impl Run {
     }
 
     fn set_wall_clock(&mut self, node: NodeId, ahead_ms: i64) {
-        self.tell(node, format!("has its wall clock set {ahead_ms} ms ahead"));
+        self.add_to_trace(node, format!("has its wall clock set {ahead_ms} ms ahead"));
         self.peers.set_wall_clock(node, ahead_ms);
     }
 
     fn reboot(&mut self, node: NodeId) {
-        self.tell(node, "reboots".to_owned());
+        self.add_to_trace(node, "reboots".to_owned());
         self.peers.crash(node);
         self.machines.borrow_mut().entry(node).or_default().boots += 1;
         self.peers.set_clock(node, Clock::draw(&mut self.random, DRIFT_PPM_MAX));
@@ -318,7 +318,7 @@ impl Run {
         all[self.random.below(all.len() as u64) as usize]
     }
 
-    fn tell(&mut self, node: NodeId, text: String) {
+    fn add_to_trace(&mut self, node: NodeId, text: String) {
         self.note(TraceEventKind::Note { node: Some(node), text });
     }
 

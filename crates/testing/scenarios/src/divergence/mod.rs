@@ -188,7 +188,7 @@ impl Run {
     }
 
     /// Writes for a while, and then waits until the group has settled.
-    fn settle(&mut self) -> Result<(), Failure> {
+    fn converge(&mut self) -> Result<(), Failure> {
         let end = self.world.now() + CALM_MAX;
         self.write_ppm = 100_000;
         self.run_until(self.world.now() + INTERVAL)?;
@@ -209,7 +209,7 @@ impl Run {
     fn final_round(&mut self) -> Result<(), Failure> {
         // Late messages of the fault phase arrive first.
         self.run_until(self.world.now() + Duration::from_secs(10))?;
-        self.settle()?;
+        self.converge()?;
         if !self.stopped.is_empty() {
             return Ok(());
         }
@@ -218,7 +218,7 @@ impl Run {
             self.world.request(node, Request::Corrupt(error))?;
         }
         let expected = tally::after_rebuilds(&self.errors());
-        self.settle()?;
+        self.converge()?;
         if self.errors() != expected {
             let what = format!("errors {:x?}, not {expected:x?}", self.errors());
             return Err(Failure::safety("only a majority stops a replica", what));
@@ -263,7 +263,7 @@ impl Scripted for Run {
         self.run_until(Time::ZERO + STORM)?;
         self.world.stop_faults();
         self.changes_left = 0;
-        self.settle()?;
+        self.converge()?;
         self.final_round()?;
         self.check_idleness()
     }

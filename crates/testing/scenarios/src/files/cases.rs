@@ -51,10 +51,10 @@ impl Case {
         let (end, mut endings) = (self.site.world.now() + Duration::from_millis(ms), Vec::new());
         while self.site.world.now() < end && endings.len() < operations.len().max(1) {
             self.site.run_until(end).unwrap();
-            for (id, news) in std::mem::take(&mut self.site.news) {
+            for (id, response) in std::mem::take(&mut self.site.responses) {
                 let operation = operations.iter_mut().find(|operation| operation.id == id);
                 endings.extend(
-                    operation.and_then(|operation| operation.receive(&mut self.site, news)),
+                    operation.and_then(|operation| operation.receive(&mut self.site, response)),
                 );
             }
         }
@@ -128,7 +128,7 @@ impl Case {
             .count()
     }
 
-    pub(super) fn settle(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         self.wait(15_000);
         assert_eq!(audit::tidiness(&mut self.site, N1), Ok(()));
     }
@@ -168,7 +168,7 @@ fn a_flipped_bit_anywhere_is_found_and_repaired() {
         case.wait(6_000);
         assert_eq!(case.total(|it| it.copied_bytes), (earlier as u64 + 1) * 100_000, "{position}");
     }
-    case.settle();
+    case.run_until_idle();
 }
 
 /// GFS-3
@@ -178,7 +178,7 @@ fn a_chunk_is_readable_unless_the_same_block_is_corrupt_on_all_replicas() {
     case.put("/a", 200_000);
     (1..=3).for_each(|node| case.rot(node, HEADER_BYTES + (node - 1) * u64::from(BLOCK_BYTES)));
     assert!(case.has("/a", 200_000));
-    case.settle();
+    case.run_until_idle();
     (1..=3).for_each(|node| case.rot(node, HEADER_BYTES));
     assert_eq!(case.get("/a"), Ending::Failed(Error::Unreadable(ChunkId(1))));
     assert_eq!(case.health().census.missing, 1);
@@ -201,7 +201,7 @@ fn deleted_and_truncated_chunk_files_are_noticed_without_a_read() {
     case.site.host(NodeId(3)).volumes[0].create(&name).unwrap();
     case.wait(6_000);
     assert_eq!((case.total(|it| it.damaged_replicas), case.chunks_with(3)), (2, 1));
-    case.settle();
+    case.run_until_idle();
 }
 
 /// GFS-3
@@ -224,7 +224,7 @@ fn a_check_reads_one_replica_and_starts_its_repair() {
         assert_eq!(case.drive(&mut [check], 10_000), [expected]);
     }
     case.site.world.restart(down);
-    case.settle();
+    case.run_until_idle();
 }
 
 /// GFS-6: the reader pauses for five times `collect_after`.
@@ -234,20 +234,20 @@ fn a_slow_reader_finishes_a_file_that_was_replaced() {
     case.put("/a", 1_000_000);
     let mut reader = Operation::new(100, NodeId(2));
     reader.read(&mut case.site, "/a");
-    let next_news = |site: &mut Deployment| {
-        while site.news.is_empty() {
+    let next_response = |site: &mut Deployment| {
+        while site.responses.is_empty() {
             site.run_until(site.world.now() + Duration::from_secs(1)).unwrap();
         }
-        site.news.remove(0).1
+        site.responses.remove(0).1
     };
-    let slice = next_news(&mut case.site);
+    let slice = next_response(&mut case.site);
     reader.receive(&mut case.site, slice);
-    let first_piece = next_news(&mut case.site);
+    let first_piece = next_response(&mut case.site);
     case.put("/a", 0);
     case.wait(10_000);
     reader.receive(&mut case.site, first_piece);
     assert!(case.drive(&mut [reader], 10_000) == [Ending::Read(noise(1_000_000).into())]);
-    case.settle();
+    case.run_until_idle();
 }
 
 /// GFS-4
@@ -262,7 +262,7 @@ fn a_stalled_replica_holds_back_the_client_until_it_is_replaced() {
         assert_eq!(upload[0].unsent.len(), 860_000, "two parts fill the window");
         assert_eq!(case.drive(&mut upload, 4_000), [DONE]);
         assert!(case.has("/a", 1_000_000));
-        case.settle();
+        case.run_until_idle();
     }
 }
 
@@ -297,7 +297,7 @@ fn heartbeats_keep_the_lease_of_a_slow_upload() {
     let mut case = Case::new(3);
     let mut upload = [case.begin(1, "/a", create(true), noise(100_000))];
     case.wait(10_000);
-    case.site.news.push((upload[0].id, super::io::Response::More));
+    case.site.responses.push((upload[0].id, super::io::Response::More));
     assert_eq!(case.drive(&mut upload, 1_000), [DONE]);
 }
 
@@ -330,7 +330,7 @@ fn small_files_share_a_chunk_that_is_compacted_when_most_are_gone() {
     assert_eq!(case.drive(&mut uploads, 200).len(), 50, "they share syncs");
     assert_eq!(case.lengths(), [50_000]);
     (0..50).filter(|number| number % 10 != 0).for_each(|number| case.put(&format!("/{number}"), 0));
-    case.settle();
+    case.run_until_idle();
     assert_eq!(case.lengths(), [5_000]);
     assert!(case.has("/40", 1_000));
 }
@@ -386,12 +386,12 @@ fn repair_prioritizes_chunks_with_one_replica_and_obeys_its_rate_limit() {
 fn a_restart_does_not_trigger_re_replication() {
     let mut case = Case::with(&[0, 1, 1, 1, 1], &Config { chunk_bytes: 1_000, ..quick_config() });
     case.put("/a", 300_000);
-    case.settle();
+    case.run_until_idle();
     case.site.world.ids().into_iter().for_each(|node| reboot(&mut case.site, node));
     case.site.world.crash(NodeId(4), true);
     case.wait(2_000);
     case.site.world.restart(NodeId(4));
-    case.settle();
+    case.run_until_idle();
     assert_eq!((case.total(|it| it.copied_bytes), case.health().census.chunks), (0, 300));
 }
 
@@ -402,7 +402,7 @@ fn a_drained_server_empties_and_rebalancing_fills_it_again() {
     case.put("/a", 4_000_000);
     for (draining, expected) in [(true, 0..1), (false, 12..17)] {
         case.site.request(N1, 0, |ticket| Request::Drain(ticket, NodeId(4), draining));
-        case.settle();
+        case.run_until_idle();
         assert!(expected.contains(&case.health().servers[3].chunks), "{:?}", case.health());
     }
 }
@@ -504,7 +504,7 @@ fn a_shortage_of_descriptors_damages_nothing_and_can_be_retried() {
     assert!(case.health().servers.iter().all(|server| !server.disks[0].failed));
     limit(&mut case, None);
     assert!(case.has("/a", 10_000));
-    case.settle();
+    case.run_until_idle();
 }
 
 #[test]
@@ -519,7 +519,7 @@ fn only_the_leaders_limit_on_the_namespace_counts() {
     let refused = case.write(follower.0, "/b", create(true), 100);
     assert!(matches!(refused, Ending::Written(Err(error)) if error.kind == ErrorKind::MemoryFull));
     assert!(case.has("/a", 100));
-    case.settle();
+    case.run_until_idle();
 }
 
 /// GFS-6: the disk fails at each step of a copy in turn, including the sync after the rename.
@@ -536,7 +536,7 @@ fn a_copy_to_a_failing_disk_leaves_no_file_behind() {
         case.put("/a", 0);
         case.wait(5_000);
         case.site.host(spare).volumes[0].fuse = None;
-        case.settle();
+        case.run_until_idle();
     }
 }
 
@@ -551,5 +551,5 @@ fn the_chunks_of_a_failed_disk_move_to_another_disk() {
     assert_eq!((health.servers[0].disks[1].used, health.census.under_replicated), (1_200_000, 0));
     case.site.host(N1).volumes[0].fuse = None;
     ["/a", "/b"].into_iter().for_each(|path| case.put(path, 0));
-    case.settle();
+    case.run_until_idle();
 }

@@ -134,15 +134,15 @@ impl Clients {
     }
 
     pub(super) fn receive(&mut self, site: &mut Deployment) -> Result<(), Failure> {
-        for (id, news) in std::mem::take(&mut site.news) {
+        for (id, response) in std::mem::take(&mut site.responses) {
             let Some(at) = self.running.iter().position(|it| it.operation.id == id) else {
                 continue;
             };
             let operation = &mut self.running[at].operation;
             let breaks_off =
                 operation.edit.is_some() && !self.is_strict && self.random.chance_ppm(50_000);
-            let news = if breaks_off { Response::Failed(Error::Interrupted) } else { news };
-            if let Some(ending) = operation.receive(site, news) {
+            let response = if breaks_off { Response::Failed(Error::Interrupted) } else { response };
+            if let Some(ending) = operation.receive(site, response) {
                 self.finish(site.world.now(), at, ending)?;
             }
         }

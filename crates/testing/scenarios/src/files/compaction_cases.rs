@@ -59,7 +59,7 @@ fn an_appended_file_is_merged_once_all_members_can() {
         let mut case = Case::with(&[1; 3], &Config { merges_extents, ..quick_config() });
         case.put("/log", 0);
         case.append_records([1, 2], 0..300);
-        case.settle();
+        case.run_until_idle();
         assert!(extents.contains(&case.extent_count()), "{} extents", case.extent_count());
         assert!(case.has_records("/log", 300));
     }
@@ -72,7 +72,7 @@ fn a_worker_merges_a_file_whose_clone_continues_to_share_its_bytes() {
     case.append_records([4, 5], 0..20);
     assert_eq!(case.write(4, "/log", Change::Clone { destination: "/clone".into() }, 0), DONE);
     case.wait(20_000);
-    case.settle();
+    case.run_until_idle();
     assert_eq!((case.extent_count(), case.lengths()), (2, vec![200]));
     assert_eq!(case.site.relayed_bytes, 0);
     assert!(case.has_records("/log", 20) && case.has_records("/clone", 20));

@@ -72,7 +72,7 @@ pub(super) struct Deployment {
     /// The bytes that voters have sent to workers on data connections.
     pub(super) relayed_bytes: usize,
     /// Pending notifications for clients, each with its operation's id.
-    pub(super) news: Vec<(u64, Response)>,
+    pub(super) responses: Vec<(u64, Response)>,
     /// The nodes that have crashed since this list was last cleared.
     pub(super) crashed: Vec<NodeId>,
     /// A warning that blames a disk or a replica for something that says nothing about it.
@@ -157,7 +157,7 @@ impl Deployment {
             relayed_bytes: 0,
             world,
             message_fault_ppm: 0,
-            news: Vec::new(),
+            responses: Vec::new(),
             crashed: Vec::new(),
             false_alarm: None,
             random: Random::new(seed).derive("data path"),
@@ -277,7 +277,7 @@ impl Deployment {
         loop {
             self.follow_masters();
             let now = self.world.now();
-            if !self.news.is_empty() || now >= end {
+            if !self.responses.is_empty() || now >= end {
                 return Ok(());
             }
             if let Some(due) = self.events.first_entry().filter(|first| first.key().0 <= now) {
@@ -420,10 +420,10 @@ impl Deployment {
                 self.host(node).jobs.insert(id, job);
                 self.schedule(end.max(stalled), node, Event::Disk(id));
             }
-            Effect::Respond(id, response) => self.news.push((id, response)),
+            Effect::Respond(id, response) => self.responses.push((id, response)),
             Effect::Warn(text) => {
                 self.false_alarm = self.false_alarm.take().or(FalseAlarm::of(node, &text));
-                self.world.say(Some(node), || text);
+                self.world.annotate(Some(node), || text);
             }
         }
     }

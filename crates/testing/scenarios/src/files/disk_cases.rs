@@ -17,7 +17,7 @@ use super::volume::{Hang, SimVolume};
 const QUICK_MS: u64 = 400;
 
 /// A hanging disk is never given up within a test.
-fn patient() -> Config {
+fn with_long_timeouts() -> Config {
     Config { dead_after: Duration::from_secs(600), ..quick_config() }
 }
 
@@ -41,7 +41,7 @@ impl Case {
 #[test]
 fn writes_at_every_node_avoid_a_hanging_disk_until_it_recovers() {
     for disks in [[1, 1, 1], [2, 1, 1]] {
-        let mut case = Case::with(&disks, &patient());
+        let mut case = Case::with(&disks, &with_long_timeouts());
         (1..=3).for_each(|node| assert!(case.writes_quickly(node, 100)));
         case.volume(1, 0).hang = Some(Hang::Writes);
         case.wait(2_000);
@@ -53,7 +53,7 @@ fn writes_at_every_node_avoid_a_hanging_disk_until_it_recovers() {
         }
         assert!(disks[0] == 1 || case.disk(1, 1).used > 10_000, "the other disk takes writes");
         case.volume(1, 0).hang = None;
-        case.settle();
+        case.run_until_idle();
         assert!(!case.disk(1, 0).hangs);
     }
 }
@@ -61,7 +61,7 @@ fn writes_at_every_node_avoid_a_hanging_disk_until_it_recovers() {
 /// GFS-3
 #[test]
 fn reads_at_every_node_avoid_a_hanging_disk() {
-    let mut case = Case::with(&[1; 3], &patient());
+    let mut case = Case::with(&[1; 3], &with_long_timeouts());
     case.put("/a", 500_000);
     assert!(case.has("/a", 500_000));
     case.volume(1, 0).hang = Some(Hang::Everything);
@@ -78,7 +78,7 @@ fn reads_at_every_node_avoid_a_hanging_disk() {
 
 #[test]
 fn a_disk_that_is_slow_takes_writes_if_there_is_no_other() {
-    let mut case = Case::with(&[1], &patient());
+    let mut case = Case::with(&[1], &with_long_timeouts());
     let mut upload = [case.begin(1, "/a", create(true), noise(10_000))];
     let mut endings = Vec::new();
     for _ in 0..10 {
@@ -92,7 +92,7 @@ fn a_disk_that_is_slow_takes_writes_if_there_is_no_other() {
 
 #[test]
 fn a_disk_that_hangs_again_and_again_is_avoided_for_longer() {
-    let mut case = Case::with(&[1; 3], &patient());
+    let mut case = Case::with(&[1; 3], &with_long_timeouts());
     let mut avoided_ms = Vec::new();
     for _ in 0..4 {
         case.volume(2, 0).hang = Some(Hang::Writes);
@@ -111,7 +111,7 @@ fn a_disk_that_hangs_again_and_again_is_avoided_for_longer() {
 
 #[test]
 fn a_full_disk_recovers_from_a_hang_and_keeps_no_test_file() {
-    let mut case = Case::with(&[1; 3], &patient());
+    let mut case = Case::with(&[1; 3], &with_long_timeouts());
     case.volume(2, 0).hang = Some(Hang::Writes);
     case.wait(2_000);
     case.volume(2, 0).is_full = true;
@@ -132,7 +132,7 @@ fn the_chunks_of_a_disk_that_keeps_hanging_move_to_another_disk() {
     assert_eq!((case.disk(1, 1).used, case.health().census.under_replicated), (1_200_000, 0));
     assert_eq!(case.total(|it| it.damaged_replicas), 0);
     case.volume(1, 0).hang = None;
-    case.settle();
+    case.run_until_idle();
     assert!(!case.disk(1, 0).failed && !case.disk(1, 0).hangs);
 }
 
@@ -176,7 +176,7 @@ fn an_unmounted_disk_counts_as_failed_and_returns_with_its_chunks() {
     case.wait(2_000);
     assert!(case.has("/a", 100_000));
     assert_eq!(case.total(|it| it.damaged_replicas), 0);
-    case.settle();
+    case.run_until_idle();
 }
 
 /// GFS-7
@@ -188,6 +188,6 @@ fn a_disk_that_is_replaced_in_a_running_node_is_filled() {
     case.wait(3_000);
     assert_eq!((case.disk(2, 0).failed, case.health().census.under_replicated), (true, 3));
     *case.volume(2, 0) = SimVolume::default();
-    case.settle();
+    case.run_until_idle();
     assert_eq!(case.total(|it| it.damaged_replicas), 0);
 }

@@ -17,7 +17,7 @@ const SMALL: usize = 100;
 const LARGE: usize = 100_000;
 
 /// Creates a cluster in which no lease or grace period ends during a test.
-fn patient(workers: u64) -> Case {
+fn with_long_timeouts(workers: u64) -> Case {
     let hour = Duration::from_secs(3_600);
     cluster(0, workers, 1, &Config { lease: hour, collect_after: hour, ..quick_config() })
 }
@@ -39,7 +39,7 @@ fn a_drain_waits_neither_for_an_open_chunk_nor_for_a_freed_one() {
         ("an open chunk that must be copied", 4, SMALL, false),
         ("a freed chunk", 4, LARGE, true),
     ] {
-        let mut case = patient(workers);
+        let mut case = with_long_timeouts(workers);
         assert_eq!(case.write(4, "/a", create(true), length), DONE);
         if is_emptied {
             assert_eq!(case.write(4, "/a", create(true), 0), DONE);
@@ -53,10 +53,10 @@ fn a_drain_waits_neither_for_an_open_chunk_nor_for_a_freed_one() {
 
 #[test]
 fn a_drain_waits_for_a_running_upload() {
-    let mut case = patient(4);
+    let mut case = with_long_timeouts(4);
     let mut upload = [case.begin(4, "/a", create(true), noise(LARGE))];
     assert_eq!(drain(&mut case), Some(1));
-    case.site.news.push((upload[0].id, Response::More));
+    case.site.responses.push((upload[0].id, Response::More));
     assert_eq!(case.drive(&mut upload, 1_000), [DONE]);
     case.wait(6_000);
     assert_eq!(case.holdings(N4), Some(0));
@@ -66,7 +66,7 @@ fn a_drain_waits_for_a_running_upload() {
 /// GFS-6: a reader or a backup may still need it.
 #[test]
 fn a_drain_keeps_the_only_replica_of_a_freed_chunk() {
-    let mut case = patient(1);
+    let mut case = with_long_timeouts(1);
     assert_eq!(case.write(4, "/a", create(true), LARGE), DONE);
     assert_eq!(case.write(4, "/a", create(true), 0), DONE);
     assert_eq!(drain(&mut case), Some(1));

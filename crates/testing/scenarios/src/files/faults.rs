@@ -95,7 +95,7 @@ impl Faults {
                 _ => !site.host(node).volumes.is_empty(),
             };
             if self.random.chance_ppm(ppm) && applies {
-                site.world.say(Some(node), || format!("data path: {fault:?}"));
+                site.world.annotate(Some(node), || format!("data path: {fault:?}"));
                 self.inject(site, node, fault);
             }
         }
@@ -134,7 +134,7 @@ impl Faults {
                 let mut hosts = site.hosts.range(node..).chain(&site.hosts);
                 let writer = hosts.find(|(_, host)| host.jobs.values().any(|job| !job.is_read()));
                 let victim = writer.map_or(node, |(writer, _)| *writer);
-                site.world.say(Some(victim), || "data path: reboots".to_owned());
+                site.world.annotate(Some(victim), || "data path: reboots".to_owned());
                 reboot(site, victim);
             }
             Fault::Blackout => site.ids().into_iter().for_each(|node| reboot(site, node)),

@@ -258,9 +258,11 @@ impl Objects {
     }
 
     pub(super) fn receive(&mut self, site: &mut Deployment) -> Result<(), Failure> {
-        for (id, news) in Vec::from_iter(site.news.extract_if(.., |(id, _)| *id > FIRST_ID)) {
+        for (id, response) in
+            Vec::from_iter(site.responses.extract_if(.., |(id, _)| *id > FIRST_ID))
+        {
             if let Some(at) = self.running.iter().position(|it| it.operation.id == id)
-                && let Some(ending) = self.running[at].operation.receive(site, news)
+                && let Some(ending) = self.running[at].operation.receive(site, response)
             {
                 self.advance(site, at, ending)?;
             }

@@ -118,8 +118,8 @@ impl Operation {
         });
     }
 
-    pub(super) fn receive(&mut self, site: &mut Deployment, news: Response) -> Option<Ending> {
-        let ending = self.advance(site, news)?;
+    pub(super) fn receive(&mut self, site: &mut Deployment, response: Response) -> Option<Ending> {
+        let ending = self.advance(site, response)?;
         if let Some(id) = self.transfer(site) {
             site.drive(self.node, |driver, _| driver.end_transfer(id));
         }
@@ -127,8 +127,8 @@ impl Operation {
         Some(ending)
     }
 
-    fn advance(&mut self, site: &mut Deployment, news: Response) -> Option<Ending> {
-        match news {
+    fn advance(&mut self, site: &mut Deployment, response: Response) -> Option<Ending> {
+        match response {
             Response::More => self.send(site),
             Response::Written(outcome) => return Some(Ending::Written(outcome)),
             Response::Failed(error) => return Some(Ending::Failed(error)),

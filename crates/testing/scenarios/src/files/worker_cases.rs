@@ -82,7 +82,7 @@ fn no_bytes_pass_through_a_voter_to_a_worker() {
     }
     (1..20)
         .for_each(|number| assert_eq!(case.write(5, &format!("/{number}"), create(true), 0), DONE));
-    case.settle();
+    case.run_until_idle();
     assert!(
         case.total(|it| it.compacted_bytes) > 0
             && case.replica_counts()[..3].iter().sum::<u64>() > 0
@@ -95,7 +95,7 @@ fn one_writers_replicas_spread_over_all_workers_and_idle_connections_close() {
     let mut case =
         cluster(0, 13, 3, &Config { chunk_bytes: 5_000, balance_rate: 0, ..quick_config() });
     assert_eq!(case.write(4, "/a", create(true), 900_000), DONE);
-    case.settle();
+    case.run_until_idle();
     let counts = case.replica_counts();
     assert!(
         counts[0] == 180 && counts[1..].iter().all(|count| (10..55).contains(count)),
@@ -138,7 +138,7 @@ fn a_draining_worker_empties_and_is_forgotten_after_its_removal() {
     case.wait(500);
     assert_eq!(case.holdings(N4), Some(5));
     case.set_draining(N4);
-    case.settle();
+    case.run_until_idle();
     assert_eq!((case.holdings(N4), case.chunks_with(3)), (Some(0), 5));
     case.site.change_topology(|topology| _ = topology.nodes.remove(&N4));
     case.site.crash(N4);
@@ -150,7 +150,7 @@ fn a_draining_worker_empties_and_is_forgotten_after_its_removal() {
 fn a_dead_worker_holds_its_chunks_until_they_are_copied() {
     let mut case = cluster(0, 5, 1, &quick_config());
     assert_eq!(case.write(4, "/a", create(true), 1_000_000), DONE);
-    case.settle();
+    case.run_until_idle();
     case.site.crash(N4);
     case.set_draining(N4);
     while case.holdings(N4) != Some(0) {
@@ -180,7 +180,7 @@ fn new_workers_receive_their_share_at_the_limited_rate_and_then_balancing_stops(
     case.wait(40_000);
     let (counts, copied) = (case.replica_counts(), case.total(|it| it.copied_bytes));
     assert!(counts.iter().all(|count| (35..=45).contains(count)), "{counts:?}");
-    case.settle();
+    case.run_until_idle();
     assert_eq!(case.total(|it| it.copied_bytes), copied);
 }
 
@@ -205,7 +205,7 @@ fn a_learner_gets_no_reports_until_it_is_promoted() {
     assert_eq!(case.drive(&mut read, 2_000), [Ending::Read(noise(1_000_000).into())]);
     assert!(case.site.health(learner).unwrap().servers.is_empty());
     set_role(&mut case, Role::Voter);
-    case.settle();
+    case.run_until_idle();
     let servers = case.site.health(learner).unwrap().servers;
     assert!(servers.iter().all(|server| server.liveness == Liveness::Live));
     assert_eq!(

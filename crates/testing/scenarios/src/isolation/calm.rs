@@ -34,7 +34,7 @@ impl Run {
         })?;
         if self.unsettled().is_some() {
             self.check_parked()?;
-            self.cure()?;
+            self.deploy_fix()?;
         }
         self.check_writes()?;
         self.check_lone_failure()?;
@@ -131,7 +131,7 @@ impl Run {
     }
 
     /// One corrected build is enough, because the other replicas get its state.
-    fn cure(&mut self) -> Result<(), Failure> {
+    fn deploy_fix(&mut self) -> Result<(), Failure> {
         if self.random.chance_ppm(300_000) {
             let node = self.any_node();
             self.install_fix(node);

@@ -174,7 +174,7 @@ impl Run {
     }
 
     fn install_fix(&mut self, node: NodeId) {
-        self.cluster.say(Some(node), || "restarts with a corrected build".into());
+        self.cluster.annotate(Some(node), || "restarts with a corrected build".into());
         self.bugs[&node].is_fix_installed.set(true);
         self.cluster.crash(node, true);
         self.cluster.restart(node);

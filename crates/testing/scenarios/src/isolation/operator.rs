@@ -48,7 +48,7 @@ impl Run {
 
     fn submit(&mut self, at: NodeId, change: Option<Change>) -> Result<(), Failure> {
         let Some(change) = change else { return Ok(()) };
-        self.cluster.say(Some(at), || format!("proposes {:?}", change.edit));
+        self.cluster.annotate(Some(at), || format!("proposes {:?}", change.edit));
         self.cluster.request(
             &self.registry,
             at,

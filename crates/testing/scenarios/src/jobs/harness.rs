@@ -132,7 +132,7 @@ impl Harness {
 
     fn step(&mut self, end: Time) -> Result<(), Failure> {
         self.receive();
-        self.world.ids().into_iter().try_for_each(|node| self.tend(node))?;
+        self.world.ids().into_iter().try_for_each(|node| self.drive_node(node))?;
         self.workers.step(&mut self.world, &mut self.hosts)?;
         (0..self.clients.len()).try_for_each(|client| self.call(client))?;
         let deadlines = self.hosts.deadline().into_iter().chain(self.workers.deadline());
@@ -142,7 +142,7 @@ impl Harness {
         Ok(())
     }
 
-    fn tend(&mut self, node: NodeId) -> Result<(), Failure> {
+    fn drive_node(&mut self, node: NodeId) -> Result<(), Failure> {
         if self.table.1.contains(&node)
             && self.world.request(node, Request::Nodes(self.table.0.clone()))?
         {

@@ -130,7 +130,7 @@ impl Harness {
 
     /// Records a measurement in the trace, and fails if the property does not hold.
     pub(super) fn expect(&mut self, property: &str, holds: bool, figure: String) -> Outcome {
-        self.world.say(None, || format!("{property}: {figure}"));
+        self.world.annotate(None, || format!("{property}: {figure}"));
         if holds { Ok(()) } else { Err(Failure::safety(property, figure)) }
     }
 

@@ -77,7 +77,7 @@ impl WorkerFaults {
         while let Some((at, node, fault)) = self.plan.pop_front_if(|(at, ..)| *at <= end) {
             harness.run_until(at)?;
             if self.survivors.contains(&node) {
-                harness.world.say(None, || format!("worker {node}: {fault:?}"));
+                harness.world.annotate(None, || format!("worker {node}: {fault:?}"));
                 self.inject(harness, node, fault);
             }
         }

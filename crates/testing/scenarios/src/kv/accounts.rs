@@ -17,7 +17,7 @@ use quorate_checker::{ClientId, History, HistoryOf, Interval, Nanos, Outcome, Va
 use quorate_contracts::Time;
 use quorate_etcd::messages::mvccpb::KeyValue;
 
-use super::clients::Who;
+use super::clients::ClerkIndex;
 use crate::{Failure, check_history};
 
 /// A transfer of money between two accounts.
@@ -70,9 +70,9 @@ pub(crate) struct Accounts {
 /// A transaction's client and time interval.
 #[derive(Clone, Copy)]
 pub(crate) struct Span {
-    pub(crate) who: Who,
+    pub(crate) clerk_index: ClerkIndex,
     pub(crate) asked: Time,
-    pub(crate) told: Time,
+    pub(crate) answered: Time,
 }
 
 impl Accounts {
@@ -92,8 +92,13 @@ impl Accounts {
     }
 
     /// Records a transfer with an unknown outcome.
-    pub(crate) fn record_unknown_transfer(&mut self, who: Who, asked: Time, transfer: &Transfer) {
-        let whenever = Span { who, asked, told: asked + Duration::MAX };
+    pub(crate) fn record_unknown_transfer(
+        &mut self,
+        clerk_index: ClerkIndex,
+        asked: Time,
+        transfer: &Transfer,
+    ) {
+        let whenever = Span { clerk_index, asked, answered: asked + Duration::MAX };
         self.unknown.push((version(transfer.number), transfer.interval(whenever)));
     }
 
@@ -120,11 +125,11 @@ impl Transfer {
 
 fn interval(span: Span, input: Input, found: Output) -> Interval<Input, Output> {
     Interval {
-        client: ClientId(span.who as u64),
+        client: ClientId(span.clerk_index as u64),
         input,
         outcome: Outcome::Returned(found),
         called: Nanos(span.asked.as_nanos()),
-        ended: Some(Nanos(span.told.as_nanos())),
+        ended: Some(Nanos(span.answered.as_nanos())),
         server: None,
         position: None,
     }
@@ -146,9 +151,9 @@ mod tests {
         result.is_ok()
     }
 
-    fn span(who: Who, asked_ms: u64, told_ms: u64) -> Span {
+    fn span(clerk_index: ClerkIndex, asked_ms: u64, told_ms: u64) -> Span {
         let at = |ms| Time::ZERO + Duration::from_millis(ms);
-        Span { who, asked: at(asked_ms), told: at(told_ms) }
+        Span { clerk_index, asked: at(asked_ms), answered: at(told_ms) }
     }
 
     fn account(name: &str, transfer: i64) -> KeyValue {

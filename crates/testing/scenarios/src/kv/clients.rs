@@ -14,14 +14,28 @@ use quorate_etcd::{ClientId, Refusal};
 use quorate_sim::{Violation, World};
 
 /// A Clerk's index.
-pub(crate) type Who = usize;
+pub(crate) type ClerkIndex = usize;
 
 /// A message in flight.
 #[derive(Clone)]
 enum Envelope {
-    Call { from: Who, to: NodeId, attempt: Attempt, tag: Option<Tag>, request: Box<Request> },
-    Answer { to: Who, from: NodeId, attempt: Attempt, result: Result<Box<Response>, Refusal> },
-    Lost { to: Who, member: NodeId },
+    Call {
+        from: ClerkIndex,
+        to: NodeId,
+        attempt: Attempt,
+        tag: Option<Tag>,
+        request: Box<Request>,
+    },
+    Answer {
+        to: ClerkIndex,
+        from: NodeId,
+        attempt: Attempt,
+        result: Result<Box<Response>, Refusal>,
+    },
+    Lost {
+        to: ClerkIndex,
+        member: NodeId,
+    },
 }
 
 /// All Clerks of a run.
@@ -29,7 +43,7 @@ pub(crate) struct Clients {
     clerks: Vec<Clerk>,
     mail: BTreeMap<(Time, u64), Envelope>,
     posted: u64,
-    calls: BTreeMap<CallId, (Who, Attempt, NodeId)>,
+    calls: BTreeMap<CallId, (ClerkIndex, Attempt, NodeId)>,
     random: Random,
     /// The loss rate of calls and replies, in parts per million.
     pub(crate) loss_ppm: u32,
@@ -41,12 +55,12 @@ pub(crate) struct Clients {
     /// The maximum delay in microseconds.
     pub(crate) delay_us: u64,
     /// The pairs of Clerk and server that cannot reach each other.
-    pub(crate) cut: BTreeSet<(Who, NodeId)>,
+    pub(crate) cut: BTreeSet<(ClerkIndex, NodeId)>,
     /// Enables a deliberate bug that retries writes without their sequence numbers.
     pub(crate) untagged: bool,
     /// Enables a deliberate bug that sends potentially stale reads to arbitrary servers.
     pub(crate) scattered: bool,
-    told: Vec<(Who, ClerkReply)>,
+    clerk_replies: Vec<(ClerkIndex, ClerkReply)>,
 }
 
 impl Clients {
@@ -71,7 +85,7 @@ impl Clients {
             cut: BTreeSet::new(),
             untagged: false,
             scattered: false,
-            told: Vec::new(),
+            clerk_replies: Vec::new(),
         }
     }
 
@@ -83,13 +97,13 @@ impl Clients {
         self.clerks.iter().map(Clerk::open_questions).sum()
     }
 
-    pub(crate) fn ask(&mut self, now: Time, who: Who, ask: Ask) {
-        self.step(now, who, Input::Requested(ask));
+    pub(crate) fn ask(&mut self, now: Time, clerk_index: ClerkIndex, ask: Ask) {
+        self.step(now, clerk_index, Input::Requested(ask));
     }
 
     /// Takes the results that the Clerks have produced since the last call.
-    pub(crate) fn take_clerk_replies(&mut self) -> Vec<(Who, ClerkReply)> {
-        std::mem::take(&mut self.told)
+    pub(crate) fn take_clerk_replies(&mut self) -> Vec<(ClerkIndex, ClerkReply)> {
+        std::mem::take(&mut self.clerk_replies)
     }
 
     /// Delivers due messages and fires the Clerks' timers.
@@ -99,9 +113,9 @@ impl Clients {
             let mail = first.remove();
             self.deliver(mail, world)?;
         }
-        for who in 0..self.clerks.len() {
-            if self.clerks[who].deadline().is_some_and(|(at, _)| at <= now) {
-                self.step(now, who, Input::Wake);
+        for clerk_index in 0..self.clerks.len() {
+            if self.clerks[clerk_index].deadline().is_some_and(|(at, _)| at <= now) {
+                self.step(now, clerk_index, Input::Wake);
             }
         }
         Ok(())
@@ -121,25 +135,28 @@ impl Clients {
     pub(crate) fn crashed(&mut self, now: Time, node: NodeId, noticed: bool) {
         let gone: Vec<CallId> =
             self.calls.iter().filter(|(_, (.., to))| *to == node).map(|(call, _)| *call).collect();
-        let mut clerks: Vec<Who> =
-            gone.iter().filter_map(|call| self.calls.remove(call)).map(|(who, ..)| who).collect();
+        let mut clerks: Vec<ClerkIndex> = gone
+            .iter()
+            .filter_map(|call| self.calls.remove(call))
+            .map(|(clerk_index, ..)| clerk_index)
+            .collect();
         clerks.dedup();
         for to in clerks.into_iter().filter(|_| noticed) {
             self.post(now, Envelope::Lost { to, member: node });
         }
     }
 
-    fn step(&mut self, now: Time, who: Who, input: Input<Clerk>) {
+    fn step(&mut self, now: Time, clerk_index: ClerkIndex, input: Input<Clerk>) {
         let mut out = Vec::new();
-        self.clerks[who].step(now, input, &mut out);
+        self.clerks[clerk_index].step(now, input, &mut out);
         for output in out {
             match output {
                 Output::Send {
                     to, message: ClerkMessage::Call { attempt, tag, request }, ..
                 } => {
-                    self.post(now, Envelope::Call { from: who, to, attempt, tag, request });
+                    self.post(now, Envelope::Call { from: clerk_index, to, attempt, tag, request });
                 }
-                Output::Reply { reply, .. } => self.told.push((who, reply)),
+                Output::Reply { reply, .. } => self.clerk_replies.push((clerk_index, reply)),
                 _ => {}
             }
         }

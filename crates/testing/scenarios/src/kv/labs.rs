@@ -19,7 +19,7 @@ use quorate_etcd::store::Store;
 use quorate_raft::{Limits as RaftLimits, Timing};
 use quorate_sim::{NetworkOptions, StoreOptions, World, WorldOptions};
 
-use super::clients::{Clients, Who};
+use super::clients::{ClerkIndex, Clients};
 use crate::{Failure, Report, RunOptions, Summary, Test, check_history, guarded};
 
 /// The catalogue's name.
@@ -243,11 +243,14 @@ impl Lab {
         for (node, reply) in self.world.take_replies() {
             self.clients.replied(now, node, &reply);
         }
-        for (_, told) in self.clients.take_clerk_replies() {
-            let Answer::Done(response) = told.answer else {
-                return Err(wrong(format!("question {} came to {:?}", told.id.0, told.answer)));
+        for (_, clerk_reply) in self.clients.take_clerk_replies() {
+            let Answer::Done(response) = clerk_reply.answer else {
+                return Err(wrong(format!(
+                    "question {} came to {:?}",
+                    clerk_reply.id.0, clerk_reply.answer
+                )));
             };
-            if let Some((op, key, reads)) = self.open.remove(&told.id) {
+            if let Some((op, key, reads)) = self.open.remove(&clerk_reply.id) {
                 let output = if reads {
                     Output::Value(Value::Text(spell(&key, &response)?.into()))
                 } else {
@@ -255,7 +258,7 @@ impl Lab {
                 };
                 self.history.returned(op, Nanos(now.as_nanos()), output);
             }
-            self.answers.insert(told.id, *response);
+            self.answers.insert(clerk_reply.id, *response);
         }
         Ok(())
     }
@@ -275,38 +278,49 @@ impl Lab {
         Ok(())
     }
 
-    fn ask(&mut self, who: Who, request: Request) -> AskId {
+    fn ask(&mut self, clerk_index: ClerkIndex, request: Request) -> AskId {
         self.next_ask += 1;
         let id = AskId(self.next_ask);
-        self.clients.ask(self.world.now(), who, Ask { id, request, timeout: TIMEOUT });
+        self.clients.ask(self.world.now(), clerk_index, Ask { id, request, timeout: TIMEOUT });
         id
     }
 
-    fn ask_of_key(&mut self, who: Who, key: &str, op: register::Input, request: Request) -> AskId {
+    fn ask_of_key(
+        &mut self,
+        clerk_index: ClerkIndex,
+        key: &str,
+        op: register::Input,
+        request: Request,
+    ) -> AskId {
         let reads = op == register::Input::Read;
         let now = Nanos(self.world.now().as_nanos());
-        let op = self.history.invoke(ClientId(who as u64), now, Input::new(key, op));
-        let id = self.ask(who, request);
+        let op = self.history.invoke(ClientId(clerk_index as u64), now, Input::new(key, op));
+        let id = self.ask(clerk_index, request);
         self.open.insert(id, (op, key.to_string(), reads));
         id
     }
 
-    fn get(&mut self, who: Who, key: &str) -> AskId {
-        self.ask_of_key(who, key, register::Input::Read, get(key))
+    fn get(&mut self, clerk_index: ClerkIndex, key: &str) -> AskId {
+        self.ask_of_key(clerk_index, key, register::Input::Read, get(key))
     }
 
-    fn put(&mut self, who: Who, key: &str, value: &str) -> AskId {
+    fn put(&mut self, clerk_index: ClerkIndex, key: &str, value: &str) -> AskId {
         self.ask_of_key(
-            who,
+            clerk_index,
             key,
             register::Input::Write(Value::Text(value.into())),
             put(key, value),
         )
     }
 
-    fn append(&mut self, who: Who, key: &str, number: u64, piece: &str) -> AskId {
-        let request = put(&format!("{key}/{who:02}-{number:06}"), piece);
-        self.ask_of_key(who, key, register::Input::Append(Value::Text(piece.into())), request)
+    fn append(&mut self, clerk_index: ClerkIndex, key: &str, number: u64, piece: &str) -> AskId {
+        let request = put(&format!("{key}/{clerk_index:02}-{number:06}"), piece);
+        self.ask_of_key(
+            clerk_index,
+            key,
+            register::Input::Append(Value::Text(piece.into())),
+            request,
+        )
     }
 
     fn is_answered(&self, id: AskId) -> bool {
@@ -328,19 +342,19 @@ impl Lab {
         Ok(self.answers.remove(&id).expect("it was answered"))
     }
 
-    fn put_and_wait(&mut self, who: Who, key: &str, value: &str) -> Checked {
-        let id = self.put(who, key, value);
+    fn put_and_wait(&mut self, clerk_index: ClerkIndex, key: &str, value: &str) -> Checked {
+        let id = self.put(clerk_index, key, value);
         self.wait(id, Duration::from_secs(20)).map(drop)
     }
 
-    fn read(&mut self, who: Who, key: &str) -> Result<String, Failure> {
-        let id = self.get(who, key);
+    fn read(&mut self, clerk_index: ClerkIndex, key: &str) -> Result<String, Failure> {
+        let id = self.get(clerk_index, key);
         let response = self.wait(id, Duration::from_secs(20))?;
         spell(key, &response)
     }
 
-    fn must_read(&mut self, who: Who, key: &str, wanted: &str) -> Checked {
-        let found = self.read(who, key)?;
+    fn must_read(&mut self, clerk_index: ClerkIndex, key: &str, wanted: &str) -> Checked {
+        let found = self.read(clerk_index, key)?;
         if found == wanted {
             Ok(())
         } else {
@@ -355,8 +369,8 @@ impl Lab {
             self.round(&mut own, round)?;
             self.recover()?;
             if !self.row.faults.random_keys {
-                for (who, own) in own.iter().enumerate() {
-                    self.must_read(who, &key_of(who as u64), &own.value)?;
+                for (clerk_index, own) in own.iter().enumerate() {
+                    self.must_read(clerk_index, &key_of(clerk_index as u64), &own.value)?;
                 }
             }
             self.check_log()?;
@@ -367,74 +381,80 @@ impl Lab {
     /// Runs the workload for five seconds, or for six seconds if the test uses partitions.
     fn round(&mut self, own: &mut [Own], round: u32) -> Checked {
         if !self.row.faults.random_keys {
-            for (who, own) in own.iter_mut().enumerate() {
+            for (clerk_index, own) in own.iter_mut().enumerate() {
                 own.value.clear();
-                self.put_and_wait(who, &key_of(who as u64), "")?;
+                self.put_and_wait(clerk_index, &key_of(clerk_index as u64), "")?;
             }
         }
         let work = if self.row.faults.partitions { 6 } else { 5 };
         let end = self.world.now() + Duration::from_secs(work);
         while self.world.now() < end {
             self.partition_now_and_then();
-            for (who, own) in own.iter_mut().enumerate() {
-                self.go_on(who, own, round)?;
+            for (clerk_index, own) in own.iter_mut().enumerate() {
+                self.go_on(clerk_index, own, round)?;
             }
             self.pass(LOOK)?;
         }
         self.world.heal();
         let limit = self.world.now() + Duration::from_secs(20);
-        for (who, own) in own.iter_mut().enumerate() {
+        for (clerk_index, own) in own.iter_mut().enumerate() {
             while own.waits_for.is_some_and(|id| !self.is_answered(id)) && self.world.now() < limit
             {
                 self.pass(LOOK)?;
             }
-            self.took(who, own)?;
+            self.took(clerk_index, own)?;
         }
         Ok(())
     }
 
     /// Starts a client's next call once its previous one is answered.
-    fn go_on(&mut self, who: Who, own: &mut Own, round: u32) -> Checked {
+    fn go_on(&mut self, clerk_index: ClerkIndex, own: &mut Own, round: u32) -> Checked {
         if own.waits_for.is_some_and(|id| !self.is_answered(id)) {
             return Ok(());
         }
-        self.took(who, own)?;
+        self.took(clerk_index, own)?;
         let random_keys = self.row.faults.random_keys;
-        let number =
-            if random_keys { self.random.below(self.row.clients as u64) } else { who as u64 };
+        let number = if random_keys {
+            self.random.below(self.row.clients as u64)
+        } else {
+            clerk_index as u64
+        };
         let key = key_of(number);
         own.reads = false;
         own.waits_for = Some(match self.random.below(1_000) {
             0..500 => {
                 own.appended += 1;
-                let piece = format!("x {who} {round} {} y", own.appended);
+                let piece = format!("x {clerk_index} {round} {} y", own.appended);
                 own.value.push_str(&piece);
-                self.append(who, &key, own.appended, &piece)
+                self.append(clerk_index, &key, own.appended, &piece)
             }
             500..550 if random_keys => {
                 own.appended += 1;
-                self.put(who, &key, &format!("put {who} {}", own.appended))
+                self.put(clerk_index, &key, &format!("put {clerk_index} {}", own.appended))
             }
             _ => {
                 own.reads = true;
-                self.get(who, &key)
+                self.get(clerk_index, &key)
             }
         });
         Ok(())
     }
 
     /// Consumes a reply. If no other client writes to the key, this also checks the returned value.
-    fn took(&mut self, who: Who, own: &mut Own) -> Checked {
+    fn took(&mut self, clerk_index: ClerkIndex, own: &mut Own) -> Checked {
         let Some(id) = own.waits_for else { return Ok(()) };
         let Some(response) = self.answers.remove(&id) else {
-            return Err(Failure::liveness("an answer in time", format!("clerk {who} still waits")));
+            return Err(Failure::liveness(
+                "an answer in time",
+                format!("clerk {clerk_index} still waits"),
+            ));
         };
         own.waits_for = None;
         if own.reads && !self.row.faults.random_keys {
-            let found = spell(&key_of(who as u64), &response)?;
+            let found = spell(&key_of(clerk_index as u64), &response)?;
             if found != own.value {
                 return Err(wrong(format!(
-                    "clerk {who} reads {found:?}, and must read {:?}",
+                    "clerk {clerk_index} reads {found:?}, and must read {:?}",
                     own.value
                 )));
             }
@@ -524,22 +544,27 @@ impl Lab {
         self.put_and_wait(0, "k", "")?;
         for number in 0..10 {
             let ids: Vec<AskId> = (0..5)
-                .map(|who| self.append(who, "k", number, &format!("x {who} {number} y")))
+                .map(|clerk_index| {
+                    self.append(clerk_index, "k", number, &format!("x {clerk_index} {number} y"))
+                })
                 .collect();
             for id in ids {
                 self.wait(id, Duration::from_secs(20))?;
             }
         }
         let value = self.read(0, "k")?;
-        for who in 0..5 {
+        for clerk_index in 0..5 {
             let places: Vec<Vec<usize>> = (0..10)
                 .map(|number| {
-                    value.match_indices(&format!("x {who} {number} y")).map(|(at, _)| at).collect()
+                    value
+                        .match_indices(&format!("x {clerk_index} {number} y"))
+                        .map(|(at, _)| at)
+                        .collect()
                 })
                 .collect();
             let once = places.iter().all(|places| places.len() == 1);
             if !once || !places.is_sorted() {
-                return Err(wrong(format!("clerk {who}'s pieces are at {places:?}")));
+                return Err(wrong(format!("clerk {clerk_index}'s pieces are at {places:?}")));
             }
         }
         Ok(())
@@ -554,8 +579,8 @@ impl Lab {
         let (minority, majority) = (vec![leader, others[0]], others[1..].to_vec());
         self.split(&minority, &majority);
         self.clients.cut.extend(minority.iter().map(|node| (0, *node)));
-        for who in [1, 2] {
-            self.clients.cut.extend(majority.iter().map(|node| (who, *node)));
+        for clerk_index in [1, 2] {
+            self.clients.cut.extend(majority.iter().map(|node| (clerk_index, *node)));
         }
         self.put_and_wait(0, "1", "14")?;
         self.must_read(0, "1", "14")?;

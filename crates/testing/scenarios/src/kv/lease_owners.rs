@@ -121,13 +121,18 @@ impl LeaseOwners {
     }
 
     /// Handles a Clerk's result. Returns `false` if it belongs to another workload.
-    pub(super) fn told(&mut self, now: Time, told: &ClerkReply, clients: &mut Clients) -> bool {
-        if told.id.0 < FIRST * 10 {
+    pub(super) fn handle_reply(
+        &mut self,
+        now: Time,
+        reply: &ClerkReply,
+        clients: &mut Clients,
+    ) -> bool {
+        if reply.id.0 < FIRST * 10 {
             return false;
         }
-        let at = (told.id.0 % 10) as usize;
+        let at = (reply.id.0 % 10) as usize;
         let doing = std::mem::replace(&mut self.all[at], Activity::Nothing);
-        let Answer::Done(response) = &told.answer else { return true };
+        let Answer::Done(response) = &reply.answer else { return true };
         match (doing, &**response) {
             (Activity::Grant, Response::LeaseGrant(granted)) => {
                 let (key, value) = (format!("leased/{}", granted.id).into(), "kept".into());

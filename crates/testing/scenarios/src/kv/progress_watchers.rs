@@ -15,7 +15,7 @@ use quorate_etcd::server::{ClientReply, ClientRequest, Context, Server, StreamId
 use quorate_etcd::{KeyRange, prefix_end};
 use quorate_sim::{Violation, World};
 
-use super::watchers::Deeds;
+use super::watchers::RevisionChanges;
 use crate::Failure;
 
 /// The first stream id of this workload. Other workloads use lower ids.
@@ -32,7 +32,7 @@ struct Reader {
     /// The first revision not yet received.
     next: i64,
     /// The events received.
-    told: BTreeMap<i64, Deeds>,
+    received: BTreeMap<i64, RevisionChanges>,
     /// Revisions that were compacted before delivery.
     missed: Vec<Range<i64>>,
     unread: usize,
@@ -55,7 +55,7 @@ impl Readers {
             range_end: if is_prefix { prefix_end(key.as_bytes()) } else { Vec::new() },
             stream: None,
             next: 2,
-            told: BTreeMap::new(),
+            received: BTreeMap::new(),
             missed: Vec::new(),
             unread: 0,
         };
@@ -118,8 +118,8 @@ impl Readers {
     }
 
     /// Compares each watcher's events with the full event history.
-    pub(super) fn check(&self, chronicle: &BTreeMap<i64, Deeds>) -> Result<(), Failure> {
-        self.all.iter().try_for_each(|reader| reader.check(chronicle))
+    pub(super) fn check(&self, event_log: &BTreeMap<i64, RevisionChanges>) -> Result<(), Failure> {
+        self.all.iter().try_for_each(|reader| reader.check(event_log))
     }
 }
 
@@ -168,7 +168,7 @@ impl Reader {
             }
             last = kv.mod_revision;
             let value = (event.r#type == 0).then(|| kv.value.to_vec());
-            self.told.entry(last).or_default().push((kv.key.to_vec(), value));
+            self.received.entry(last).or_default().push((kv.key.to_vec(), value));
         }
         let is_bookmark = response.events.is_empty() && !response.created;
         let header = response.header.as_ref().map_or(0, |header| header.revision);
@@ -176,16 +176,17 @@ impl Reader {
         Ok(())
     }
 
-    fn check(&self, chronicle: &BTreeMap<i64, Deeds>) -> Result<(), Failure> {
+    fn check(&self, event_log: &BTreeMap<i64, RevisionChanges>) -> Result<(), Failure> {
         let keys = KeyRange::of(&self.key, &self.range_end);
-        for (revision, actions) in chronicle {
-            let wanted: Deeds =
+        for (revision, actions) in event_log {
+            let wanted: RevisionChanges =
                 actions.iter().filter(|(key, _)| keys.contains(key)).cloned().collect();
-            let told = self.told.get(revision).cloned().unwrap_or_default();
+            let received = self.received.get(revision).cloned().unwrap_or_default();
             let was_missed = self.missed.iter().any(|missed| missed.contains(revision));
-            if told != wanted && !(was_missed && told.is_empty()) {
+            if received != wanted && !(was_missed && received.is_empty()) {
                 let name = self.name();
-                let what = format!("{name}: told {told:?} of revision {revision}, not {wanted:?}");
+                let what =
+                    format!("{name}: told {received:?} of revision {revision}, not {wanted:?}");
                 return Err(Failure::safety("watch, complete between bookmarks", what));
             }
         }

@@ -42,14 +42,14 @@ fn client_idle_ms(seed: u64) -> u64 {
 }
 
 /// Whether the servers wait for longer than any fault lasts, so that no call times out.
-fn servers_are_patient(seed: u64) -> bool {
+fn servers_outwait_faults(seed: u64) -> bool {
     Random::new(seed).derive("patient servers").chance_ppm(500_000)
 }
 
 /// Returns the factory for each server's initial store and service.
 pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) + 'static {
     let client_idle_ms = client_idle_ms(seed);
-    let is_patient = servers_are_patient(seed);
+    let is_patient = servers_outwait_faults(seed);
     move |node, seed| {
         let mut config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
         config.client_idle_ms = client_idle_ms;
@@ -108,7 +108,7 @@ impl Run {
         let readers = Readers::new(script.profile.nodes, random.derive("bookmarks"));
         let owners = LeaseOwners::new(count, script.profile.nodes, random.derive("keepers"));
         let writers = Writers::new(count, random.derive("writers"));
-        let stock = StockClients::new(random.derive("stock"), servers_are_patient(script.seed));
+        let stock = StockClients::new(random.derive("stock"), servers_outwait_faults(script.seed));
         let up = BTreeSet::new();
         Self { script, world, clients, watchers, readers, owners, work, writers, stock, up }
     }
@@ -136,7 +136,7 @@ impl Run {
     }
 
     /// Detects servers that have restarted or have crashed during a write.
-    fn see_who_is_up(&mut self) {
+    fn detect_restarts(&mut self) {
         for node in self.world.ids() {
             if self.world.is_up(node) {
                 self.up.insert(node);
@@ -158,7 +158,7 @@ impl Run {
     /// Runs one client tick.
     pub(crate) fn look(&mut self, working: bool) -> Result<(), Failure> {
         let now = self.world.now();
-        self.see_who_is_up();
+        self.detect_restarts();
         self.clients.run(&mut self.world)?;
         self.watchers.run(&mut self.world)?;
         self.readers.run(&mut self.world)?;
@@ -171,11 +171,11 @@ impl Run {
             }
         }
         self.stock.forget_crashed(&self.world);
-        for (who, told) in self.clients.take_clerk_replies() {
-            let is_theirs = self.writers.told(&told, self.work.clients_expire)?
-                || self.owners.told(now, &told, &mut self.clients);
+        for (clerk_index, clerk_reply) in self.clients.take_clerk_replies() {
+            let is_theirs = self.writers.handle_reply(&clerk_reply, self.work.clients_expire)?
+                || self.owners.handle_reply(now, &clerk_reply, &mut self.clients);
             if !is_theirs {
-                self.work.told(now, who, told, &mut self.clients)?;
+                self.work.handle_reply(now, clerk_index, clerk_reply, &mut self.clients)?;
             }
         }
         if working {
@@ -243,8 +243,8 @@ impl Run {
         };
         self.check_appends(store)?;
         self.check_leased(store)?;
-        self.check_chronicle(store)?;
-        self.readers.check(&self.watchers.chronicle)?;
+        self.check_event_log(store)?;
+        self.readers.check(&self.watchers.event_log)?;
         self.writers.check(store)?;
         self.stock.check(store)?;
         let steps_max = self.script.checker_steps;
@@ -260,27 +260,27 @@ impl Run {
     /// of the last append. Appends from expired clients may be missing, but they must never be
     /// duplicated.
     fn check_appends(&self, store: &Store) -> Result<(), Failure> {
-        for (who, appended) in &self.work.appended {
-            let found = read(store, &log_key(*who), None);
+        for (clerk_index, appended) in &self.work.appended {
+            let found = read(store, &log_key(*clerk_index), None);
             let found = found.first().map_or((0, String::new()), |kv| (kv.0, kv.1.clone()));
             let writes = u64::try_from(found.0).unwrap_or(0);
             let last = found.1.parse().unwrap_or(0);
             if !appended.fits(writes, last) {
                 let what = format!(
-                    "clerk {who} appended {appended}; there are {writes} writes, the last is {last}"
+                    "clerk {clerk_index} appended {appended}; there are {writes} writes, the last is {last}"
                 );
                 return Err(Failure::safety("exactly once", what));
             }
-            let key = log_key(*who).into_bytes();
-            let told =
-                self.watchers.chronicle.values().flatten().filter(|(found, _)| *found == key);
-            let numbers: Vec<u64> = told
+            let key = log_key(*clerk_index).into_bytes();
+            let clerk_reply =
+                self.watchers.event_log.values().flatten().filter(|(found, _)| *found == key);
+            let numbers: Vec<u64> = clerk_reply
                 .filter_map(|(_, value)| String::from_utf8_lossy(value.as_ref()?).parse().ok())
                 .collect();
             if !numbers.is_sorted_by(|a, b| a < b) {
                 return Err(Failure::safety(
                     "exactly once",
-                    format!("clerk {who}'s appends came as {numbers:?}"),
+                    format!("clerk {clerk_index}'s appends came as {numbers:?}"),
                 ));
             }
         }
@@ -298,17 +298,17 @@ impl Run {
 
     /// Checks that replaying the watch events reproduces the store's content. The check is skipped
     /// if any revision is missing.
-    fn check_chronicle(&self, store: &Store) -> Result<(), Failure> {
-        let chronicle = &self.watchers.chronicle;
-        let is_whole = chronicle.len() as i64 == store.revision().0 - 1;
+    fn check_event_log(&self, store: &Store) -> Result<(), Failure> {
+        let event_log = &self.watchers.event_log;
+        let is_whole = event_log.len() as i64 == store.revision().0 - 1;
         if !is_whole {
             return Ok(());
         }
-        let mut told = BTreeMap::new();
-        for (key, value) in chronicle.values().flatten() {
+        let mut clerk_reply = BTreeMap::new();
+        for (key, value) in event_log.values().flatten() {
             match value {
-                Some(value) => told.insert(key.clone(), value.clone()),
-                None => told.remove(key),
+                Some(value) => clerk_reply.insert(key.clone(), value.clone()),
+                None => clerk_reply.remove(key),
             };
         }
         let all = pb::RangeRequest {
@@ -319,10 +319,10 @@ impl Run {
         let found = store.range(&all).expect("the newest revision is there").kvs;
         let found: BTreeMap<Vec<u8>, Vec<u8>> =
             found.iter().map(|kv| (kv.key.to_vec(), kv.value.to_vec())).collect();
-        if told == found {
+        if clerk_reply == found {
             return Ok(());
         }
-        Err(Failure::safety("watch, complete", format!("told {told:?}, found {found:?}")))
+        Err(Failure::safety("watch, complete", format!("told {clerk_reply:?}, found {found:?}")))
     }
 }
 

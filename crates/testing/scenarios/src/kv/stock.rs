@@ -51,16 +51,16 @@ enum Known {
 pub(super) struct StockClients {
     random: Random,
     /// Whether the servers wait for longer than any fault lasts.
-    servers_are_patient: bool,
+    servers_outwait_faults: bool,
     last_call: u64,
     calls: BTreeMap<CallId, Call>,
     keys: BTreeMap<u64, Known>,
 }
 
 impl StockClients {
-    pub(super) fn new(random: Random, servers_are_patient: bool) -> Self {
+    pub(super) fn new(random: Random, servers_outwait_faults: bool) -> Self {
         let (calls, keys) = Default::default();
-        Self { random, servers_are_patient, last_call: FIRST_CALL, calls, keys }
+        Self { random, servers_outwait_faults, last_call: FIRST_CALL, calls, keys }
     }
 
     /// The number of calls that wait for a running server.
@@ -132,7 +132,7 @@ impl StockClients {
             // The network may duplicate a proposal, so a refusal does not show that it had no effect.
             (_, Err(Refusal::NoSpace | Refusal::TooManyRequests)) => {}
             (_, Err(Refusal::Timeout | Refusal::TimeoutLeaderFailed))
-                if !self.servers_are_patient => {}
+                if !self.servers_outwait_faults => {}
             (_, Err(_)) => return Err(failure("a stock client's writes are done")),
         }
         Ok(true)

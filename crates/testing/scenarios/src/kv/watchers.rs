@@ -17,7 +17,7 @@ use quorate_sim::{Violation, World};
 use crate::Failure;
 
 /// The changes in one revision. Each is a key and its new value, or `None` if the key was deleted.
-pub(crate) type Deeds = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+pub(crate) type RevisionChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 struct Watcher {
     /// The watcher's stream and the server that it is connected to.
@@ -36,7 +36,7 @@ struct Watcher {
 pub(crate) struct Watchers {
     all: Vec<Watcher>,
     /// The changes at each revision that any watcher has received.
-    pub(crate) chronicle: BTreeMap<i64, Deeds>,
+    pub(crate) event_log: BTreeMap<i64, RevisionChanges>,
     random: Random,
     next_stream: u64,
     nodes: u64,
@@ -54,7 +54,7 @@ impl Watchers {
             unread: 0,
         };
         let all = (0..count).map(watcher).collect();
-        Self { all, chronicle: BTreeMap::new(), random, next_stream: 0, nodes, leaves_ppm: 2_000 }
+        Self { all, event_log: BTreeMap::new(), random, next_stream: 0, nodes, leaves_ppm: 2_000 }
     }
 
     /// Runs one tick. Each watcher creates its watch if necessary, reads events and occasionally
@@ -143,11 +143,11 @@ impl Watchers {
             watcher.overtaken = response.compact_revision > 0;
             return Ok(());
         }
-        self.told(index, &response.events)
+        self.handle_events(index, &response.events)
     }
 
-    fn told(&mut self, index: usize, events: &[Event]) -> Result<(), Failure> {
-        let mut by_revision: BTreeMap<i64, Deeds> = BTreeMap::new();
+    fn handle_events(&mut self, index: usize, events: &[Event]) -> Result<(), Failure> {
+        let mut by_revision: BTreeMap<i64, RevisionChanges> = BTreeMap::new();
         let mut last = 0;
         for event in events {
             let Some(kv) = &event.kv else { continue };
@@ -163,14 +163,14 @@ impl Watchers {
         }
         by_revision
             .into_iter()
-            .try_for_each(|(revision, actions)| self.told_revision(index, revision, actions))
+            .try_for_each(|(revision, actions)| self.check_revision(index, revision, actions))
     }
 
-    fn told_revision(
+    fn check_revision(
         &mut self,
         index: usize,
         revision: i64,
-        actions: Deeds,
+        actions: RevisionChanges,
     ) -> Result<(), Failure> {
         let watcher = &mut self.all[index];
         if revision < watcher.next {
@@ -183,7 +183,7 @@ impl Watchers {
             return Err(wrong("no gap", what));
         }
         (watcher.next, watcher.overtaken) = (revision + 1, false);
-        match self.chronicle.get(&revision) {
+        match self.event_log.get(&revision) {
             Some(known) if *known != actions => {
                 let what = format!(
                     "revision {revision} is {known:?} to one, {actions:?} to watcher {index}"
@@ -192,7 +192,7 @@ impl Watchers {
             }
             Some(_) => Ok(()),
             None => {
-                self.chronicle.insert(revision, actions);
+                self.event_log.insert(revision, actions);
                 Ok(())
             }
         }

@@ -16,7 +16,7 @@ use quorate_etcd::prefix_end;
 use quorate_etcd::server::{Request, Response};
 
 use super::accounts::{Accounts, Holding, Span, Transfer};
-use super::clients::{Clients, Who};
+use super::clients::{ClerkIndex, Clients};
 use crate::Failure;
 
 /// A timeout longer than any fault phase, so that requests never time out.
@@ -65,12 +65,12 @@ enum PendingOperation {
 /// The workload state of all Clerks.
 pub(crate) struct Work {
     random: Random,
-    doing: BTreeMap<Who, PendingOperation>,
+    doing: BTreeMap<ClerkIndex, PendingOperation>,
     next_ask: u64,
     next_value: u64,
     next_transfer: i64,
     /// The outcomes of each Clerk's appends to its own key.
-    pub(crate) appended: BTreeMap<Who, Appended>,
+    pub(crate) appended: BTreeMap<ClerkIndex, Appended>,
     pub(crate) history: History<Input, Output>,
     /// The history of account operations.
     pub(crate) accounts: Accounts,
@@ -85,8 +85,8 @@ pub(crate) struct Work {
 }
 
 /// The key to which only this Clerk appends.
-pub(crate) fn log_key(who: Who) -> String {
-    format!("log/{who}")
+pub(crate) fn log_key(clerk_index: ClerkIndex) -> String {
+    format!("log/{clerk_index}")
 }
 
 impl Work {
@@ -109,10 +109,10 @@ impl Work {
 
     /// Starts new requests on idle Clerks.
     pub(crate) fn begin(&mut self, now: Time, clients: &mut Clients) {
-        for who in 0..clients.count() {
-            if !self.doing.contains_key(&who) && self.random.chance_ppm(300_000) {
-                let (doing, request) = self.draw(now, who);
-                self.ask(now, who, doing, request, clients);
+        for clerk_index in 0..clients.count() {
+            if !self.doing.contains_key(&clerk_index) && self.random.chance_ppm(300_000) {
+                let (doing, request) = self.draw(now, clerk_index);
+                self.ask(now, clerk_index, doing, request, clients);
             }
         }
     }
@@ -120,25 +120,28 @@ impl Work {
     fn ask(
         &mut self,
         now: Time,
-        who: Who,
+        clerk_index: ClerkIndex,
         doing: PendingOperation,
         request: Request,
         clients: &mut Clients,
     ) {
         self.next_ask += 1;
-        self.doing.insert(who, doing);
-        clients.ask(now, who, Ask { id: AskId(self.next_ask), request, timeout: TIMEOUT });
+        self.doing.insert(clerk_index, doing);
+        clients.ask(now, clerk_index, Ask { id: AskId(self.next_ask), request, timeout: TIMEOUT });
     }
 
-    fn draw(&mut self, now: Time, who: Who) -> (PendingOperation, Request) {
+    fn draw(&mut self, now: Time, clerk_index: ClerkIndex) -> (PendingOperation, Request) {
         match self.random.below(100) {
             0..35 => {
-                let appended = self.appended.entry(who).or_default();
+                let appended = self.appended.entry(clerk_index).or_default();
                 appended.asked += 1;
                 let number = appended.asked;
-                (PendingOperation::Append(number), put(&log_key(who), &number.to_string(), 0))
+                (
+                    PendingOperation::Append(number),
+                    put(&log_key(clerk_index), &number.to_string(), 0),
+                )
             }
-            35..65 => self.draw_register(now, who),
+            35..65 => self.draw_register(now, clerk_index),
             65..85 => (PendingOperation::ReadAccounts { asked: now }, range("account/")),
             85..92 => (
                 PendingOperation::GrantLease,
@@ -179,7 +182,7 @@ impl Work {
         }
     }
 
-    fn draw_register(&mut self, now: Time, who: Who) -> (PendingOperation, Request) {
+    fn draw_register(&mut self, now: Time, clerk_index: ClerkIndex) -> (PendingOperation, Request) {
         let key = format!("register/{}", self.random.below(REGISTERS));
         self.next_value += 1;
         let new = self.next_value.to_string();
@@ -195,22 +198,25 @@ impl Work {
                 ("swapped", register::Input::Cas(text(&old), text(&new)), request)
             }
         };
-        let op =
-            self.history.invoke(ClientId(who as u64), Nanos(now.as_nanos()), Input::new(&key, op));
+        let op = self.history.invoke(
+            ClientId(clerk_index as u64),
+            Nanos(now.as_nanos()),
+            Input::new(&key, op),
+        );
         (PendingOperation::Register { op, wants }, request)
     }
 
     /// Handles a Clerk's result.
-    pub(crate) fn told(
+    pub(crate) fn handle_reply(
         &mut self,
         now: Time,
-        who: Who,
-        told: ClerkReply,
+        clerk_index: ClerkIndex,
+        reply: ClerkReply,
         clients: &mut Clients,
     ) -> Result<(), Failure> {
-        let Some(doing) = self.doing.remove(&who) else { return Ok(()) };
+        let Some(doing) = self.doing.remove(&clerk_index) else { return Ok(()) };
         self.answered += 1;
-        let response = match (told.answer, &doing) {
+        let response = match (reply.answer, &doing) {
             (Answer::Done(response), _) => *response,
             // A request may be rejected only if it tries to compact a revision that is already
             // compacted.
@@ -219,17 +225,17 @@ impl Work {
             (Answer::Unknown, doing) if self.clients_expire => {
                 match doing {
                     PendingOperation::Append(number) => {
-                        self.appended.entry(who).or_default().unknown.insert(*number);
+                        self.appended.entry(clerk_index).or_default().unknown.insert(*number);
                     }
                     PendingOperation::Transfer { asked, transfer } => {
-                        self.accounts.record_unknown_transfer(who, *asked, transfer);
+                        self.accounts.record_unknown_transfer(clerk_index, *asked, transfer);
                     }
                     _ => {}
                 }
                 return Ok(());
             }
             (answer, _) => {
-                let what = format!("clerk {who}, question {}: {answer:?}", told.id.0);
+                let what = format!("clerk {clerk_index}, question {}: {answer:?}", reply.id.0);
                 return Err(Failure::safety("a patient Clerk's calls are done", what));
             }
         };
@@ -241,11 +247,11 @@ impl Work {
             (PendingOperation::ReadAccounts { asked }, Response::Range(read)) => {
                 check_accounts(&read.kvs)?;
                 let names: Vec<_> = (0..ACCOUNTS).map(account).collect();
-                self.accounts.looked(Span { who, asked, told: now }, &names, &read.kvs);
+                self.accounts.looked(Span { clerk_index, asked, answered: now }, &names, &read.kvs);
                 let (transfer, request) = self.transfer(&read.kvs);
                 self.ask(
                     now,
-                    who,
+                    clerk_index,
                     PendingOperation::Transfer { asked: now, transfer },
                     request,
                     clients,
@@ -254,7 +260,7 @@ impl Work {
             (PendingOperation::Transfer { asked, transfer }, Response::Txn(txn))
                 if txn.succeeded =>
             {
-                self.accounts.transferred(Span { who, asked, told: now }, &transfer);
+                self.accounts.transferred(Span { clerk_index, asked, answered: now }, &transfer);
             }
             (PendingOperation::CountBatch, Response::Range(read))
                 if read.count % BATCH_KEYS != 0 =>
@@ -264,7 +270,13 @@ impl Work {
             }
             (PendingOperation::GrantLease, Response::LeaseGrant(lease)) => {
                 let key = format!("leased/{}", lease.id);
-                self.ask(now, who, PendingOperation::Other, put(&key, "x", lease.id), clients);
+                self.ask(
+                    now,
+                    clerk_index,
+                    PendingOperation::Other,
+                    put(&key, "x", lease.id),
+                    clients,
+                );
             }
             _ => {}
         }

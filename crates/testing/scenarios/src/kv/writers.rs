@@ -17,7 +17,7 @@ use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;
 use quorate_etcd::server::{Request, Response};
 use quorate_etcd::store::Store;
 
-use super::clients::{Clients, Who};
+use super::clients::{ClerkIndex, Clients};
 use crate::Failure;
 
 /// The first request id of this workload. Other workloads use lower ids.
@@ -30,7 +30,7 @@ const LARGE_BYTES: usize = 1_500;
 const CLERKS_MAX: usize = 3;
 
 struct Writer {
-    clerk: Who,
+    clerk: ClerkIndex,
     /// The counter's key. The writer switches to a new key after an unknown outcome.
     key: String,
     keys: u64,
@@ -74,15 +74,15 @@ impl Writers {
     }
 
     /// Handles a Clerk's result. Returns `false` if it belongs to another workload.
-    pub(super) fn told(
+    pub(super) fn handle_reply(
         &mut self,
-        told: &ClerkReply,
+        reply: &ClerkReply,
         clients_expire: bool,
     ) -> Result<bool, Failure> {
-        let Some(at) = self.asked.remove(&told.id) else { return Ok(false) };
+        let Some(at) = self.asked.remove(&reply.id) else { return Ok(false) };
         let writer = &mut self.all[at];
         writer.is_waiting = false;
-        match &told.answer {
+        match &reply.answer {
             Answer::Done(response) if succeeded(response) => writer.count += 1,
             Answer::Unknown if clients_expire => {
                 writer.keys += 1;

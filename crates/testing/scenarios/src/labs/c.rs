@@ -10,7 +10,7 @@ use super::tester::{Actor, Checked, ELECTION, Lab, One, check};
 
 pub(super) fn persist1(lab: &mut Lab) -> Checked {
     lab.one(11, 3, true)?;
-    lab.servers().into_iter().for_each(|node| lab.start_anew(node));
+    lab.servers().into_iter().for_each(|node| lab.restart_disconnected(node));
     for node in lab.servers() {
         lab.disconnect([node]);
         lab.connect([node]);

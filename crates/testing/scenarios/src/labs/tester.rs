@@ -134,14 +134,14 @@ impl Lab {
     }
 
     /// Restarts a server from its disk, leaving it disconnected.
-    pub(crate) fn start_anew(&mut self, node: NodeId) {
+    pub(crate) fn restart_disconnected(&mut self, node: NodeId) {
         self.crash(node);
         self.world.restart(node);
     }
 
     /// Restarts a server and connects it.
     pub(crate) fn revive(&mut self, node: NodeId) {
-        self.start_anew(node);
+        self.restart_disconnected(node);
         self.connect([node]);
     }
 

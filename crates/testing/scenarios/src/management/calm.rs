@@ -12,7 +12,7 @@ use quorate_roster::{Records, Role, Section};
 
 use super::host::{DAY_S, Trust};
 use super::site::{Knowledge, Then};
-use super::{Run, WISH_EVERY};
+use super::{OPERATION_EVERY, Run};
 use crate::Failure;
 use crate::ledger::Ask;
 
@@ -34,13 +34,13 @@ impl Run {
             if self.site.now() >= end {
                 return Err(Failure::liveness(property, what));
             }
-            self.run_for(3 * WISH_EVERY)?;
+            self.run_for(3 * OPERATION_EVERY)?;
         }
         Ok(())
     }
 
     /// Repeats a wish at any member until nothing is missing in the newest state.
-    fn insist(
+    fn repeat_until_done(
         &mut self,
         property: &'static str,
         mut wish: impl FnMut(&mut Self, NodeId, &Knowledge) -> Missing,
@@ -62,7 +62,7 @@ impl Run {
     }
 
     pub(super) fn calm(&mut self) -> Result<(), Failure> {
-        self.site.cluster.servers.say(None, || "the faults stop".into());
+        self.site.cluster.servers.annotate(None, || "the faults stop".into());
         self.site.end_faults();
         self.operator.joiners.clear();
         let placement = self.site.newest().placement;
@@ -70,27 +70,28 @@ impl Run {
             .partition(|it| placement.role(*it).is_none() && !self.site.is_awake(*it));
         self.start_with_new_build(&listed)?;
         if !late.is_empty() {
-            self.hurry_rotation()?;
+            self.rotate_before_start()?;
         }
         self.start_with_new_build(&late)?;
         self.run_for(QUIET)?;
         // The hosts that have never got their answer lose their places.
         self.site.skipped_s += 2 * DAY_S;
-        self.insist("a lost host can be removed", Self::remove_lost)?;
-        self.insist("every node gets its role and its address", |run, _, newest| {
+        self.repeat_until_done("a lost host can be removed", Self::remove_lost)?;
+        self.repeat_until_done("every node gets its role and its address", |run, _, newest| {
             Ok(run.unsettled(newest))
         })?;
-        self.insist("an upgrade can be finished", Self::finish_upgrade)?;
-        self.insist("a drain ends", Self::finish_drains)?;
-        self.insist("the former authority can be retired", Self::retire)?;
-        self.insist("a rolling restart ends", |_, _, newest| {
+        self.repeat_until_done("an upgrade can be finished", Self::finish_upgrade)?;
+        self.repeat_until_done("a drain ends", Self::finish_drains)?;
+        self.repeat_until_done("the former authority can be retired", Self::retire)?;
+        self.repeat_until_done("a rolling restart ends", |_, _, newest| {
             let running = restarts::last(newest.view()).filter(|restart| restart.end.is_none());
             Ok(running.map(|restart| format!("{restart:?}")))
         })?;
         self.restart_all()?;
-        self.insist("exactly the voters' hosts have administrators", |run, _, newest| {
-            Ok(run.wrong_administrator(newest))
-        })?;
+        self.repeat_until_done(
+            "exactly the voters' hosts have administrators",
+            |run, _, newest| Ok(run.wrong_administrator(newest)),
+        )?;
         self.check_writes()
     }
 
@@ -103,14 +104,14 @@ impl Run {
     }
 
     /// Tries a whole rotation before a host that has joined gets started.
-    fn hurry_rotation(&mut self) -> Result<(), Failure> {
+    fn rotate_before_start(&mut self) -> Result<(), Failure> {
         let end = self.site.now() + QUIET;
         while self.site.now() < end {
             if let Some(at) = self.site.any_member() {
                 self.site.renew_user(at);
                 self.site.rotate(at, false);
             }
-            self.run_for(3 * WISH_EVERY)?;
+            self.run_for(3 * OPERATION_EVERY)?;
         }
         Ok(())
     }
@@ -201,7 +202,7 @@ impl Run {
         };
         let before = runs(self);
         let first_id = self.site.newest().records.version();
-        self.insist("a whole cluster can be restarted", |run, at, newest| {
+        self.repeat_until_done("a whole cluster can be restarted", |run, at, newest| {
             if newest.placement.roster.voters().len() < 3 {
                 return Ok(None);
             }

@@ -101,7 +101,7 @@ impl Site {
             return;
         }
         let voters: Vec<_> =
-            self.admin_ports(node).filter(|it| self.cluster.is_through(*it)).collect();
+            self.admin_ports(node).filter(|it| self.cluster.has_converged(*it)).collect();
         let Some(&voter) = voters.get(self.random.below(voters.len().max(1) as u64) as usize)
         else {
             return;
@@ -138,7 +138,7 @@ impl Site {
     fn register(&mut self, node: NodeId) -> Result<(), Failure> {
         let host = &self.hosts[&node];
         let registration = host.registration(node);
-        let mut members = self.reached(node).filter(|it| self.cluster.is_through(*it));
+        let mut members = self.reached(node).filter(|it| self.cluster.has_converged(*it));
         let Some(member) = (if host.is_worker { members.next() } else { Some(node) }) else {
             return Ok(());
         };
@@ -178,7 +178,7 @@ impl Site {
 
     fn pass_on_hold(&mut self, node: NodeId) {
         let holds = self.hosts[&node].process.as_ref().is_some_and(|it| it.holds_level);
-        if holds && self.cluster.is_through(node) && self.may_retry(node, "hold") {
+        if holds && self.cluster.has_converged(node) && self.may_retry(node, "hold") {
             let known = self.knowledge(node);
             let change = levels::hold(known.view()).store(known.view());
             self.propose(node, "passes on its hold", change, Then::DeleteHoldFile);
@@ -219,7 +219,7 @@ impl Site {
         }
         let roster = self.hosts[&node].placement.roster.clone();
         if roster.members.contains_key(&node) {
-            self.cluster.say(node, || "restarts as a member".into());
+            self.cluster.annotate(node, || "restarts as a member".into());
             self.crash(node);
             self.host(node).is_worker = false;
             self.cluster.servers.upgrade(node);
@@ -234,8 +234,8 @@ impl Site {
         let own = self.cluster.roster(node);
         let released = self.reached(node).find_map(|other| {
             let placement = self.cluster.placement(other)?;
-            let is_through = self.cluster.is_through(other);
-            let releases = placement.releases(node, Incarnation(node.0), is_through);
+            let has_converged = self.cluster.has_converged(other);
+            let releases = placement.releases(node, Incarnation(node.0), has_converged);
             (releases && own.accepts_release(&placement.roster)).then_some(placement.roster)
         });
         let Some(roster) = released else { return Ok(()) };
@@ -243,7 +243,7 @@ impl Site {
             let what = format!("{node} becomes a worker, but is a voter of group {group}");
             return Err(Failure::safety("no voter discards its log", what));
         }
-        self.cluster.say(node, || "restarts as a worker".into());
+        self.cluster.annotate(node, || "restarts as a worker".into());
         self.crash(node);
         self.cluster.servers.replace(node);
         let host = self.host(node);

@@ -50,7 +50,7 @@ impl Site {
         let Some(process) = host.process.as_mut().filter(|it| it.run == run) else { return Ok(()) };
         if !host.has_broken_file {
             process.stops_at.get_or_insert(stops_at);
-            self.cluster.say(node, || "agrees to restart".into());
+            self.cluster.annotate(node, || "agrees to restart".into());
         } else if let Some(change) = restarts::stop(self.knowledge(leader).view(), "a broken file")
         {
             self.submit(leader, change)?;

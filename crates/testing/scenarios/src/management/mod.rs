@@ -43,7 +43,7 @@ pub const NAME: &str = "management";
 const STORM: Duration = Duration::from_secs(60);
 /// Faults come in waves, between which operations can make progress.
 const WAVE: Duration = Duration::from_secs(10);
-const WISH_EVERY: Duration = Duration::from_millis(300);
+const OPERATION_EVERY: Duration = Duration::from_millis(300);
 /// The level of the last build without a controller.
 const OLD_BUILD: u32 = 4;
 
@@ -126,7 +126,7 @@ impl Run {
     }
 
     /// Brings the cluster to where `init` and two joins would have left it.
-    fn found(&mut self) -> Result<(), Failure> {
+    fn bootstrap(&mut self) -> Result<(), Failure> {
         self.site.cluster.servers.make_network(Default::default());
         for node in self.site.ids() {
             self.site.crash(node);
@@ -170,7 +170,7 @@ impl Run {
         Ok(())
     }
 
-    fn wish(&mut self) -> Result<(), Failure> {
+    fn start_operation(&mut self) -> Result<(), Failure> {
         let site = &mut self.site;
         let newest = site.newest();
         let node = site.pick(&site.ids());
@@ -239,7 +239,7 @@ impl Run {
         };
         self.operator.build = new;
         if site.hosts[&node].build() != build {
-            site.cluster.say(node, || format!("restarts with a build of level {build}"));
+            site.cluster.annotate(node, || format!("restarts with a build of level {build}"));
             site.crash(node);
             site.host(node).installed = build;
             site.start(node);
@@ -250,7 +250,7 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        self.found()?;
+        self.bootstrap()?;
         let began = self.site.now();
         let mut plan = std::mem::take(&mut self.script.plan).into_iter().peekable();
         let mut was_quiet = false;
@@ -265,8 +265,8 @@ impl Scripted for Run {
             while let Some(planned) = plan.next_if(|planned| planned.at <= Time::ZERO + elapsed) {
                 self.perform(&planned.action, is_quiet)?;
             }
-            self.wish()?;
-            self.run_for(WISH_EVERY)?;
+            self.start_operation()?;
+            self.run_for(OPERATION_EVERY)?;
         }
         self.calm()
     }

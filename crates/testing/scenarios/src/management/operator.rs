@@ -8,7 +8,7 @@ use quorate_controller::draining::{DrainProgress, Holdings};
 use quorate_controller::joining::{
     self, Admitted, Application, Enrolled, Invitation, JoinRole, Replaces, Shape, Terms, TokenKey,
 };
-use quorate_controller::restarts::{self, Wish};
+use quorate_controller::restarts::{self, RestartRequest};
 use quorate_controller::stored::{SETTINGS, put, read};
 use quorate_controller::{levels, operation, rotation};
 use quorate_roster::{Change, Edit, RecordEdit, Records, Role, Section, TableEdit};
@@ -204,7 +204,7 @@ impl Operator {
     /// Gives a node a new address, while it is off.
     pub(super) fn move_host(&mut self, site: &mut Site, node: NodeId) {
         self.moves += 1;
-        site.cluster.say(node, || "moves".into());
+        site.cluster.annotate(node, || "moves".into());
         site.crash(node);
         let host = site.host(node);
         host.applicant.address = format!("moved{}:7400", self.moves);
@@ -242,7 +242,7 @@ impl Site {
     }
 
     pub(super) fn lose(&mut self, node: NodeId) {
-        self.cluster.say(node, || "is gone for good".into());
+        self.cluster.annotate(node, || "is gone for good".into());
         self.crash(node);
         self.host(node).is_lost = true;
         self.host(node).starts_at = None;
@@ -255,7 +255,7 @@ impl Site {
 
     pub(super) fn begin_restart(&mut self, at: NodeId, timeout_s: u64) {
         let known = self.knowledge(at);
-        let wish = Wish { timeout_s, ..Wish::default() };
+        let wish = RestartRequest { timeout_s, ..RestartRequest::default() };
         if known.view().level >= CONTROLLER
             && let Ok((_, Some(change))) = restarts::begin(known.survey(), wish)
         {

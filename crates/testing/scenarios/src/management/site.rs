@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_contracts::{ClusterId, GroupId, NodeId, Random, Time};
 use quorate_controller::levels::Level;
-use quorate_controller::{Report, RosterReport, RunId, Sickness, Step, Survey, View};
+use quorate_controller::{Impairment, Report, RosterReport, RunId, Step, Survey, View};
 use quorate_roster::{Change, Convergence, Edit, Placement, Records};
 
 use super::checks::Checks;
@@ -235,9 +235,9 @@ impl Site {
         let host = &self.hosts[&node];
         let process = host.process.as_ref()?;
         let servers = &self.cluster.servers;
-        let sickness = match () {
-            () if process.stops_at.is_some() => Some(Sickness::Stopping),
-            () if self.now() < host.disk_hangs_until => Some(Sickness::DiskHangs),
+        let impairment = match () {
+            () if process.stops_at.is_some() => Some(Impairment::Stopping),
+            () if self.now() < host.disk_hangs_until => Some(Impairment::DiskHangs),
             () => None,
         };
         Some(Report {
@@ -246,14 +246,14 @@ impl Site {
             holds_level: process.holds_level,
             roster: RosterReport {
                 version: host.placement.roster.version,
-                is_through: self.cluster.is_through(node),
+                has_converged: self.cluster.has_converged(node),
                 silent_ms: process.silences.durations_ms(servers.clock(node)),
             },
             records: host.records.version(),
             hears: self.heard(node),
             leaderships: self.groups_led(node).len() as u32,
             issuer: host.certificate.trust.issuer(),
-            sickness,
+            impairment,
             shortfall: (self.now() < host.repairs_until).then(|| "chunks lack replicas".into()),
             ..Report::default()
         })
@@ -355,7 +355,7 @@ impl Site {
                     self.order_restart(node, to, run)?;
                 }
                 State::Decided(Step::Propose(decision), then) => {
-                    self.cluster.say(node, || format!("proposes: {}", decision.summary));
+                    self.cluster.annotate(node, || format!("proposes: {}", decision.summary));
                     self.submit(node, decision.change.clone())?;
                     if !matches!(then, Then::Nothing) {
                         let state = State::Proposed(decision.change, then);

@@ -14,7 +14,7 @@ use crate::Failure;
 const NO_WRONG_RESULT: &str = "damage is never a wrong result";
 
 /// A disposable copy of a volume, with its checkpoint.
-pub(super) struct Specimen<'a> {
+pub(super) struct VolumeCopy<'a> {
     pub(super) volume: SimVolume,
     pub(super) options: Options,
     pub(super) manifest: &'a [u8],
@@ -32,7 +32,7 @@ fn meets_damage(is_right: impl FnOnce() -> bool) -> Result<bool, Failure> {
     }
 }
 
-impl Specimen<'_> {
+impl VolumeCopy<'_> {
     fn open(&self) -> Option<Store> {
         Store::open(open_pool(&self.volume, self.options), TABLES, self.manifest).ok()
     }

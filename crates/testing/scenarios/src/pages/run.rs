@@ -6,7 +6,7 @@ use quorate_contracts::Random;
 use quorate_pages::{Checkpoint, Options, Pool, Store};
 use quorate_sim::TraceHash;
 
-use super::damage::Specimen;
+use super::damage::VolumeCopy;
 use super::model::{Model, TABLES};
 use super::volume::{Faults, SimVolume};
 use super::{draw_options, open_pool, require};
@@ -100,7 +100,7 @@ impl Run {
         while self.model.rows() < 150 {
             self.step(1_000_000)?;
         }
-        self.settle()?;
+        self.final_checkpoint()?;
         self.damage_copies()?;
         self.delete()
     }
@@ -235,7 +235,7 @@ impl Run {
     }
 
     /// Ends with a checkpoint of all rows.
-    fn settle(&mut self) -> Result<(), Failure> {
+    fn final_checkpoint(&mut self) -> Result<(), Failure> {
         self.rest()?;
         self.begin_checkpoint();
         self.rest()
@@ -244,8 +244,8 @@ impl Run {
     fn damage_copies(&mut self) -> Result<(), Failure> {
         let Saved { manifest, model } = &self.saved[0];
         let options = Options { cache_bytes: 4 * self.options.page_bytes, ..self.options };
-        let copy = || Specimen { volume: self.volume.lock().image(), options, manifest, model };
-        for harm in [Specimen::rot, Specimen::lose_writes] {
+        let copy = || VolumeCopy { volume: self.volume.lock().image(), options, manifest, model };
+        for harm in [VolumeCopy::rot, VolumeCopy::lose_writes] {
             let attempts = (0..1_000).map(|_| harm(&copy(), &mut self.random));
             let noticed: Result<Vec<_>, _> =
                 attempts.filter(|it| *it != Ok(false)).take(4).collect();

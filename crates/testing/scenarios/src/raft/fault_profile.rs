@@ -135,7 +135,7 @@ impl FaultProfile {
 
     /// Returns simpler versions of these settings for the shrinker to try. Each version disables
     /// one fault type.
-    pub(crate) fn calmer(&self) -> Vec<Self> {
+    pub(crate) fn simplifications(&self) -> Vec<Self> {
         let variants = [
             Self { slow_disks: false, ..*self },
             Self { drift_ppm_max: 0, ..*self },

@@ -87,7 +87,7 @@ impl Action {
                     voters: voters.iter().copied().collect(),
                     learners: learners.iter().copied().collect(),
                 };
-                if let Some(leader) = who_may_change(world) {
+                if let Some(leader) = change_target(world) {
                     world.change_members(leader, wanted)?;
                 }
             }
@@ -188,7 +188,7 @@ fn damage_disk(
 
 /// Returns the server that should receive a membership change request. Returns `None` while any
 /// server has unrepaired damage, because an operator would not change the membership in that state.
-fn who_may_change(world: &Cluster) -> Option<NodeId> {
+fn change_target(world: &Cluster) -> Option<NodeId> {
     world.leader().filter(|_| !world.lacks_something())
 }
 
@@ -220,7 +220,7 @@ fn cut_off(world: &mut Cluster, with: u64, noticed: bool) {
 }
 
 fn shrink(world: &mut Cluster, with: u64, learners: bool) -> Result<(), Violation> {
-    let Some(leader) = who_may_change(world) else { return Ok(()) };
+    let Some(leader) = change_target(world) else { return Ok(()) };
     let voters: BTreeSet<NodeId> = leading_side(world, with).into_iter().collect();
     let others = world.ids().into_iter().filter(|id| learners && !voters.contains(id)).collect();
     world.change_members(leader, Members { voters, learners: others })

@@ -23,7 +23,7 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn writes(&mut self, now: Time, node: NodeId, value: u64) {
-        let input = Input::Write(told(value));
+        let input = Input::Write(to_value(value));
         self.writes.insert(value, self.history.invoke(ClientId(node.0), nanos(now), input));
     }
 
@@ -46,7 +46,7 @@ impl Recorder {
 
     pub(super) fn read(&mut self, now: Time, read: u64, newest: Option<u64>) {
         if let Some(op) = self.reads.remove(&read) {
-            let seen = newest.map_or(Value::Nil, told);
+            let seen = newest.map_or(Value::Nil, to_value);
             self.history.returned(op, nanos(now), Output::Value(seen));
         }
     }
@@ -72,7 +72,7 @@ fn nanos(time: Time) -> Nanos {
     Nanos(time.as_nanos())
 }
 
-fn told(value: u64) -> Value {
+fn to_value(value: u64) -> Value {
     Value::Int(value as i64)
 }
 

@@ -23,7 +23,7 @@ pub(super) struct Run {
     /// All submitted values. The ledger must contain no others.
     asked: BTreeSet<u64>,
     /// The greatest ledger length in any reply.
-    told_length: usize,
+    acknowledged_length: usize,
     /// Pending reads, each with the minimum length that it must observe.
     reads: BTreeMap<u64, usize>,
     /// The values that a clerk rejected.
@@ -42,7 +42,7 @@ impl Run {
             world,
             acknowledged: BTreeSet::new(),
             asked: BTreeSet::new(),
-            told_length: 0,
+            acknowledged_length: 0,
             reads: BTreeMap::new(),
             refused: BTreeSet::new(),
             seen: Recorder::default(),
@@ -69,7 +69,7 @@ impl Run {
     }
 
     fn write(&mut self, node: NodeId, value: u64) -> Result<(), Failure> {
-        self.world.say(Some(node), || format!("is asked to write {value}"));
+        self.world.annotate(Some(node), || format!("is asked to write {value}"));
         self.asked.insert(value);
         self.seen.writes(self.world.now(), node, value);
         self.world.request(node, Ask::Write(value))?;
@@ -77,26 +77,26 @@ impl Run {
     }
 
     fn read(&mut self, node: NodeId, read: u64) -> Result<(), Failure> {
-        self.world.say(Some(node), || format!("is asked for read {read}"));
-        self.reads.insert(read, self.told_length);
+        self.world.annotate(Some(node), || format!("is asked for read {read}"));
+        self.reads.insert(read, self.acknowledged_length);
         self.seen.reads(self.world.now(), node, read);
         self.world.request(node, Ask::Read(read))?;
         Ok(())
     }
 
     fn collect(&mut self) -> Result<(), Failure> {
-        for (node, told) in self.world.take_replies() {
-            self.world.say(Some(node), || format!("tells {told:?}"));
+        for (node, reply) in self.world.take_replies() {
+            self.world.annotate(Some(node), || format!("tells {reply:?}"));
             let now = self.world.now();
-            match told {
+            match reply {
                 LedgerReply::Written { value, length } => {
                     self.seen.written(now, value);
                     self.acknowledged.insert(value);
-                    self.told_length = self.told_length.max(length);
+                    self.acknowledged_length = self.acknowledged_length.max(length);
                 }
                 LedgerReply::Read { read, length, newest } => {
                     self.seen.read(now, read, newest);
-                    self.read_found(node, read, length)?;
+                    self.check_read(node, read, length)?;
                 }
                 LedgerReply::WriteRefused { value } => {
                     self.seen.write_refused(now, value);
@@ -114,9 +114,9 @@ impl Run {
     /// Checks a read for linearizability in O(1) (RAFT-21); `seen` checks the full history later.
     /// The ledger only grows, so a read must not return a smaller length than any that was reported
     /// before it began.
-    fn read_found(&mut self, node: NodeId, read: u64, length: usize) -> Result<(), Failure> {
+    fn check_read(&mut self, node: NodeId, read: u64, length: usize) -> Result<(), Failure> {
         let floor = self.reads.remove(&read).unwrap_or(0);
-        self.told_length = self.told_length.max(length);
+        self.acknowledged_length = self.acknowledged_length.max(length);
         if length >= floor {
             return Ok(());
         }
@@ -128,7 +128,7 @@ impl Run {
 
     /// Stops the faults and waits for full recovery.
     fn calm(&mut self) -> Result<(), Failure> {
-        self.world.say(None, || "the faults stop".to_string());
+        self.world.annotate(None, || "the faults stop".to_string());
         self.world.stop_faults();
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));

@@ -127,10 +127,10 @@ impl Cluster {
     /// ledger.
     pub(crate) fn take_ledger_replies(&mut self) -> Vec<(usize, LedgerReply)> {
         let ledgers = self.ledgers.iter().enumerate();
-        let told = |(nth, ledger): (usize, &Handle<Clerk>)| {
-            ledger.take_replies().into_iter().map(move |(_, told)| (nth, told))
+        let reply = |(nth, ledger): (usize, &Handle<Clerk>)| {
+            ledger.take_replies().into_iter().map(move |(_, reply)| (nth, reply))
         };
-        ledgers.flat_map(told).collect()
+        ledgers.flat_map(reply).collect()
     }
 
     /// Returns the progress of a server's groups in adopting the member list, or `None` if the
@@ -155,8 +155,8 @@ impl Cluster {
         Some(self.servers.replica(&self.registry, node)?.machine().records().clone())
     }
 
-    pub(crate) fn is_through(&self, node: NodeId) -> bool {
-        self.servers.is_through(node)
+    pub(crate) fn has_converged(&self, node: NodeId) -> bool {
+        self.servers.has_converged(node)
     }
 
     /// Whether a server believes that it leads the system group.
@@ -199,8 +199,8 @@ impl Cluster {
         self.servers.request(&self.ledgers[ledger], node, ask).map(drop)
     }
 
-    pub(crate) fn say(&mut self, node: NodeId, text: impl FnOnce() -> String) {
-        self.servers.say(Some(node), text);
+    pub(crate) fn annotate(&mut self, node: NodeId, text: impl FnOnce() -> String) {
+        self.servers.annotate(Some(node), text);
     }
 
     /// Injects a fault. If the fault targets the leader, it is applied to the system group's
@@ -233,7 +233,7 @@ impl Cluster {
 
     /// Stops the faults and restarts crashed servers.
     pub(crate) fn calm(&mut self) {
-        self.servers.say(None, || "the faults stop".to_string());
+        self.servers.annotate(None, || "the faults stop".to_string());
         self.servers.stop_faults();
         self.servers.ids().into_iter().for_each(|id| self.servers.restart(id));
     }

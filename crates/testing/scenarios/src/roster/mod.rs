@@ -123,8 +123,8 @@ impl Run {
                 (None, _) => {}
             }
         }
-        for (ledger, told) in self.cluster.take_ledger_replies() {
-            if let LedgerReply::Written { value, .. } = told {
+        for (ledger, reply) in self.cluster.take_ledger_replies() {
+            if let LedgerReply::Written { value, .. } = reply {
                 self.written[ledger].insert(value);
             }
         }
@@ -197,8 +197,8 @@ impl Run {
     }
 
     fn ask(&mut self, node: NodeId, from: RosterVersion, edit: Edit) -> Result<(), Failure> {
-        self.upgrade_those_who_join(node, &edit);
-        self.cluster.say(node, || format!("is asked for other members: {edit:?}"));
+        self.upgrade_joiners(node, &edit);
+        self.cluster.annotate(node, || format!("is asked for other members: {edit:?}"));
         Ok(self.cluster.change(node, Change { from: Some(from), edit })?)
     }
 
@@ -231,7 +231,7 @@ impl Run {
 
     /// Upgrades servers before they join, as an operator would. The existing members either run the
     /// new build already or will do so soon.
-    fn upgrade_those_who_join(&mut self, node: NodeId, edit: &Edit) {
+    fn upgrade_joiners(&mut self, node: NodeId, edit: &Edit) {
         let (Edit::Merge { joining: list, .. } | Edit::Replace(list)) = edit else { return };
         let present = self.cluster.roster(node).members;
         for id in list.keys().filter(|id| self.upgrades && !present.contains_key(id)) {
@@ -282,8 +282,8 @@ impl Run {
         const LAST: u64 = 1 << 40;
         let newest = self.cluster.newest();
         if newest.version < self.acknowledged {
-            let (known, told) = (newest.version.0, self.acknowledged.0);
-            let what = format!("list {told} was acknowledged, and the newest one is {known}");
+            let (known, reply) = (newest.version.0, self.acknowledged.0);
+            let what = format!("list {reply} was acknowledged, and the newest one is {known}");
             return Err(Failure::safety("nothing acknowledged is lost", what));
         }
         let member = newest.members.keys().next().copied().unwrap_or(NodeId(1));

@@ -137,7 +137,7 @@ impl Run {
     }
 
     /// Starts all nodes, and waits until those outside the roster are workers.
-    fn settle(&mut self) -> Result<(), Failure> {
+    fn converge(&mut self) -> Result<(), Failure> {
         for node in (1..=SERVERS).map(NodeId) {
             self.site.start(node);
         }
@@ -196,9 +196,9 @@ impl Scripted for Run {
             }
         }
         self.site.cluster.servers.stop_faults();
-        self.settle()?;
+        self.converge()?;
         self.lose_a_voter()?;
-        self.settle()?;
+        self.converge()?;
         self.check_writes()
     }
 

@@ -500,7 +500,7 @@ impl Client {
         if header.error != 0 {
             return self.refused(&asked, header.error, history);
         }
-        self.told(asked, header.zxid.0, floor, &mut input, history)
+        self.handle_reply(asked, header.zxid.0, floor, &mut input, history)
     }
 
     /// Records a reply in the checker's history.
@@ -595,7 +595,7 @@ impl Client {
         Ok(())
     }
 
-    fn told(
+    fn handle_reply(
         &mut self,
         asked: Asked,
         zxid: i64,

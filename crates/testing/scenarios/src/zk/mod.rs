@@ -211,10 +211,10 @@ impl Run {
             self.world.restore_refused();
             self.world.ids().into_iter().for_each(|id| self.world.restart(id));
             let all_vote = plan::everybody_votes(&mut self.world)?;
-            let unrest = self.unrest().or_else(|| {
+            let why_not_idle = self.why_not_idle().or_else(|| {
                 (self.history.answers == answered).then(|| "nothing was answered".to_string())
             });
-            match unrest {
+            match why_not_idle {
                 None if all_vote => break,
                 None if self.world.now() >= end => {
                     let what = "the members are not what was asked for".to_string();
@@ -227,11 +227,11 @@ impl Run {
             }
         }
         self.sessions_and_ephemerals()?;
-        self.watches_told()?;
+        self.check_watches_fired()?;
         self.counter_adds_up()
     }
 
-    fn unrest(&self) -> Option<String> {
+    fn why_not_idle(&self) -> Option<String> {
         if let Some(client) = self.clients.iter().find(|client| !client.is_at_rest()) {
             return Some(format!("{:?} is not at rest", client.id));
         }
@@ -269,7 +269,7 @@ impl Run {
 
     /// ZK-12: checks that, once the servers have caught up, clients have been notified of every
     /// triggered watch.
-    fn watches_told(&self) -> Result<(), Failure> {
+    fn check_watches_fired(&self) -> Result<(), Failure> {
         for client in self.clients.iter().filter(|client| client.session().is_some()) {
             for (path, watch) in client.watches() {
                 if let Some(change) = self.history.written_between(path, watch.set_at, i64::MAX) {

@@ -10,7 +10,7 @@ use quorate_checker::promises::Promise;
 use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Position, Value};
 use quorate_contracts::{NodeId, Time};
 
-use super::history::ClientId as Who;
+use super::history::ClientId as ZkClientId;
 use crate::{Failure, check_history};
 
 /// Two histories of one run.
@@ -42,26 +42,26 @@ impl Recorder {
         self.now = Nanos(now.as_nanos());
     }
 
-    pub(super) fn sets(&mut self, client: Who, path: &str, value: &str) -> Op {
+    pub(super) fn sets(&mut self, client: ZkClientId, path: &str, value: &str) -> Op {
         self.begin(client, path, register::Input::Write(value.into()), (true, true))
     }
 
     /// Records the start of a read. A read that follows a `sync` must be up to date.
-    pub(super) fn reads(&mut self, client: Who, path: &str, synced: bool) -> Op {
+    pub(super) fn reads(&mut self, client: ZkClientId, path: &str, synced: bool) -> Op {
         let counts = path == super::client::COUNTER;
         self.begin(client, path, register::Input::Read, (synced, !counts))
     }
 
     /// Records a compare-and-set on the counter's version. Several clients may try to write the
     /// same value, so the checker needs a full search for these operations.
-    pub(super) fn increments(&mut self, client: Who, version: i32) -> Op {
+    pub(super) fn increments(&mut self, client: ZkClientId, version: i32) -> Op {
         let step = register::Input::Cas(counted(version), counted(version + 1));
         self.begin(client, super::client::COUNTER, step, (true, false))
     }
 
     fn begin(
         &mut self,
-        client: Who,
+        client: ZkClientId,
         path: &str,
         op: register::Input,
         (strict, all): (bool, bool),
@@ -109,9 +109,9 @@ impl Recorder {
         });
     }
 
-    fn each(&mut self, op: Op, mut tell: impl FnMut(&mut HistoryOf<Kv>, OpId)) {
-        op.strict.into_iter().for_each(|id| tell(&mut self.strict, id));
-        op.all.into_iter().for_each(|id| tell(&mut self.all, id));
+    fn each(&mut self, op: Op, mut record: impl FnMut(&mut HistoryOf<Kv>, OpId)) {
+        op.strict.into_iter().for_each(|id| record(&mut self.strict, id));
+        op.all.into_iter().for_each(|id| record(&mut self.all, id));
     }
 
     /// The history that must be linearizable, in the format that `quorate check` reads.
@@ -139,8 +139,8 @@ mod tests {
     use super::*;
     use crate::{CHECKER_STEPS, FailureKind};
 
-    const A: Who = Who(0);
-    const B: Who = Who(1);
+    const A: ZkClientId = ZkClientId(0);
+    const B: ZkClientId = ZkClientId(1);
 
     fn by(server: u64, zxid: i64) -> Answerer {
         Answerer { server: NodeId(server), zxid }
@@ -151,7 +151,7 @@ mod tests {
         seen.done(op, by(1, zxid));
     }
 
-    fn read(seen: &mut Recorder, client: Who, synced: bool, value: &str, by: Answerer) {
+    fn read(seen: &mut Recorder, client: ZkClientId, synced: bool, value: &str, by: Answerer) {
         let op = seen.reads(client, "/d0", synced);
         seen.found(op, value.into(), by);
     }

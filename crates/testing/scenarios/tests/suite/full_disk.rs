@@ -46,7 +46,7 @@ fn room(world: &World<Clerk>, id: NodeId) -> DiskSpace {
 fn ask(world: &mut World<Clerk>, id: NodeId, ask: Ask) -> Vec<LedgerReply> {
     world.request(id, ask).expect("no property is violated");
     run(world, 50);
-    world.take_replies().into_iter().map(|(_, told)| told).collect()
+    world.take_replies().into_iter().map(|(_, reply)| reply).collect()
 }
 
 /// Keeps writing until `done` returns true.
@@ -58,16 +58,16 @@ fn write_until(
     for _ in 0..2_000 {
         let at = world.leader().unwrap_or(NodeId(1));
         *values += 1;
-        let told = ask(world, at, Ask::Write(*values));
-        if done(world, &told) {
+        let reply = ask(world, at, Ask::Write(*values));
+        if done(world, &reply) {
             return;
         }
     }
     panic!("it never came to that");
 }
 
-fn refused(told: &[LedgerReply]) -> bool {
-    told.iter().any(|told| matches!(told, LedgerReply::WriteRefused { .. }))
+fn refused(reply: &[LedgerReply]) -> bool {
+    reply.iter().any(|reply| matches!(reply, LedgerReply::WriteRefused { .. }))
 }
 
 /// RAFT-7: if only the leader's disk is full, the leader transfers leadership to a server with
@@ -78,8 +78,8 @@ fn a_leader_with_a_full_disk_transfers_leadership_to_a_server_with_space() {
     let full = world.leader().expect("somebody leads");
     fill(&world, full);
     let mut values = 0;
-    write_until(&mut world, &mut values, |world, told| {
-        assert!(!refused(told), "others have room");
+    write_until(&mut world, &mut values, |world, reply| {
+        assert!(!refused(reply), "others have room");
         world.leader().is_some_and(|leader| leader != full) && room(world, full) < DiskSpace::Enough
     });
     for _ in 0..100 {
@@ -101,7 +101,7 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     let mut world = cluster(2);
     world.ids().into_iter().for_each(|id| fill(&world, id));
     let mut values = 0;
-    write_until(&mut world, &mut values, |_, told| refused(told));
+    write_until(&mut world, &mut values, |_, reply| refused(reply));
     let old = world.leader().expect("somebody leads");
     run(&mut world, 1_000);
     let follower = world.ids().into_iter().find(|id| *id != old).expect("there are others");
@@ -115,8 +115,8 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     world.crash(old, true);
     run(&mut world, 6_000);
     let new = world.leader().expect("votes are written to full disks");
-    let told = ask(&mut world, new, Ask::Read(1));
-    assert!(matches!(told[..], [LedgerReply::Read { read: 1, .. }]), "{told:?}");
+    let reply = ask(&mut world, new, Ask::Read(1));
+    assert!(matches!(reply[..], [LedgerReply::Read { read: 1, .. }]), "{reply:?}");
     values += 1;
     assert!(refused(&ask(&mut world, new, Ask::Write(values))));
     world.restart(old);
@@ -124,8 +124,8 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     world.ids().into_iter().for_each(|id| empty(&world, id));
     run(&mut world, 10_000);
     values += 1;
-    let told = ask(&mut world, new, Ask::Write(values));
-    assert!(told.iter().any(|told| matches!(told, LedgerReply::Written { .. })), "{told:?}");
+    let reply = ask(&mut world, new, Ask::Write(values));
+    assert!(reply.iter().any(|reply| matches!(reply, LedgerReply::Written { .. })), "{reply:?}");
 }
 
 /// Disks fill up and are freed again while servers crash and restart. Acknowledged writes survive,
@@ -150,8 +150,8 @@ fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
                 }
             }
             run(&mut world, random.between(1, 100));
-            for (_, told) in world.take_replies() {
-                match told {
+            for (_, reply) in world.take_replies() {
+                match reply {
                     LedgerReply::Written { value, .. } => drop(acknowledged.insert(value)),
                     LedgerReply::WriteRefused { value } => drop(turned_away.insert(value)),
                     LedgerReply::Read { .. } | LedgerReply::ReadRefused { .. } => {}

@@ -1,7 +1,7 @@
 //! LIN-3: a run's client history can be saved on request and checked again from the file.
 
 use quorate_checker::formats::{self, Guess};
-use quorate_checker::models::{Kv, Register, Spoken};
+use quorate_checker::models::{HistoryFormat, Kv, Register};
 use quorate_checker::{Answer, Limits, Verdict, check};
 use quorate_scenarios::{CHECKER_STEPS, Report, RunOptions, Summary, kv, raft, zk};
 
@@ -15,7 +15,7 @@ fn kept(scenario: Scenario) -> String {
     summary.history.expect("it was to be kept")
 }
 
-fn judged<M: Spoken>(model: &M, written: formats::Written) -> Verdict {
+fn judged<M: HistoryFormat>(model: &M, written: formats::Written) -> Verdict {
     let history = formats::understand(model, written).expect("the model knows these operations");
     check(model, &history, &Limits::steps(CHECKER_STEPS))
 }

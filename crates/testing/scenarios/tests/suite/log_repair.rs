@@ -41,7 +41,7 @@ fn run(world: &mut World<Clerk>, millis: u64) {
 
 /// The values acknowledged since the last call.
 fn written(world: &mut World<Clerk>) -> impl Iterator<Item = u64> + use<> {
-    world.take_replies().into_iter().filter_map(|(_, told)| match told {
+    world.take_replies().into_iter().filter_map(|(_, reply)| match reply {
         LedgerReply::Written { value, .. } => Some(value),
         LedgerReply::WriteRefused { .. }
         | LedgerReply::Read { .. }

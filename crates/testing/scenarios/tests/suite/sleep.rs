@@ -80,9 +80,14 @@ fn a_write_and_a_read_wake_a_sleeping_group() {
         run(&mut world, Duration::from_millis(100));
         world.request(NodeId(server), Ask::Read(1)).expect("no property is violated");
         run(&mut world, Duration::from_millis(100));
-        let told = world.take_replies();
-        assert!(told.iter().any(|(_, told)| matches!(told, LedgerReply::Written { value: 7, .. })));
-        assert!(told.iter().any(|(_, told)| matches!(told, LedgerReply::Read { .. })), "{told:?}");
+        let reply = world.take_replies();
+        assert!(
+            reply.iter().any(|(_, reply)| matches!(reply, LedgerReply::Written { value: 7, .. }))
+        );
+        assert!(
+            reply.iter().any(|(_, reply)| matches!(reply, LedgerReply::Read { .. })),
+            "{reply:?}"
+        );
         run(&mut world, Duration::from_secs(3));
         assert!(world.up().all(|replica| replica.raft().is_hibernating()), "and it sleeps again");
     }
@@ -120,7 +125,7 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
                 _ => {}
             }
             run(&mut world, Duration::from_millis(random.between(1, 1_500)));
-            written.extend(values_told(&mut world));
+            written.extend(acknowledged_values(&mut world));
         }
         world.heal();
         world.make_network(NetworkOptions::default());
@@ -129,17 +134,17 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
         let last_words = world.now();
         world.request(NodeId(1), Ask::Write(next)).expect("no property is violated");
         run(&mut world, Duration::from_secs(20));
-        written.extend(values_told(&mut world));
+        written.extend(acknowledged_values(&mut world));
         assert_all_have(&world, &written, next, seed, last_words);
     }
 }
 
-fn values_told(world: &mut World<Clerk>) -> Vec<u64> {
-    let told = world.take_replies().into_iter().filter_map(|(_, told)| match told {
+fn acknowledged_values(world: &mut World<Clerk>) -> Vec<u64> {
+    let reply = world.take_replies().into_iter().filter_map(|(_, reply)| match reply {
         LedgerReply::Written { value, .. } => Some(value),
         _ => None,
     });
-    told.collect()
+    reply.collect()
 }
 
 fn assert_all_have(

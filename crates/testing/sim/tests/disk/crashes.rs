@@ -28,7 +28,7 @@ fn crash_in_every_write(options: StorageOptions) {
         }
         node.flush();
         loop {
-            while node.execute(Lane::Aside) {}
+            while node.execute(Lane::Background) {}
             if let Some(Operation::Write { offset, data, .. }) = node.disk.next(Lane::Log) {
                 writes += 1;
                 let first = offset as usize / SECTOR_BYTES;
@@ -62,7 +62,7 @@ fn crash_everywhere(node: &Node, sectors: usize) -> usize {
 fn write_on(mut node: Node) {
     let mut random = Random::new(5);
     node.persist_anything(GROUPS[0], &mut random);
-    node.settle();
+    node.run_until_idle();
     let history = &node.histories[&GROUPS[0]];
     assert_eq!(history.vouched, history.mark, "the node writes on");
     let disk = node.disk.clone();
@@ -120,7 +120,7 @@ fn live(node: &mut Node, random: &mut Random) {
         match random.below(10) {
             0..=2 => node.persist_anything(group, random),
             3..=4 => node.flush(),
-            5..=6 => drop(node.execute(Lane::Aside)),
+            5..=6 => drop(node.execute(Lane::Background)),
             7..=8 => drop(node.execute(Lane::Log)),
             _ if random.chance_ppm(300_000) => node.rest(),
             _ => node.begin_snapshot(group),

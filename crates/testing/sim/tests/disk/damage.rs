@@ -14,10 +14,10 @@ fn written() -> Node {
         for group in GROUPS {
             node.persist_anything(group, &mut random);
         }
-        node.settle();
+        node.run_until_idle();
         if i == 7 {
             node.begin_snapshot(GROUPS[1]);
-            node.settle();
+            node.run_until_idle();
         }
     }
     node
@@ -69,8 +69,8 @@ fn every_corrupt_byte_of_an_idle_log_is_detected() {
             assert!(noticed, "{} byte {byte} was not noticed", file.name);
             if let Some(found) = open(disk) {
                 // The damaged data may be obsolete, such as a replaced entry.
-                let told = found.values().any(|group| !group.is_whole());
-                assert!(told || found == good, "{} byte {byte}: gone in silence", file.name);
+                let reported = found.values().any(|group| !group.is_whole());
+                assert!(reported || found == good, "{} byte {byte}: gone in silence", file.name);
             }
         }
     }
@@ -114,7 +114,7 @@ fn a_garbled_sector_is_never_mistaken_for_the_end_of_the_log() {
             group,
             Record { hard_state: Some(hard_state), ..append(index, index, index, 20) },
         );
-        node.settle();
+        node.run_until_idle();
         let is_idle = index % 3 == 0;
         if is_idle {
             node.rest();
@@ -163,8 +163,8 @@ fn a_missing_or_swapped_segment_is_noticed() {
             None => assert_eq!(at + 1, files.len(), "without {}", file.name),
             Some(found) => {
                 // The segment's content may be obsolete.
-                let told = found.values().any(|group| !group.is_whole());
-                assert!(told || found == good, "without {}: gone in silence", file.name);
+                let reported = found.values().any(|group| !group.is_whole());
+                assert!(reported || found == good, "without {}: gone in silence", file.name);
                 let kept = |group: &Recovered| (group.hard_state, group.mark);
                 assert!(found.iter().all(|(id, group)| kept(group) == kept(&good[id])));
                 assert_eq!(found.len(), good.len());

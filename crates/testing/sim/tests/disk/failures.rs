@@ -16,7 +16,7 @@ fn a_failed_sync_stops_acknowledgements_and_loses_no_acknowledged_write() {
             node.persist_anything(GROUPS[random.below(2) as usize], &mut random);
             let before = node.histories[&GROUPS[0]].vouched;
             let was_failed = node.storage.has_failed();
-            node.settle();
+            node.run_until_idle();
             if was_failed {
                 assert_eq!(node.histories[&GROUPS[0]].vouched, before, "seed {seed}");
             }
@@ -37,7 +37,7 @@ fn writes_stall_on_a_full_disk_and_resume_when_space_is_freed() {
     let mut node = Node::new(full, 1);
     for i in 0..60 {
         node.persist(GROUPS[0], append(i + 1, i + 1, 1, 900));
-        node.settle();
+        node.run_until_idle();
     }
     let history = &node.histories[&GROUPS[0]];
     assert!(history.vouched.0 > 10 && history.vouched < history.mark, "{}", history.vouched);
@@ -47,7 +47,7 @@ fn writes_stall_on_a_full_disk_and_resume_when_space_is_freed() {
     node.twin(disk).expect("it starts with a full disk");
     node.disk.set_faults(DiskFaults::default());
     node.now = node.storage.deadline().expect("it tries again");
-    node.settle();
+    node.run_until_idle();
     let history = &node.histories[&GROUPS[0]];
     assert_eq!(history.vouched, history.mark);
 }
@@ -63,7 +63,7 @@ fn no_deadline_has_passed_after_a_flush() {
             node.storage.flush(node.now, &mut node.events);
             let passed = node.storage.deadline().filter(|at| *at <= node.now);
             assert_eq!(passed, None, "at {}, record {i}", node.now);
-            let done = node.disk.execute(Lane::Log).or_else(|| node.disk.execute(Lane::Aside));
+            let done = node.disk.execute(Lane::Log).or_else(|| node.disk.execute(Lane::Background));
             let Some(completion) = done else { break };
             node.storage.complete(completion, &mut node.events);
         }
@@ -75,7 +75,7 @@ fn no_deadline_has_passed_after_a_flush() {
 fn a_read_error_marks_the_storage_as_failed() {
     let mut node = Node::new(DiskFaults::default(), 1);
     node.persist(GROUPS[0], append(1, 3, 1, 100));
-    node.settle();
+    node.run_until_idle();
     node.disk.set_faults(DiskFaults { read_failure_ppm: 1_000_000, ..DiskFaults::default() });
     let (from, to) = (quorate_contracts::LogIndex(1), quorate_contracts::LogIndex(3));
     node.storage.read_log(GROUPS[0], from, to, 1 << 20, &mut node.events);

@@ -21,7 +21,7 @@ fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_can_still_persist_a_vote
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let mut node = Node::with(DiskFaults::default(), seed, KEPT);
-        node.settle();
+        node.run_until_idle();
         for generation in 0..4 {
             for _ in 0..random.between(5, 40) {
                 fill_or_empty(&node, &mut random);
@@ -49,7 +49,7 @@ fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_can_still_persist_a_vote
         node.disk.set_capacity(u64::MAX);
         for _ in 0..4 {
             node.now += std::time::Duration::from_secs(10);
-            node.settle();
+            node.run_until_idle();
         }
         assert_eq!(node.room, DiskSpace::Enough, "seed {seed}");
         for group in GROUPS {
@@ -77,11 +77,11 @@ fn work(node: &mut Node, random: &mut Random) {
     match random.below(8) {
         0..=3 if node.room > DiskSpace::Reserve => node.persist_anything(group, random),
         4 => node.begin_snapshot(group),
-        5 => while node.execute(Lane::Aside) {},
+        5 => while node.execute(Lane::Background) {},
         6 => node.now += std::time::Duration::from_millis(random.below(3_000)),
         _ => {}
     }
-    node.settle();
+    node.run_until_idle();
 }
 
 /// Checks that a vote in the next term is written, regardless of free space.
@@ -91,7 +91,7 @@ fn vote(node: &mut Node, when: &str) {
         let hard_state = Some(HardState { term, voted_for: Some(NodeId(2)) });
         node.persist(group, Record { hard_state, ..Record::default() });
     }
-    node.settle();
+    node.run_until_idle();
     for group in GROUPS {
         let history = &node.histories[&group];
         assert_eq!(history.vouched, history.mark, "{when}: no vote in group {group}");

@@ -200,16 +200,16 @@ impl Node {
     }
 
     /// Runs disk operations until none are left.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         self.flush();
-        while self.execute(Lane::Aside) || self.execute(Lane::Log) {}
+        while self.execute(Lane::Background) || self.execute(Lane::Log) {}
     }
 
     /// Waits long enough for the log to write its idle marker.
     pub(crate) fn rest(&mut self) {
-        self.settle();
+        self.run_until_idle();
         self.now += OPTIONS.idle;
-        self.settle();
+        self.run_until_idle();
     }
 
     fn take_events(&mut self) {
@@ -218,12 +218,12 @@ impl Node {
                 StorageEvent::Persisted { group, mark } => {
                     self.histories.entry(group).or_default().vouched = mark;
                 }
-                StorageEvent::Room { room, .. } => self.room = room,
-                StorageEvent::Snapshot { group, news: SnapshotInput::Finished { meta, .. } } => {
+                StorageEvent::DiskSpace { room, .. } => self.room = room,
+                StorageEvent::Snapshot { group, result: SnapshotInput::Finished { meta, .. } } => {
                     self.taking.remove(&group);
                     self.histories.entry(group).or_default().snapshot = meta.last;
                 }
-                StorageEvent::Snapshot { group, news: SnapshotInput::Cancelled { .. } } => {
+                StorageEvent::Snapshot { group, result: SnapshotInput::Cancelled { .. } } => {
                     self.taking.remove(&group);
                 }
                 _ => {}

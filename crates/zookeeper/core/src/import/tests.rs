@@ -347,7 +347,7 @@ fn an_imported_tree_continues_with_higher_zxids() {
     let imported = read_snapshot(Zxid(3), &bytes).expect("it is whole");
     let start_position = StartPosition::after(imported.last_zxid);
     assert_eq!(start_position.zxid, Zxid(0x6_0000_0000));
-    let mut tree = Tree::found(&imported, start_position).expect("it has no flaw");
+    let mut tree = Tree::bootstrap(&imported, start_position).expect("it has no flaw");
     assert_eq!(tree.znodes(), 9);
     let counted = tree.znode("/zookeeper/quota/a/zookeeper_stats").expect("it was kept").data();
     assert_eq!(counted, Some(&b"count=1,bytes=3"[..]), "the usage is counted anew");
@@ -381,7 +381,7 @@ fn a_missing_parent_or_acl_is_reported_as_a_flaw() {
     assert_eq!(tree("/a/b", -1).flaw().as_deref(), Some("/a/b has no parent"));
     assert!(tree("/a", 9).flaw().is_some_and(|flaw| flaw.contains("list of /a")));
     let start_position = StartPosition::after(Zxid(5));
-    assert!(Tree::found(&tree("/a", 9), start_position).is_err());
+    assert!(Tree::bootstrap(&tree("/a", 9), start_position).is_err());
 }
 
 #[test]
@@ -396,14 +396,14 @@ fn differences_are_reported_by_path() {
         });
         read_snapshot(Zxid(3), &bytes).expect("it is whole")
     };
-    let told = |source, found| -> Vec<String> {
+    let describe = |source, found| -> Vec<String> {
         compare(source, found).iter().map(Difference::to_string).collect()
     };
     let (source, other) = (tree(b"one", true), tree(b"two!", false));
-    assert!(told(&source, &source).is_empty());
-    assert_eq!(told(&source, &other), ["/a: data differ (3 bytes, 4 bytes)", "/b: is missing"]);
+    assert!(describe(&source, &source).is_empty());
+    assert_eq!(describe(&source, &other), ["/a: data differ (3 bytes, 4 bytes)", "/b: is missing"]);
     assert_eq!(
-        told(&other, &source),
+        describe(&other, &source),
         ["/a: data differ (4 bytes, 3 bytes)", "/b: is not in the source"]
     );
 }

@@ -83,7 +83,7 @@ impl Server {
         match command {
             "configuration" => self.configuration(),
             "connections" => {
-                json!({ "connections": self.connections_told(false), "secure_connections": [] })
+                json!({ "connections": self.connections_json(false), "secure_connections": [] })
             }
             "dirs" => {
                 json!({ "datadir_size": self.host.snapshot_bytes, "logdir_size": self.host.log_bytes })
@@ -96,17 +96,17 @@ impl Server {
             }
             "initial_configuration" => json!({ "initial_configuration": self.configured() }),
             "is_read_only" => json!({ "read_only": self.is_read_only(now) }),
-            "leader" => self.leader_told(tree),
+            "leader" => self.leader_json(tree),
             "monitor" => self.monitor(now, tree),
-            "observers" => self.observers_told(tree),
+            "observers" => self.observers_json(tree),
             "server_stats" => self.server_stats(now, tree),
             "stats" => {
                 let mut stats = self.server_stats(now, tree);
-                stats["connections"] = self.connections_told(true);
+                stats["connections"] = self.connections_json(true);
                 stats["secure_connections"] = json!([]);
                 stats
             }
-            "voting_view" => json!({ "current_config": self.voters_told(tree) }),
+            "voting_view" => json!({ "current_config": self.voters_json(tree) }),
             "watch_summary" => {
                 let connections = self.watches.connection_count();
                 let (paths, total) = (self.watches.path_count(), self.watches.len());
@@ -128,7 +128,7 @@ impl Server {
     }
 
     fn configuration(&self) -> Value {
-        const TOLD: [&str; 9] = [
+        const SHOWN_KEYS: [&str; 9] = [
             "clientPort",
             "dataDir",
             "dataLogDir",
@@ -139,8 +139,9 @@ impl Server {
             "serverId",
             "clientPortListenBacklog",
         ];
-        let told = self.config.conf.iter().filter(|(key, _)| TOLD.contains(&&**key));
-        told.map(|(key, text)| (snake_case(key), number_or_text(text)))
+        let shown = self.config.conf.iter().filter(|(key, _)| SHOWN_KEYS.contains(&&**key));
+        shown
+            .map(|(key, text)| (snake_case(key), number_or_text(text)))
             .collect::<Map<_, _>>()
             .into()
     }
@@ -149,8 +150,8 @@ impl Server {
         self.config.conf.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
     }
 
-    fn connections_told(&self, brief: bool) -> Value {
-        self.connections.values().map(|connection| connection_told(connection, brief)).collect()
+    fn connections_json(&self, brief: bool) -> Value {
+        self.connections.values().map(|connection| connection_json(connection, brief)).collect()
     }
 
     fn expiries_and_ephemerals(&self, tree: &Tree) -> Value {
@@ -214,7 +215,7 @@ impl Server {
         stats
     }
 
-    fn leader_told(&self, tree: &Tree) -> Value {
+    fn leader_json(&self, tree: &Tree) -> Value {
         if self.is_alone() {
             return json!({ "error": "server is not initialized" });
         }
@@ -223,24 +224,24 @@ impl Server {
         json!({ "is_leader": self.leads(), "leader_id": leader, "leader_ip": host })
     }
 
-    fn observers_told(&self, tree: &Tree) -> Value {
+    fn observers_json(&self, tree: &Tree) -> Value {
         let lines = self.server_lines(tree).into_iter().filter(|line| line.observer);
         let observer = |line: ServerLine| json!({ "sid": line.id, "remote_socket_address": format!("{}:{}", line.host, line.port) });
         let observers: Vec<Value> = lines.map(observer).collect();
         json!({ "synced_observers": self.observers, "observers": observers })
     }
 
-    fn voters_told(&self, tree: &Tree) -> Value {
+    fn voters_json(&self, tree: &Tree) -> Value {
         let lines = if self.is_alone() { Vec::new() } else { self.server_lines(tree) };
         let voter = |line: ServerLine| {
             let (host, election) = (&line.host, line.election_port);
-            let told = json!({
+            let shown = json!({
                 "server_addresses": [format!("{host}:{}", line.port)],
                 "election_addresses": [format!("{host}:{election}")],
                 "client_address": line.client,
                 "learner_type": "participant",
             });
-            (line.id.to_string(), told)
+            (line.id.to_string(), shown)
         };
         let voters = lines.into_iter().filter(|line| !line.observer).map(voter);
         voters.collect::<Map<_, _>>().into()
@@ -287,8 +288,8 @@ impl Server {
     fn paths_by_session(&self) -> BTreeMap<i64, Vec<String>> {
         let mut sessions = BTreeMap::<i64, Vec<String>>::new();
         for (connection, paths) in self.watches.by_connection() {
-            let told = sessions.entry(self.session_of(connection)).or_default();
-            told.extend(paths.map(|path| path.to_string()));
+            let shown = sessions.entry(self.session_of(connection)).or_default();
+            shown.extend(paths.map(|path| path.to_string()));
         }
         sessions
     }
@@ -301,16 +302,16 @@ impl Server {
     }
 }
 
-fn connection_told(connection: &Connection, brief: bool) -> Value {
+fn connection_json(connection: &Connection, brief: bool) -> Value {
     let counted = &connection.statistics;
-    let mut told = json!({
+    let mut shown = json!({
         "remote_socket_address": std::net::SocketAddr::new(connection.peer, connection.port).to_string(),
         "interest_ops": 1,
         "outstanding_requests": connection.waiting(),
         "packets_received": counted.received,
         "packets_sent": counted.sent,
     });
-    if let (Value::Object(told), false) = (&mut told, brief) {
+    if let (Value::Object(shown), false) = (&mut shown, brief) {
         let (last, latencies) = (counted.last, &counted.latencies);
         let more = json!({
             "session_id": connection.session().map_or(0, |session| session.0),
@@ -325,9 +326,9 @@ fn connection_told(connection: &Connection, brief: bool) -> Value {
             "avg_latency": latencies.mean_ms() as u64,
             "max_latency": latencies.greatest_ms(),
         });
-        told.extend(more.as_object().cloned().unwrap_or_default());
+        shown.extend(more.as_object().cloned().unwrap_or_default());
     }
-    told
+    shown
 }
 
 fn sizes(sizes: &Sizes) -> Value {

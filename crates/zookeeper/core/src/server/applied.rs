@@ -22,7 +22,7 @@ const NOTIFICATION_NS: u64 = 1_500;
 
 impl Server {
     /// Fires watches and handles sessions that moved or ended.
-    pub(super) fn tell_events(&mut self, events: &[Event], step: &mut Step) {
+    pub(super) fn dispatch_events(&mut self, events: &[Event], step: &mut Step) {
         for event in events {
             match event {
                 Event::SessionEnded { session, expired } => {
@@ -85,7 +85,7 @@ impl Server {
             Outcome::SessionCreated { .. } | Outcome::Attached { .. } | Outcome::AttachRefused => {
                 self.pending.remove(&id);
                 self.finish_handshake(connection, &outcome, step);
-                self.hear_early(connection, step);
+                self.process_early_packets(connection, step);
             }
             Outcome::Done(result) => {
                 self.pending.remove(&id);

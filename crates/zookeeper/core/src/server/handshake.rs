@@ -31,7 +31,7 @@ impl Server {
 
     /// Admits each waiting client once this server has caught up with the last zxid that the client
     /// saw.
-    pub(super) fn admit_late_comers(&mut self, step: &mut Step) {
+    pub(super) fn admit_waiting_clients(&mut self, step: &mut Step) {
         let zxid = step.tree.last_zxid().0;
         while let Some((_, connection)) =
             self.ahead.first().copied().filter(|(seen, _)| *seen <= zxid)
@@ -40,14 +40,14 @@ impl Server {
             let stage = self.connections.get(&connection).map(|known| known.stage.clone());
             if let Some(Stage::Ahead { request, .. }) = stage {
                 self.join(connection, request, step);
-                self.hear_early(connection, step);
+                self.process_early_packets(connection, step);
             }
         }
     }
 
     /// Closes the connections of clients that have waited too long for this server to catch up, so
     /// that they can try another server.
-    pub(super) fn give_up_on_late_comers(&mut self, step: &mut Step) {
+    pub(super) fn expire_waiting_clients(&mut self, step: &mut Step) {
         let is_late = |connection: &ConnectionId| {
             let stage = self.connections.get(connection).map(|known| &known.stage);
             matches!(stage, Some(Stage::Ahead { until, .. }) if *until <= step.now)

@@ -177,7 +177,7 @@ impl Server {
         self.liveness.touched.extend(paused);
         if let Some(to) = self.leader {
             let sessions = std::mem::take(&mut self.liveness.touched).into_iter().collect();
-            step.out.push(ServiceOutput::Tell { to, message: ServerMessage::Touched { sessions } });
+            step.out.push(ServiceOutput::Send { to, message: ServerMessage::Touched { sessions } });
         }
     }
 
@@ -186,7 +186,7 @@ impl Server {
             ServerMessage::Touched { sessions } if self.leads() => {
                 sessions.into_iter().for_each(|id| self.track_session(id, step.tree));
                 let message = ServerMessage::Acknowledged;
-                step.out.push(ServiceOutput::Tell { to: from, message });
+                step.out.push(ServiceOutput::Send { to: from, message });
             }
             ServerMessage::Touched { .. } => {}
             ServerMessage::Acknowledged => self.liveness.acknowledged = step.now,
@@ -196,8 +196,8 @@ impl Server {
     /// Disconnects clients once the leader has been unreachable for half their session timeout.
     pub(super) fn close_unsustained(&mut self, step: &mut Step) {
         let silence = step.now.since(self.liveness.acknowledged);
-        let patience = |c: &Connection| Duration::from_millis(u64::from(c.timeout_ms) / 2);
-        self.close_where(|c| c.session().is_some() && silence > patience(c), step);
+        let silence_max = |c: &Connection| Duration::from_millis(u64::from(c.timeout_ms) / 2);
+        self.close_where(|c| c.session().is_some() && silence > silence_max(c), step);
     }
 
     /// Closes idle connections that would not be closed by session expiry. Such a connection either
@@ -263,12 +263,15 @@ mod tests {
         let mut out = Vec::new();
         for (term, (leader, expected)) in (1..).zip([(2, (0, 0)), (1, (2, 2)), (2, (0, 0))]) {
             let leader = Some(NodeId(leader));
-            let news = ServiceInput::Leader { leader, term: Term(term) };
-            server.step(Time::ZERO, news, &tree, &mut out);
+            let input = ServiceInput::Leader { leader, term: Term(term) };
+            server.step(Time::ZERO, input, &tree, &mut out);
             let session = created(&mut server, &mut tree, term);
             assert_eq!(known(&server), expected, "term {term}");
             let ended = Event::SessionEnded { session, expired: true };
-            server.tell_events(&[ended], &mut Step { now: Time::ZERO, tree: &tree, out: &mut out });
+            server.dispatch_events(
+                &[ended],
+                &mut Step { now: Time::ZERO, tree: &tree, out: &mut out },
+            );
             let left = expected.0.min(1);
             assert_eq!(known(&server), (left, left), "term {term}");
         }

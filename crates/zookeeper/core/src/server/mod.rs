@@ -532,9 +532,9 @@ impl Server {
     fn publish(&mut self, step: &mut Step) {
         let published = step.tree.znode(CONFIG).and_then(|znode| znode.data()).unwrap_or_default();
         let wanted = self.config.ensemble.as_bytes();
-        let is_news =
+        let is_new =
             published != wanted && config_version(Some(published)) <= config_version(Some(wanted));
-        if step.now >= self.publish_at && is_news {
+        if step.now >= self.publish_at && is_new {
             self.publish_at = step.now + PROPOSE_AGAIN;
             let config = self.config.ensemble.clone();
             let proposal = self.new_proposal(|_| Body::Publish { config: &config });
@@ -568,7 +568,7 @@ impl Server {
 
     fn tick(&mut self, step: &mut Step) {
         self.tick_at = step.now + TICK;
-        self.give_up_on_late_comers(step);
+        self.expire_waiting_clients(step);
         self.report_touched(step);
         self.close_unsustained(step);
         self.close_silent(step);
@@ -643,9 +643,9 @@ impl Service for Server {
             ServiceInput::Applied { at, id, outcome, events } => {
                 self.in_flight.get_mut().applied(at.term);
                 self.replies.events += events.len();
-                self.tell_events(events, step);
+                self.dispatch_events(events, step);
                 self.handle_applied(id, outcome, step);
-                self.admit_late_comers(step);
+                self.admit_waiting_clients(step);
                 self.answer_reconfigured(step);
             }
             ServiceInput::Restored => {
@@ -738,7 +738,7 @@ impl Server {
                 self.forget(connection);
             }
             ClientRequest::Out { connection } => self.handle_drained(connection, step),
-            ClientRequest::Sending { connection } => self.hear_progress(connection),
+            ClientRequest::Sending { connection } => self.note_progress(connection),
             ClientRequest::Reading { connection } => self.handle_reading(connection),
             ClientRequest::HostFacts(facts) => self.set_host_facts(*facts, step),
             ClientRequest::Tune(tuning) => self.tune(step.now, *tuning),

@@ -39,7 +39,7 @@ fn user_of<'i>(scheme: &str, id: &'i str) -> &'i str {
 }
 
 /// The state of a znode as it appears to a client, given the client's permissions.
-enum Shown {
+enum VisibleZnode {
     Now(Stat),
     Hidden,
     Absent,
@@ -363,14 +363,14 @@ impl Server {
         // still set, but the client learns nothing about the znode.
         let identities = self.identities(connection).to_vec();
         let shown = |path: &str| match step.tree.readable(path, &identities) {
-            Ok(znode) => Shown::Now(znode.stat()),
-            Err(ErrorCode::NoAuth) => Shown::Hidden,
-            Err(_) => Shown::Absent,
+            Ok(znode) => VisibleZnode::Now(znode.stat()),
+            Err(ErrorCode::NoAuth) => VisibleZnode::Hidden,
+            Err(_) => VisibleZnode::Absent,
         };
         for path in &watches.data {
             match shown(path) {
-                Shown::Absent => self.write(connection, missed(2, path), step),
-                Shown::Now(stat) if stat.mzxid.0 > since => {
+                VisibleZnode::Absent => self.write(connection, missed(2, path), step),
+                VisibleZnode::Now(stat) if stat.mzxid.0 > since => {
                     self.write(connection, missed(3, path), step);
                 }
                 _ => self.watch(connection, true, Table::Data, path)?,
@@ -378,14 +378,14 @@ impl Server {
         }
         for path in &watches.exist {
             match shown(path) {
-                Shown::Now(_) => self.write(connection, missed(1, path), step),
+                VisibleZnode::Now(_) => self.write(connection, missed(1, path), step),
                 _ => self.watch(connection, true, Table::Data, path)?,
             }
         }
         for path in &watches.child {
             match shown(path) {
-                Shown::Absent => self.write(connection, missed(2, path), step),
-                Shown::Now(stat) if stat.pzxid.0 > since => {
+                VisibleZnode::Absent => self.write(connection, missed(2, path), step),
+                VisibleZnode::Now(stat) if stat.pzxid.0 > since => {
                     self.write(connection, missed(4, path), step);
                 }
                 _ => self.watch(connection, true, Table::Child, path)?,

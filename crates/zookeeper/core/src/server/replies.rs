@@ -139,11 +139,11 @@ impl Server {
     pub(super) fn handle_reading(&mut self, connection: ConnectionId) {
         let now = self.liveness.steady();
         self.with(connection, |known| known.asked_at = now);
-        self.hear_progress(connection);
+        self.note_progress(connection);
     }
 
     /// Keeps a session alive while a packet takes long to cross the client's link.
-    pub(super) fn hear_progress(&mut self, connection: ConnectionId) {
+    pub(super) fn note_progress(&mut self, connection: ConnectionId) {
         let known = self.connections.get_mut(&connection);
         let Some(known) = known.filter(|known| known.has_come_in()) else { return };
         known.heard = self.liveness.steady();

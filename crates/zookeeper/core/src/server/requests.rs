@@ -69,7 +69,7 @@ impl Server {
     }
 
     /// Processes the buffered packets once the handshake is complete.
-    pub(super) fn hear_early(&mut self, connection: ConnectionId, step: &mut Step) {
+    pub(super) fn process_early_packets(&mut self, connection: ConnectionId, step: &mut Step) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
         if matches!(known.stage, Stage::Ahead { .. } | Stage::Joining { .. }) {
             return;

@@ -48,8 +48,8 @@ impl Exchange {
         passwords: &BTreeMap<String, String>,
     ) -> Result<Proven, NotProven> {
         let text = std::str::from_utf8(response).map_err(|_| NotProven)?;
-        let said = directives(text).ok_or(NotProven)?;
-        let word = |key: &str| said.get(key).map(String::as_str);
+        let received = directives(text).ok_or(NotProven)?;
+        let word = |key: &str| received.get(key).map(String::as_str);
         let (user, proof) =
             (word("username").ok_or(NotProven)?, word("response").ok_or(NotProven)?);
         let password = passwords.get(user).ok_or(NotProven)?;

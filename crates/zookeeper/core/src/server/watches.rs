@@ -48,7 +48,7 @@ const OVERHEAD: usize = 320;
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     by_path: ByPath<Arc<str>, BTreeSet<(Table, ConnectionId)>>,
-    by_connection: BTreeMap<ConnectionId, Own>,
+    by_connection: BTreeMap<ConnectionId, ConnectionWatches>,
     count: usize,
     recursive: usize,
     bytes: usize,
@@ -56,7 +56,7 @@ pub(super) struct Watches {
 
 /// The watches of one connection and their memory usage.
 #[derive(Debug, Default)]
-struct Own {
+struct ConnectionWatches {
     watches: BTreeSet<(Table, Arc<str>)>,
     bytes: usize,
 }
@@ -144,9 +144,9 @@ impl Watches {
     /// Returns the connections that must be notified of an event. The one-shot watches that the
     /// event triggers are removed.
     pub(super) fn fire(&mut self, kind: i32, at: &str) -> BTreeSet<ConnectionId> {
-        let mut told = BTreeSet::new();
+        let mut notified = BTreeSet::new();
         if self.count == 0 {
-            return told;
+            return notified;
         }
         let fires = |table: Table| match table {
             Table::Data => kind != CHILDREN_CHANGED,
@@ -161,21 +161,21 @@ impl Watches {
             Vec::new()
         };
         for (table, connection) in watchers {
-            told.insert(connection);
+            notified.insert(connection);
             if matches!(table, Table::Data | Table::Child) {
                 self.drop_one(connection, table, at);
             }
         }
         if self.recursive > 0 && kind != CHILDREN_CHANGED {
-            self.fire_recursive(at, &mut told);
+            self.fire_recursive(at, &mut notified);
         }
-        told
+        notified
     }
 
-    fn fire_recursive(&self, at: &str, told: &mut BTreeSet<ConnectionId>) {
+    fn fire_recursive(&self, at: &str, notified: &mut BTreeSet<ConnectionId>) {
         let mut above = path::parent(at);
         while let Some(ancestor) = above {
-            told.extend(self.in_table(Table::Recursive, ancestor).map(|(_, c)| c));
+            notified.extend(self.in_table(Table::Recursive, ancestor).map(|(_, c)| c));
             above = path::parent(ancestor);
         }
     }

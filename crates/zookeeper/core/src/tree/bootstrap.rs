@@ -7,7 +7,7 @@
 use quorate_contracts::LogIndex;
 
 use super::node::{Kind, Node};
-use super::{At, CONFIG, Tree};
+use super::{CONFIG, CommandStamp, Tree};
 use crate::command::{CreateMode, SessionId, Zxid};
 use crate::import::{ImportedTree, ImportedZnode, Owner};
 use crate::path;
@@ -33,7 +33,10 @@ impl StartPosition {
 impl Tree {
     /// Builds a new cluster's tree from an imported one. If the imported tree is inconsistent, the
     /// error names the affected znode.
-    pub fn found(imported: &ImportedTree, start_position: StartPosition) -> Result<Self, String> {
+    pub fn bootstrap(
+        imported: &ImportedTree,
+        start_position: StartPosition,
+    ) -> Result<Self, String> {
         if let Some(flaw) = imported.flaw() {
             return Err(flaw);
         }
@@ -57,8 +60,8 @@ impl Tree {
 
     /// Prepares a restored backup for a new cluster by ending all sessions and starting a new
     /// history.
-    pub fn begin_anew(&mut self, start_position: StartPosition) {
-        let at = At { zxid: start_position.zxid, unix_ms: 0 };
+    pub fn reset_for_new_cluster(&mut self, start_position: StartPosition) {
+        let at = CommandStamp { zxid: start_position.zxid, unix_ms: 0 };
         let sessions: Vec<SessionId> = self.sessions.keys().copied().collect();
         for session in sessions {
             self.begin_session_end(at, session, false);

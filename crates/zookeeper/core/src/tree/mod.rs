@@ -90,7 +90,7 @@ impl Default for Tree {
 
 /// A command's zxid and timestamp.
 #[derive(Clone, Copy, Debug)]
-struct At {
+struct CommandStamp {
     zxid: Zxid,
     unix_ms: i64,
 }
@@ -143,7 +143,12 @@ impl Tree {
         }
     }
 
-    fn apply_body(&mut self, at: At, body: &Body<'_>, events: &mut Vec<Event>) -> Outcome {
+    fn apply_body(
+        &mut self,
+        at: CommandStamp,
+        body: &Body<'_>,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
         match body {
             Body::CreateSession { server, nonce, .. }
                 if self.creations.contains(&(*server, *nonce)) =>
@@ -194,10 +199,10 @@ impl Tree {
                 // Ignore a configuration that is older than the stored one. The leader may have
                 // proposed it before seeing the newer version.
                 let version = config_version(Some(config.as_bytes()));
-                let is_news = |node: &Node| {
+                let is_new = |node: &Node| {
                     node.data() != Some(config.as_bytes()) && config_version(node.data()) <= version
                 };
-                if self.nodes.get(CONFIG).is_some_and(is_news) {
+                if self.nodes.get(CONFIG).is_some_and(is_new) {
                     let data = Some(config.as_bytes());
                     self.perform(at, plan::Planned::SetData { path: CONFIG, data }, events);
                 }
@@ -216,7 +221,7 @@ impl Tree {
 
     fn write(
         &mut self,
-        at: At,
+        at: CommandStamp,
         (id, attachment, sequence): (SessionId, Attachment, u64),
         identities: &[Identity],
         op: &Op<'_>,
@@ -248,7 +253,7 @@ impl Tree {
 
     fn multi(
         &mut self,
-        at: At,
+        at: CommandStamp,
         id: SessionId,
         identities: &[Identity],
         ops: &[Op<'_>],
@@ -264,14 +269,14 @@ impl Tree {
     }
 
     fn add_session(&mut self, id: SessionId, session: Session) {
-        self.set_session_aside(id);
+        self.save_original_session(id);
         self.digest = self.digest.wrapping_add(session.digest(id));
         self.creations.insert(session.creation);
         self.sessions.insert(id, session);
     }
 
     fn change_session(&mut self, id: SessionId, change: impl FnOnce(&mut Session)) {
-        self.set_session_aside(id);
+        self.save_original_session(id);
         if let Some(session) = self.sessions.get_mut(&id) {
             self.digest = self.digest.wrapping_sub(session.digest(id));
             change(session);
@@ -285,7 +290,7 @@ impl Tree {
         self.defragment();
         self.last_zxid = self.zxid_at(at);
         self.newest_ms = command.unix_ms;
-        let at = At { zxid: self.last_zxid, unix_ms: command.unix_ms };
+        let at = CommandStamp { zxid: self.last_zxid, unix_ms: command.unix_ms };
         self.apply_body(at, &command.body, events)
     }
 

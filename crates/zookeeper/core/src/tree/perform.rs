@@ -4,14 +4,14 @@ use super::cost::{EPHEMERAL_BYTES, ephemeral_weight};
 use super::node::{Kind, Node, Slot};
 use super::plan::{Planned, next_version};
 use super::quota::Usage;
-use super::{At, Tree};
+use super::{CommandStamp, Tree};
 use crate::command::{AclList, Event, OpReply};
 use crate::path;
 
 impl Tree {
     pub(super) fn perform(
         &mut self,
-        at: At,
+        at: CommandStamp,
         planned: Planned<'_>,
         events: &mut Vec<Event>,
     ) -> OpReply {
@@ -90,7 +90,7 @@ impl Tree {
         slot
     }
 
-    pub(super) fn perform_delete(&mut self, at: At, path: &str, events: &mut Vec<Event>) {
+    pub(super) fn perform_delete(&mut self, at: CommandStamp, path: &str, events: &mut Vec<Event>) {
         let slot = self.slot(path);
         self.save_for_snapshot(slot);
         self.unmark_reapable(slot);
@@ -123,7 +123,13 @@ impl Tree {
 
     /// Records that the parent of `path` gained or lost a child. The parent's version and mzxid do
     /// not change.
-    fn record_child_change(&mut self, at: At, path: &str, created: bool, events: &mut Vec<Event>) {
+    fn record_child_change(
+        &mut self,
+        at: CommandStamp,
+        path: &str,
+        created: bool,
+        events: &mut Vec<Event>,
+    ) {
         let Some(parent) = path::parent(path) else { return };
         self.change(parent, |node| node.record_child_change(at.zxid, created));
         let acl = self.acl_of(parent);

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::node::{Kind, Node, Slot};
-use super::{At, Tree};
+use super::{CommandStamp, Tree};
 use crate::command::{Event, Zxid};
 
 /// The candidates for deletion. They are derived from the znodes, so they are not included in the
@@ -75,7 +75,7 @@ impl Tree {
     /// deleted.
     pub(super) fn reap(
         &mut self,
-        at: At,
+        at: CommandStamp,
         path: &str,
         czxid: Zxid,
         events: &mut Vec<Event>,

@@ -2,7 +2,7 @@
 //! slices, so that a session with many does not delay heartbeats.
 
 use super::cost::ephemeral_weight;
-use super::{At, Tree};
+use super::{CommandStamp, Tree};
 use crate::command::{Event, Outcome, SessionId};
 
 /// The weight of the ephemeral znodes in one slice.
@@ -11,7 +11,7 @@ const SLICE_WEIGHT: u64 = 2_000;
 /// A session that is closing or expiring.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SessionEnd {
-    at: At,
+    at: CommandStamp,
     session: SessionId,
     expired: bool,
 }
@@ -25,7 +25,12 @@ pub(super) struct Unfinished {
 }
 
 impl Tree {
-    pub(super) fn begin_session_end(&mut self, at: At, session: SessionId, expired: bool) {
+    pub(super) fn begin_session_end(
+        &mut self,
+        at: CommandStamp,
+        session: SessionId,
+        expired: bool,
+    ) {
         self.session_end = Some(SessionEnd { at, session, expired });
     }
 
@@ -41,7 +46,7 @@ impl Tree {
             weight += ephemeral_weight(&path);
             self.perform_delete(at, &path, events);
         }
-        self.set_session_aside(id);
+        self.save_original_session(id);
         if let Some(session) = self.sessions.remove(&id) {
             self.creations.remove(&session.creation);
             self.digest = self.digest.wrapping_sub(session.digest(id));

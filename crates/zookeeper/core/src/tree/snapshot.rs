@@ -29,7 +29,7 @@ use crate::command::{AclList, SessionId};
 
 pub(super) const VERSION: u32 = 1;
 /// The memory that a saved znode takes besides its encoding.
-const ASIDE_BYTES: u64 = 64;
+const ORIGINAL_OVERHEAD_BYTES: u64 = 64;
 
 /// A snapshot being taken.
 #[derive(Debug)]
@@ -45,9 +45,9 @@ pub(super) struct Snapshotting {
     end: u32,
     /// The original content of each slot that has changed since the snapshot began. The content is
     /// empty if the slot was free.
-    pub(super) aside: BTreeMap<Slot, Vec<u8>>,
-    /// The memory of `aside`.
-    aside_bytes: u64,
+    pub(super) originals: BTreeMap<Slot, Vec<u8>>,
+    /// The memory of `originals`.
+    original_bytes: u64,
 }
 
 /// The sessions that have not been written yet.
@@ -60,7 +60,7 @@ pub(super) struct SessionsLeft {
     all_written: bool,
     /// The original content of each session that has changed since the snapshot began. `None` marks
     /// a session that did not exist then.
-    pub(super) aside: BTreeMap<SessionId, Option<Vec<u8>>>,
+    pub(super) originals: BTreeMap<SessionId, Option<Vec<u8>>>,
 }
 
 impl Tree {
@@ -70,7 +70,7 @@ impl Tree {
             count: Some(self.sessions.len() as u32),
             last: None,
             all_written: false,
-            aside: BTreeMap::new(),
+            originals: BTreeMap::new(),
         };
         self.snapshotting = Some(Snapshotting {
             head: encode_head(self, lists.len()),
@@ -78,23 +78,23 @@ impl Tree {
             sessions,
             cursor: 0,
             end: self.nodes.slots(),
-            aside: BTreeMap::new(),
-            aside_bytes: 0,
+            originals: BTreeMap::new(),
+            original_bytes: 0,
         });
     }
 
     /// The memory of the old znodes that a snapshot in progress keeps.
     pub fn snapshot_memory_bytes(&self) -> u64 {
-        self.snapshotting.as_ref().map_or(0, |it| it.aside_bytes)
+        self.snapshotting.as_ref().map_or(0, |it| it.original_bytes)
     }
 
     /// Saves a slot's content before it is modified, if a snapshot in progress still needs it.
     pub(super) fn save_for_snapshot(&mut self, slot: Slot) {
         let Some(snapshotting) = &mut self.snapshotting else { return };
         if slot.0 >= snapshotting.cursor && slot.0 < snapshotting.end {
-            snapshotting.aside.entry(slot).or_insert_with(|| {
+            snapshotting.originals.entry(slot).or_insert_with(|| {
                 let old = self.nodes.at(slot).map_or(Vec::new(), encode_node);
-                snapshotting.aside_bytes += ASIDE_BYTES + old.len() as u64;
+                snapshotting.original_bytes += ORIGINAL_OVERHEAD_BYTES + old.len() as u64;
                 old
             });
         }
@@ -102,11 +102,11 @@ impl Tree {
 
     /// Saves a session's current state for the snapshot in progress. This is called before the
     /// session is created, changed or removed.
-    pub(super) fn set_session_aside(&mut self, id: SessionId) {
+    pub(super) fn save_original_session(&mut self, id: SessionId) {
         let Some(Snapshotting { sessions: left, .. }) = &mut self.snapshotting else { return };
         if !left.all_written && left.last.is_none_or(|last| id > last) {
             let old = self.sessions.get(&id);
-            left.aside.entry(id).or_insert_with(|| old.map(|old| encode_session(id, old)));
+            left.originals.entry(id).or_insert_with(|| old.map(|old| encode_session(id, old)));
         }
     }
 
@@ -145,9 +145,9 @@ impl Snapshotting {
     fn write_slot(&mut self, nodes: &Nodes, out: &mut Vec<u8>) {
         let slot = Slot(self.cursor);
         self.cursor += 1;
-        match self.aside.remove(&slot) {
+        match self.originals.remove(&slot) {
             Some(node) => {
-                self.aside_bytes -= ASIDE_BYTES + node.len() as u64;
+                self.original_bytes -= ORIGINAL_OVERHEAD_BYTES + node.len() as u64;
                 out.extend_from_slice(&node);
             }
             None => nodes.at(slot).into_iter().for_each(|node| out.extend(encode_node(node))),
@@ -166,13 +166,13 @@ impl SessionsLeft {
         while !self.all_written {
             let rest = (self.last.map_or(Unbounded, Excluded), Unbounded);
             let here = sessions.range(rest).next().map(|(id, _)| *id);
-            let changed = self.aside.first_key_value().map(|(id, _)| *id);
+            let changed = self.originals.first_key_value().map(|(id, _)| *id);
             let Some(id) = here.into_iter().chain(changed).min() else {
                 self.all_written = true;
                 break;
             };
             self.last = Some(id);
-            match self.aside.remove(&id) {
+            match self.originals.remove(&id) {
                 Some(None) => continue,
                 Some(Some(old)) => out.extend_from_slice(&old),
                 None => out.extend(encode_session(id, &sessions[&id])),

@@ -58,9 +58,10 @@ impl Driver {
         }
     }
 
-    fn aside(&self) -> (usize, usize) {
-        let aside = self.tree.snapshotting.as_ref().map(|taking| &taking.aside);
-        aside.map_or((0, 0), |aside| (aside.len(), aside.values().map(Vec::len).sum()))
+    fn originals(&self) -> (usize, usize) {
+        let originals = self.tree.snapshotting.as_ref().map(|taking| &taking.originals);
+        originals
+            .map_or((0, 0), |originals| (originals.len(), originals.values().map(Vec::len).sum()))
     }
 
     /// Creates a session for another client.
@@ -74,24 +75,24 @@ impl Driver {
     }
 
     /// The number of sessions that have been copied for the snapshot in progress.
-    fn sessions_aside(&self) -> usize {
-        self.tree.snapshotting.as_ref().map_or(0, |taking| taking.sessions.aside.len())
+    fn original_sessions(&self) -> usize {
+        self.tree.snapshotting.as_ref().map_or(0, |taking| taking.sessions.originals.len())
     }
 
     /// The maximum number of znodes and bytes that a single write copies during a snapshot.
     fn most_work(&mut self) -> (usize, usize) {
         self.tree.begin_snapshot();
-        assert_eq!(self.aside(), (0, 0), "to begin one costs nothing");
+        assert_eq!(self.originals(), (0, 0), "to begin one costs nothing");
         let mut most = (0, 0);
         for number in 0..90 {
-            let before = self.aside();
+            let before = self.originals();
             let path = format!("/n{number}");
             match number % 3 {
                 0 => self.write(Op::SetData { path: &path, data: Some(b"new"), version: -1 }),
                 1 => self.write(Op::Delete { path: &path, version: -1 }),
                 _ => self.create(&format!("/new{number}"), CreateMode::Persistent),
             };
-            let after = self.aside();
+            let after = self.originals();
             most = (most.0.max(after.0 - before.0), most.1.max(after.1 - before.1));
         }
         most
@@ -171,8 +172,8 @@ fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
     }
     let digest = driver.tree.digest();
     driver.tree.begin_snapshot();
-    assert_eq!((driver.aside(), driver.sessions_aside()), ((0, 0), 0));
-    let (mut bytes, mut random, mut most_aside) = (Vec::new(), Random::new(5), 0);
+    assert_eq!((driver.originals(), driver.original_sessions()), ((0, 0), 0));
+    let (mut bytes, mut random, mut most_originals) = (Vec::new(), Random::new(5), 0);
     for nonce in 10_000.. {
         let mut slice = Vec::new();
         let progress = driver.tree.snapshot_slice(SLICE, &mut slice);
@@ -181,7 +182,7 @@ fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
         if progress == Progress::Done {
             break;
         }
-        let before = driver.sessions_aside();
+        let before = driver.original_sessions();
         let picked = random.below(sessions.len() as u64) as usize;
         match random.below(4) {
             0 => sessions.push(driver.another_session(nonce)),
@@ -199,9 +200,13 @@ fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
                 driver.write(Op::SetAcl { path: &path, acl: owned(nonce), version: -1 });
             }
         }
-        most_aside = most_aside.max(driver.sessions_aside() - before);
+        most_originals = most_originals.max(driver.original_sessions() - before);
     }
-    assert!(bytes.len() > 100 * SLICE && most_aside == 1, "{} bytes, {most_aside}", bytes.len());
+    assert!(
+        bytes.len() > 100 * SLICE && most_originals == 1,
+        "{} bytes, {most_originals}",
+        bytes.len()
+    );
     let restored = Tree::restore(&mut &bytes[..]).expect("it is whole");
     assert_eq!(restored.digest(), digest);
     assert_ne!(driver.tree.digest(), digest);

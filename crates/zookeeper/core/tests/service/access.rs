@@ -5,7 +5,7 @@ use quorate_zk::server::{ClientRequest, Rights};
 use quorate_zk::tree::{anyone, perms};
 use quorate_zk::wire::{ConnectRequest, ConnectResponse, JuteReader, JuteWriter, opcode};
 
-use crate::bench::{Bench, Client, Heard};
+use crate::bench::{Bench, Client, Received};
 use crate::order::create;
 
 fn entry(perms: i32, scheme: &str, id: &str) -> AclEntry {
@@ -33,7 +33,7 @@ fn add_watch(bench: &mut Bench, client: Client, path: &str, mode: i32) {
         out.str(path);
         out.int(mode);
     });
-    assert_eq!(bench.story(client), ["1 ok"]);
+    assert_eq!(bench.transcript(client), ["1 ok"]);
 }
 
 /// ZK-18: only clients that may read a znode receive its events, including its deletion.
@@ -46,10 +46,11 @@ fn watch_events_require_read_permission() {
     bench.write(owner, 2, opcode::CREATE, &secret("/secret"));
     bench.set(owner, 3, "/secret", "x");
     bench.write(owner, 4, opcode::DELETE, &Op::Delete { path: "/secret", version: -1 });
-    bench.settle();
-    let told = ["event 1 /secret", "2 ok", "event 3 /secret", "3 ok", "event 2 /secret", "4 ok"];
-    assert_eq!(bench.story(owner), told);
-    assert_eq!(bench.story(stranger), [""; 0]);
+    bench.run_until_idle();
+    let reported =
+        ["event 1 /secret", "2 ok", "event 3 /secret", "3 ok", "event 2 /secret", "4 ok"];
+    assert_eq!(bench.transcript(owner), reported);
+    assert_eq!(bench.transcript(stranger), [""; 0]);
 }
 
 /// ZK-18: an ACL id can be reused within a transaction. Each event is still checked against its own znode's ACL.
@@ -58,7 +59,7 @@ fn each_event_of_a_multi_is_checked_against_its_own_znodes_acl() {
     let mut bench = Bench::new(1);
     let (owner, stranger) = owner_and_stranger(&mut bench);
     bench.write(owner, 1, opcode::CREATE, &secret("/secret"));
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(owner);
     add_watch(&mut bench, stranger, "/secret", 0);
     let open = vec![entry(perms::ALL, "world", "anyone"), entry(perms::READ, "ip", "10.0.0.1")];
@@ -67,8 +68,11 @@ fn each_event_of_a_multi_is_checked_against_its_own_znodes_acl() {
         Op::Create { path: "/open", data: None, acl: open, mode: CreateMode::Persistent },
     ];
     bench.multi(owner, 2, &[(opcode::DELETE, &multi[0]), (opcode::CREATE, &multi[1])]);
-    bench.settle();
-    assert_eq!((bench.story(owner), bench.story(stranger)), (vec!["2 ok".to_string()], vec![]));
+    bench.run_until_idle();
+    assert_eq!(
+        (bench.transcript(owner), bench.transcript(stranger)),
+        (vec!["2 ok".to_string()], vec![])
+    );
 }
 
 /// ZK-12, ZK-18: restoring watches reveals nothing about unreadable znodes.
@@ -79,7 +83,7 @@ fn set_watches_sends_no_events_for_unreadable_znodes() {
     for (xid, path) in [(1, "/data"), (2, "/exist"), (3, "/child"), (4, "/child/c")] {
         bench.write(owner, xid, opcode::CREATE, &secret(path));
     }
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(owner);
     let set_watches = |out: &mut JuteWriter| {
         out.long(0);
@@ -89,9 +93,12 @@ fn set_watches_sends_no_events_for_unreadable_znodes() {
         }
     };
     bench.ask(stranger, -8, opcode::SET_WATCHES, set_watches);
-    assert_eq!(bench.story(stranger), ["-8 ok"]);
+    assert_eq!(bench.transcript(stranger), ["-8 ok"]);
     bench.ask(owner, -8, opcode::SET_WATCHES, set_watches);
-    assert_eq!(bench.story(owner), ["event 3 /data", "event 1 /exist", "event 4 /child", "-8 ok"]);
+    assert_eq!(
+        bench.transcript(owner),
+        ["event 3 /data", "event 1 /exist", "event 4 /child", "-8 ok"]
+    );
 }
 
 /// ZK-18: `auth` expands to the caller's identities. It excludes the superuser identity, because
@@ -102,11 +109,11 @@ fn the_auth_scheme_does_not_expand_to_the_super_identity() {
     let (root, _) = bench.client(0);
     bench.auth(root, "super:test");
     bench.write(root, 1, opcode::CREATE, &secret("/s"));
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(root);
     bench.ask(root, 2, opcode::GET_ACL, |out| out.str("/s"));
     let heard = bench.heard(root);
-    let [Heard::Reply(2, 0, record)] = &heard[..] else { panic!("{heard:?}") };
+    let [Received::Reply(2, 0, record)] = &heard[..] else { panic!("{heard:?}") };
     let acl = JuteReader::new(record).acl().expect("a list");
     assert_eq!(acl, [entry(perms::ALL, "digest", "super:D/InIHSb7yEEbrWz8b9l71RjZJU=")]);
 }
@@ -122,7 +129,7 @@ fn checks_come_in_zookeepers_order() {
         bench.write(owner, xid, opcode::CREATE, &op);
     }
     bench.write(owner, 3, opcode::CREATE, &create("/open", CreateMode::Persistent));
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(owner);
     let anybody = || vec![AclEntry { perms: perms::ALL, identity: anyone() }];
     let made = |path, acl| Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
@@ -156,13 +163,13 @@ fn checks_come_in_zookeepers_order() {
     ];
     for (op, opcode, error) in cases {
         bench.write(stranger, 9, opcode, &op);
-        bench.settle();
-        assert_eq!(bench.story(stranger), [format!("9 error {error}")], "{op:?}");
+        bench.run_until_idle();
+        assert_eq!(bench.transcript(stranger), [format!("9 error {error}")], "{op:?}");
     }
     for (path, version, error) in [("/p/c/", 1, -8), ("/none", 1, -101), ("/p/c", 1, -102)] {
         let op = Op::Check { path, version };
         bench.multi(stranger, 9, &[(opcode::CHECK, &op)]);
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(bench.multi_errors(stranger), [error], "{op:?}");
     }
 }
@@ -176,8 +183,8 @@ fn a_multi_with_an_invalid_operation_changes_nothing() {
     let made = create("/a", CreateMode::Persistent);
     let acl = Op::SetAcl { path: "/", acl: own(), version: -1 };
     bench.multi(client, 1, &[(opcode::CREATE, &made), (opcode::SET_ACL, &acl)]);
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 error -5"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 error -5"]);
     assert!(bench.tree(0).znode("/a").is_none() && !bench.is_closed(client));
     bench.ask(client, 2, opcode::MULTI, |out| {
         for (path, flags) in [("/a", 0), ("/b", 77)] {
@@ -193,7 +200,7 @@ fn a_multi_with_an_invalid_operation_changes_nothing() {
         out.bool(true);
         out.int(-1);
     });
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(bench.multi_errors(client), [0, -8]);
     assert!(bench.tree(0).znode("/a").is_none());
 }
@@ -205,11 +212,11 @@ fn an_incomplete_sasl_response_fails_and_closes_the_connection() {
     let (client, _) = bench.client(0);
     bench.ask(client, 1, opcode::SASL, |out| out.buffer(Some(b"")));
     let heard = bench.heard(client);
-    let [Heard::Reply(1, 0, record)] = &heard[..] else { panic!("{heard:?}") };
+    let [Received::Reply(1, 0, record)] = &heard[..] else { panic!("{heard:?}") };
     let token = JuteReader::new(record).buffer().expect("a token").unwrap_or_default();
     assert!(token.starts_with(b"realm=\"zk-sasl-md5\",nonce=\""));
     bench.ask(client, 2, opcode::SASL, |out| out.buffer(Some(b"username=\"bob\"")));
-    assert_eq!(bench.story(client), ["2 error -115"]);
+    assert_eq!(bench.transcript(client), ["2 error -115"]);
     assert!(bench.is_closed(client));
 }
 
@@ -225,7 +232,7 @@ fn an_auth_reply_echoes_the_xid_of_its_request() {
             out.str("digest");
             out.buffer(Some(b"bob:pw"));
         });
-        assert_eq!(bench.story(client), [format!("{xid} ok")]);
+        assert_eq!(bench.transcript(client), [format!("{xid} ok")]);
     }
 }
 
@@ -247,7 +254,7 @@ fn unsupported_auth_schemes_fail_and_close_the_connection() {
             out.str(scheme);
             out.buffer(Some(data.as_bytes()));
         });
-        assert_eq!(bench.story(client), [expected], "{scheme}");
+        assert_eq!(bench.transcript(client), [expected], "{scheme}");
         assert_eq!(bench.is_closed(client), expected != "-4 ok", "{scheme}");
     }
 }
@@ -265,13 +272,13 @@ fn a_client_certificate_grants_an_x509_identity() {
     {
         let op = Op::Create { path, data: Some(b"x"), acl, mode: CreateMode::Persistent };
         bench.write(owner, xid, opcode::CREATE, &op);
-        bench.settle();
-        assert_eq!(bench.story(owner), [format!("{xid} ok")]);
+        bench.run_until_idle();
+        assert_eq!(bench.transcript(owner), [format!("{xid} ok")]);
         for (client, expected) in
             [(owner, "9 ok"), (stranger, "9 error -102"), (plain, "9 error -102")]
         {
             bench.read(client, 9, opcode::GET_DATA, path, false);
-            assert_eq!(bench.story(client), [expected], "{path}");
+            assert_eq!(bench.transcript(client), [expected], "{path}");
         }
     }
 }
@@ -283,12 +290,12 @@ fn the_configured_x509_subject_is_the_superuser() {
     let mut bench = Bench::configured(1, |config| config.x509_super_user = Some(subject.into()));
     let root = bench.client_with_certificate(0, subject);
     let other = bench.client_with_certificate(0, "CN=other,O=Example");
-    for (client, told) in [(other, "1 error -102"), (root, "1 ok")] {
+    for (client, reported) in [(other, "1 error -102"), (root, "1 ok")] {
         let acl = vec![entry(perms::ALL, "world", "anyone")];
         let set = Op::SetAcl { path: "/zookeeper/config", acl, version: -1 };
         bench.write(client, 1, opcode::SET_ACL, &set);
-        bench.settle();
-        assert_eq!(bench.story(client), [told]);
+        bench.run_until_idle();
+        assert_eq!(bench.transcript(client), [reported]);
     }
 }
 
@@ -298,15 +305,15 @@ fn a_request_outside_the_users_scope_is_refused_in_order() {
     let mut bench = Bench::new(1);
     let (user, _) = bench.client(0);
     let rights = Box::new(Rights { subtrees: Some(vec!["/app".into()]), ..Rights::default() });
-    bench.tell(0, ClientRequest::Confined { connection: user.connection, rights });
+    bench.submit(0, ClientRequest::Confined { connection: user.connection, rights });
     for (xid, path) in [(1, "/app"), (2, "/apple"), (3, "/app/x")] {
         let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
         let op = Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
         bench.write(user, xid, opcode::CREATE, &op);
     }
     bench.read(user, 4, opcode::GET_CHILDREN, "/", true);
-    bench.settle();
-    assert_eq!(bench.story(user), ["1 ok", "2 error -102", "3 ok", "4 error -102"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(user), ["1 ok", "2 error -102", "3 ok", "4 error -102"]);
     assert!(bench.tree(0).znode("/apple").is_none());
 }
 
@@ -317,7 +324,7 @@ fn reconnect_with_a(
 ) -> (Client, Option<ConnectResponse>) {
     let client = bench.open(0);
     let rights = Box::new(Rights { subtrees: Some(vec!["/a".into()]), ..Rights::default() });
-    bench.tell(0, ClientRequest::Confined { connection: client.connection, rights });
+    bench.submit(0, ClientRequest::Confined { connection: client.connection, rights });
     let request = ConnectRequest {
         timeout_ms: 6_000,
         session: session.session,
@@ -330,7 +337,7 @@ fn reconnect_with_a(
 fn create_open(bench: &mut Bench, client: Client, xid: i32, path: &str, mode: CreateMode) {
     let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
     bench.write(client, xid, opcode::CREATE, &Op::Create { path, data: None, acl, mode });
-    bench.settle();
+    bench.run_until_idle();
 }
 
 #[test]
@@ -360,7 +367,7 @@ fn a_revocation_keeps_every_kind_of_watch_on_the_other_subtree() {
             bench.set(writer, xid, top, "changed");
             create_open(&mut bench, writer, xid + 1, &format!("{top}/new"), CreateMode::Persistent);
         }
-        assert_eq!(bench.story(user), expected, "list {list}");
+        assert_eq!(bench.transcript(user), expected, "list {list}");
     }
 }
 
@@ -385,7 +392,7 @@ fn anonymous(
     session: Option<&ConnectResponse>,
 ) -> (Client, Option<ConnectResponse>) {
     let client = bench.open(0);
-    bench.tell(0, ClientRequest::Anonymous { connection: client.connection });
+    bench.submit(0, ClientRequest::Anonymous { connection: client.connection });
     let request = ConnectRequest {
         timeout_ms: 6_000,
         session: session.map_or(0, |it| it.session),
@@ -398,8 +405,8 @@ fn anonymous(
 fn log_in(bench: &mut Bench, Client { connection, .. }: Client, subtree: &str) {
     let rights = Rights { subtrees: Some(vec![subtree.into()]), ..Rights::default() };
     let subject = "CN=ann".into();
-    bench.tell(0, ClientRequest::LoggedIn { connection, rights: Box::new(rights), subject });
-    bench.settle();
+    bench.submit(0, ClientRequest::LoggedIn { connection, rights: Box::new(rights), subject });
+    bench.run_until_idle();
 }
 
 #[test]
@@ -409,7 +416,7 @@ fn an_anonymous_connection_gets_nothing_and_leaves_no_session() {
         let (client, _) = anonymous(&mut bench, None);
         bench.read(client, 1, opcode::EXISTS, "/", true);
         create_open(&mut bench, client, 2, "/a", CreateMode::Ephemeral);
-        assert_eq!(bench.story(client), ["1 error -102", "2 error -102"]);
+        assert_eq!(bench.transcript(client), ["1 error -102", "2 error -102"]);
         if hangs_up {
             bench.hang_up(client)
         } else {
@@ -418,9 +425,9 @@ fn an_anonymous_connection_gets_nothing_and_leaves_no_session() {
                 out.str("digest");
                 out.str("ann:wrong");
             });
-            assert_eq!(bench.story(client), ["-4 error -115"]);
+            assert_eq!(bench.transcript(client), ["-4 error -115"]);
         }
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(bench.tree(0).sessions().len(), 0);
     }
 }
@@ -439,7 +446,7 @@ fn a_lock_outlives_reconnections_only_with_a_login_that_covers_it() {
             client = anonymous(&mut bench, session.as_ref()).0;
             subtree.into_iter().for_each(|subtree| log_in(&mut bench, client, subtree));
         }
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(bench.tree(0).znode("/a").is_some(), is_held, "{subtree:?} {reconnections}");
     }
 }

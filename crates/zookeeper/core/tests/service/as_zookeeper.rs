@@ -37,12 +37,12 @@ fn bench(role: &str) -> (Bench, usize) {
     let server = usize::from(role == "follower");
     for at in 0..size as usize {
         let facts = HostFacts { voters: size as usize, ..HostFacts::default() };
-        bench.tell(at, ClientRequest::HostFacts(Box::new(facts)));
+        bench.submit(at, ClientRequest::HostFacts(Box::new(facts)));
     }
     let (client, _) = bench.client(server);
     bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
     bench.write(client, 2, opcode::CREATE, &create("/a/e", CreateMode::Ephemeral));
-    bench.settle();
+    bench.run_until_idle();
     bench.read(client, 3, opcode::GET_DATA, "/a", true);
     bench.read(client, 4, opcode::GET_CHILDREN, "/a", true);
     bench.heard(client);
@@ -144,19 +144,19 @@ fn admin_commands_have_zookeepers_fields() {
 #[test]
 fn admin_commands_report_the_actual_server_state() {
     let (mut bench, server) = bench("follower");
-    let mut told =
+    let mut reported =
         |name: &str| -> Value { serde_json::from_str(&bench.admin_command(server, name)).unwrap() };
-    assert_eq!(told("stat")["server_stats"]["server_state"], "follower");
+    assert_eq!(reported("stat")["server_stats"]["server_state"], "follower");
     assert_eq!(
-        (&told("lead")["leader_id"], &told("lead")["leader_ip"]),
+        (&reported("lead")["leader_id"], &reported("lead")["leader_ip"]),
         (&1.into(), &"127.0.0.1".into())
     );
-    assert_eq!(told("conf")["client_port"], 1);
-    assert_eq!(told("nonsense")["error"], "Unknown command: nonsense");
-    let watches = told("wchc")["session_id_to_watched_paths"].clone();
-    let sessions = told("wchp")["path_to_session_ids"]["/a"].clone();
+    assert_eq!(reported("conf")["client_port"], 1);
+    assert_eq!(reported("nonsense")["error"], "Unknown command: nonsense");
+    let watches = reported("wchc")["session_id_to_watched_paths"].clone();
+    let sessions = reported("wchp")["path_to_session_ids"]["/a"].clone();
     assert_eq!(watches[sessions[0].to_string()], serde_json::json!(["/a"]));
     let mut away = Bench::without_leader(2);
-    let told: Value = serde_json::from_str(&away.admin_command(0, "srvr")).unwrap();
-    assert_eq!(told["error"], "This ZooKeeper instance is not currently serving requests");
+    let reported: Value = serde_json::from_str(&away.admin_command(0, "srvr")).unwrap();
+    assert_eq!(reported["error"], "This ZooKeeper instance is not currently serving requests");
 }

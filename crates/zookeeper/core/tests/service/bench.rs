@@ -65,7 +65,7 @@ pub(crate) struct Client {
 
 /// A message received by a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Heard {
+pub(crate) enum Received {
     /// A reply's xid, error code and body.
     Reply(i32, i32, Bytes),
     /// A watch event's type and path.
@@ -80,7 +80,7 @@ impl Bench {
 
     fn led(mut self) -> Self {
         self.elect(0, 1);
-        self.settle();
+        self.run_until_idle();
         self
     }
 
@@ -162,7 +162,7 @@ impl Bench {
         if !self.reconfigures.is_empty() {
             let (at, id, _) = self.reconfigures.remove(0);
             let outcome = Err(ErrorCode::ReconfigInProgress);
-            self.tell(at, ClientRequest::Reconfigured { id, outcome });
+            self.submit(at, ClientRequest::Reconfigured { id, outcome });
         }
     }
 
@@ -176,7 +176,7 @@ impl Bench {
     }
 
     /// Delivers a driver input to a server.
-    pub(crate) fn tell(&mut self, at: usize, request: ClientRequest) {
+    pub(crate) fn submit(&mut self, at: usize, request: ClientRequest) {
         self.step(at, ServiceInput::Requested(request));
     }
 
@@ -192,7 +192,7 @@ impl Bench {
                 }
                 ServiceOutput::Reply(ClientReply::Refused { .. }) => {}
                 ServiceOutput::Propose(proposal) => self.proposed.push(proposal),
-                ServiceOutput::Tell { to, message } => {
+                ServiceOutput::Send { to, message } => {
                     self.messages.push((NodeId(at as u64 + 1), to, message));
                 }
                 ServiceOutput::Reply(ClientReply::Write { connection, bytes }) => {
@@ -286,7 +286,7 @@ impl Bench {
     }
 
     /// Commits and applies proposals and delivers messages until the cluster is idle.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         while (!self.proposed.is_empty() && !self.keep_proposals)
             || !self.messages.is_empty()
             || self.take_all()
@@ -308,7 +308,7 @@ impl Bench {
                 self.step(at, ServiceInput::WallClock { unix_ms });
                 self.step(at, ServiceInput::Wake);
             }
-            self.settle();
+            self.run_until_idle();
         }
     }
 
@@ -407,7 +407,7 @@ impl Bench {
     /// Runs an AdminServer command and returns its output.
     pub(crate) fn admin_command(&mut self, server: usize, name: &str) -> String {
         let connection = ConnectionId(u64::MAX);
-        self.tell(server, ClientRequest::AdminCommand { connection, name: name.to_string() });
+        self.submit(server, ClientRequest::AdminCommand { connection, name: name.to_string() });
         String::from_utf8(self.replies.remove(&connection).unwrap_or_default()).expect("it is text")
     }
 
@@ -433,7 +433,7 @@ impl Bench {
         request: &ConnectRequest,
     ) -> Option<ConnectResponse> {
         self.send(client, request.encode().slice(4..));
-        self.settle();
+        self.run_until_idle();
         let bytes = self.replies.remove(&client.connection)?;
         ConnectResponse::decode(&bytes[4..]).ok()
     }
@@ -469,7 +469,7 @@ impl Bench {
             out.str("digest");
             out.buffer(Some(user_and_password.as_bytes()));
         });
-        assert_eq!(self.story(client), ["-4 ok"]);
+        assert_eq!(self.transcript(client), ["-4 ok"]);
     }
 
     pub(crate) fn write(&mut self, client: Client, xid: i32, opcode: i32, op: &Op<'_>) {
@@ -494,7 +494,7 @@ impl Bench {
     /// The errors of a failed multi, one for each operation.
     pub(crate) fn multi_errors(&mut self, client: Client) -> Vec<i32> {
         let heard = self.heard(client);
-        let [Heard::Reply(_, 0, record)] = &heard[..] else { panic!("{heard:?}") };
+        let [Received::Reply(_, 0, record)] = &heard[..] else { panic!("{heard:?}") };
         let mut reader = JuteReader::new(record);
         let mut errors = Vec::new();
         loop {
@@ -520,7 +520,7 @@ impl Bench {
     }
 
     /// The messages that the client received since the last call, in order.
-    pub(crate) fn heard(&mut self, client: Client) -> Vec<Heard> {
+    pub(crate) fn heard(&mut self, client: Client) -> Vec<Received> {
         let bytes = self.replies.remove(&client.connection).unwrap_or_default();
         let mut input = BytesMut::from(&bytes[..]);
         let mut framer = Framer::new(1 << 20);
@@ -532,9 +532,9 @@ impl Bench {
             let header = ReplyHeader::decode(&mut reader).expect("every reply has a header");
             heard.push(if header.xid == -1 {
                 let (kind, _) = (reader.int().expect("kind"), reader.int().expect("state"));
-                Heard::Event(kind, reader.str().expect("path").to_string())
+                Received::Event(kind, reader.str().expect("path").to_string())
             } else {
-                Heard::Reply(header.xid, header.error, packet.slice(16..))
+                Received::Reply(header.xid, header.error, packet.slice(16..))
             });
         }
         heard
@@ -542,19 +542,19 @@ impl Bench {
 
     /// Summarizes what the client received: the xid and error code of each reply, and the type and
     /// path of each event.
-    pub(crate) fn story(&mut self, client: Client) -> Vec<String> {
-        let tell = |heard| match heard {
-            Heard::Reply(xid, 0, _) => format!("{xid} ok"),
-            Heard::Reply(xid, error, _) => format!("{xid} error {error}"),
-            Heard::Event(kind, path) => format!("event {kind} {path}"),
+    pub(crate) fn transcript(&mut self, client: Client) -> Vec<String> {
+        let describe = |heard| match heard {
+            Received::Reply(xid, 0, _) => format!("{xid} ok"),
+            Received::Reply(xid, error, _) => format!("{xid} error {error}"),
+            Received::Event(kind, path) => format!("event {kind} {path}"),
         };
-        self.heard(client).into_iter().map(tell).collect()
+        self.heard(client).into_iter().map(describe).collect()
     }
 }
 
 /// The data and Stat in a getData reply.
-pub(crate) fn data_of(heard: &Heard) -> (String, Stat) {
-    let Heard::Reply(_, 0, record) = heard else { panic!("{heard:?}") };
+pub(crate) fn data_of(heard: &Received) -> (String, Stat) {
+    let Received::Reply(_, 0, record) = heard else { panic!("{heard:?}") };
     let mut reader = JuteReader::new(record);
     let data = reader.buffer().expect("data").unwrap_or_default();
     (String::from_utf8_lossy(data).into_owned(), reader.stat().expect("stat"))

@@ -37,8 +37,8 @@ fn long_acl() -> Vec<AclEntry> {
 
 fn run(bench: &mut Bench, client: Client, opcode: i32, op: &Op<'_>) -> String {
     bench.write(client, 1, opcode, op);
-    bench.settle();
-    bench.story(client).concat()
+    bench.run_until_idle();
+    bench.transcript(client).concat()
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn writes_in_flight_count_and_a_refusal_keeps_the_sessions_order() {
     }
     bench.read(client, 4, opcode::EXISTS, "/c", false);
     bench.write(client, 5, opcode::DELETE, &Op::Delete { path: "/a", version: -1 });
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 ok", "2 ok", "3 error -125", "4 error -101", "5 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok", "3 error -125", "4 error -101", "5 ok"]);
     assert_eq!(bench.tree(0).digest(), bench.tree(1).digest());
     assert!(bench.word(0, *b"mntr").contains("zk_budget_data_refusals\t1\n"));
     let again = create_with("/c", &[0; 10_000], open_acl());
@@ -122,7 +122,7 @@ fn a_session_has_a_limit_of_ephemeral_znodes() {
     let op = create("/e", CreateMode::EphemeralSequential);
     (1..=3).for_each(|xid| bench.write(greedy, xid, opcode::CREATE, &op));
     assert_eq!(run(&mut bench, other, opcode::CREATE, &op), "1 ok");
-    assert_eq!(bench.story(greedy), ["1 ok", "2 ok", "3 error -125"]);
+    assert_eq!(bench.transcript(greedy), ["1 ok", "2 ok", "3 error -125"]);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn large_sessions_do_not_all_end_in_one_tick() {
     for _ in 0..3 {
         let (client, _) = bench.client(0);
         bench.multi(client, 1, &[(opcode::CREATE, &op); 300]);
-        bench.settle();
+        bench.run_until_idle();
         bench.hang_up(client);
     }
     let mut left = vec![bench.tree(0).ephemerals()];
@@ -155,7 +155,7 @@ fn requests_that_multiply_their_work_are_refused() {
     bench.multi(client, 3, &[(opcode::CHECK, &check); 10]);
     let limits = create_with("/zookeeper/quota/a/zookeeper_limits", &[b','; 1_000], open_acl());
     bench.write(client, 4, opcode::CREATE, &limits);
-    bench.settle();
+    bench.run_until_idle();
     bench.ask(client, 5, opcode::MULTI_READ, |out| {
         for _ in 0..1_000 {
             out.int(opcode::GET_CHILDREN);
@@ -169,7 +169,7 @@ fn requests_that_multiply_their_work_are_refused() {
         out.int(-1);
     });
     let expected = ["1 ok", "2 error -127", "3 ok", "4 error -127", "5 error -127"];
-    assert_eq!(bench.story(client), expected);
+    assert_eq!(bench.transcript(client), expected);
 }
 
 #[test]
@@ -178,14 +178,14 @@ fn costly_reads_are_spread_over_rounds() {
     let (client, _) = bench.client(0);
     run(&mut bench, client, opcode::CREATE, &create_with("/a", b"", long_acl()));
     (0..900).for_each(|xid| bench.read(client, xid, opcode::EXISTS, "/a", false));
-    let first = bench.story(client).len();
-    bench.settle();
-    let first = first + bench.story(client).len();
+    let first = bench.transcript(client).len();
+    bench.run_until_idle();
+    let first = first + bench.transcript(client).len();
     assert!(first < 900, "{first}");
     bench.now = bench.now.next();
     bench.step(0, ServiceInput::Wake);
-    bench.settle();
-    assert_eq!(first + bench.story(client).len(), 900);
+    bench.run_until_idle();
+    assert_eq!(first + bench.transcript(client).len(), 900);
 }
 
 #[test]
@@ -201,9 +201,9 @@ fn clients_that_do_not_read_lose_their_memory_to_those_that_do() {
     assert!(flood.iter().map(|client| bench.unread(*client)).sum::<usize>() < 260_000);
     bench.read(good, 2, opcode::EXISTS, "/a", false);
     bench.read(good, 3, opcode::GET_DATA, "/a", false);
-    assert_eq!(bench.story(good), ["2 ok"]);
+    assert_eq!(bench.transcript(good), ["2 ok"]);
     bench.pass_with_progress(6, &[&flood[..], &[good]].concat(), &[]);
-    assert_eq!(bench.story(good), ["3 ok"]);
+    assert_eq!(bench.transcript(good), ["3 ok"]);
     assert!(bench.is_closed(flood[0]) && bench.limit_use(0, Limit::Replies).refusals > 0);
 }
 
@@ -222,7 +222,7 @@ fn slow_clients_keep_their_replies_and_their_sessions() {
     readers.iter().for_each(|reader| bench.stall(*reader, false));
     bench.pass(1_000);
     for reader in readers {
-        assert_eq!(bench.story(reader), ["1 ok"]);
+        assert_eq!(bench.transcript(reader), ["1 ok"]);
     }
 }
 
@@ -240,8 +240,8 @@ fn events_that_fan_out_stay_within_the_memory_for_replies() {
     }
     let op = create("/a", CreateMode::PersistentSequential);
     bench.multi(writer, 1, &[(opcode::CREATE, &op); 2_000]);
-    bench.settle();
-    assert_eq!(bench.story(writer), ["1 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(writer), ["1 ok"]);
     assert!(bench.is_closed(watchers[0]) && bench.limit_use(0, Limit::Replies).used < 120_000);
 }
 
@@ -252,10 +252,10 @@ fn watches_share_a_limit_but_every_client_may_set_a_few() {
     });
     let [(greedy, _), (modest, _)] = [0, 0].map(|server| bench.client(server));
     (0..100).for_each(|n| bench.read(greedy, n, opcode::EXISTS, &format!("/{n}"), true));
-    assert_eq!(bench.story(greedy).last().map(String::as_str), Some("99 error -125"));
+    assert_eq!(bench.transcript(greedy).last().map(String::as_str), Some("99 error -125"));
     bench.read(greedy, 1, opcode::EXISTS, "/0", true);
     bench.read(modest, 1, opcode::EXISTS, "/other", true);
-    assert_eq!([bench.story(greedy), bench.story(modest)], [["1 error -101"]; 2]);
+    assert_eq!([bench.transcript(greedy), bench.transcript(modest)], [["1 error -101"]; 2]);
     [greedy, modest].into_iter().for_each(|client| bench.hang_up(client));
     assert_eq!(bench.limit_use(0, Limit::Watches).used, 0);
 }

@@ -40,7 +40,7 @@ fn root(bench: &mut Bench) -> Client {
 /// Gives every server a new configuration to publish.
 fn publish(bench: &mut Bench, config: &str) {
     for at in [0, 1] {
-        bench.tell(at, ClientRequest::Ensemble { config: config.into() });
+        bench.submit(at, ClientRequest::Ensemble { config: config.into() });
     }
 }
 
@@ -51,12 +51,12 @@ fn invalid_reconfigs_are_refused_before_they_reach_the_driver() {
     let mut off = Bench::new(2);
     let client = root(&mut off);
     reconfig(&mut off, client, 1, (JOINING, ""), -1);
-    assert_eq!(off.story(client), ["1 error -123"]);
+    assert_eq!(off.transcript(client), ["1 error -123"]);
     let mut alone = Bench::configured(1, |config| config.reconfig_enabled = true);
     alone.members(&[1], &[]);
     let (client, _) = alone.client(0);
     reconfig(&mut alone, client, 1, (JOINING, ""), -1);
-    assert_eq!(alone.story(client), ["1 error -6"]);
+    assert_eq!(alone.transcript(client), ["1 error -6"]);
     let mut bench = bench();
     let (stranger, _) = bench.client(0);
     for (joining, leaving, version, expected) in [
@@ -67,7 +67,11 @@ fn invalid_reconfigs_are_refused_before_they_reach_the_driver() {
         ("", "2", 0, -102),
     ] {
         reconfig(&mut bench, stranger, 1, (joining, leaving), version);
-        assert_eq!(bench.story(stranger), [format!("1 error {expected}")], "{joining} {version}");
+        assert_eq!(
+            bench.transcript(stranger),
+            [format!("1 error {expected}")],
+            "{joining} {version}"
+        );
     }
     assert!(bench.reconfigures.is_empty());
 }
@@ -85,7 +89,7 @@ fn a_reconfig_is_answered_once_it_is_published() {
     reconfig(&mut bench, client, 1, (JOINING, "2"), 0);
     bench.set(client, 2, "/nosuch", "x");
     bench.read(client, 3, opcode::EXISTS, "/", false);
-    bench.settle();
+    bench.run_until_idle();
     assert!(bench.heard(client).is_empty(), "all waits for the driver");
     let (at, id, wanted) = bench.reconfigures.remove(0);
     let EnsembleEdit::Merge { joining, leaving } = wanted.edit else {
@@ -95,19 +99,19 @@ fn a_reconfig_is_answered_once_it_is_published() {
         (joining[0].to_string(), leaving, wanted.from_version),
         (JOINING.into(), vec![2], Some(0))
     );
-    bench.tell(at, ClientRequest::Reconfigured { id, outcome: Ok(0x2c) });
+    bench.submit(at, ClientRequest::Reconfigured { id, outcome: Ok(0x2c) });
     assert!(bench.heard(client).is_empty(), "it is not published yet");
     let text = format!("server.1=h1:1:2:participant;c1:3\n{JOINING}\nversion=2c");
     publish(&mut bench, &text);
-    bench.settle();
-    assert_eq!(bench.story(watcher), [format!("event 3 {CONFIG}")]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(watcher), [format!("event 3 {CONFIG}")]);
     let heard = bench.heard(client);
     let (data, stat) = data_of(&heard[0]);
     assert_eq!((data, stat.version), (text.clone(), 1));
     assert_eq!(heard.len(), 3, "then the write, then the read: {heard:?}");
     // A leader with an older configuration does not overwrite the new one.
     publish(&mut bench, "server.1=h1:1:2:participant;c1:3\nversion=1");
-    bench.settle();
+    bench.run_until_idle();
     bench.read(watcher, 2, opcode::GET_DATA, CONFIG, false);
     assert_eq!(data_of(&bench.heard(watcher)[0]).0, text);
 }
@@ -122,10 +126,10 @@ fn a_reconfig_refused_by_the_driver_does_not_block_later_writes() {
         reconfig(&mut bench, client, xid, (JOINING, ""), -1);
         bench.set(client, xid + 1, "/", "x");
         let (at, id, _) = bench.reconfigures.remove(0);
-        bench.tell(at, ClientRequest::Reconfigured { id, outcome: Err(error) });
-        bench.settle();
+        bench.submit(at, ClientRequest::Reconfigured { id, outcome: Err(error) });
+        bench.run_until_idle();
         let expected = [format!("{xid} error {}", error as i32), format!("{} ok", xid + 1)];
-        assert_eq!(bench.story(client), expected);
+        assert_eq!(bench.transcript(client), expected);
     }
 }
 
@@ -136,8 +140,8 @@ fn observers_serve_clients_and_removed_servers_disconnect_them() {
     bench.members(&[1], &[2]);
     let (client, _) = bench.client(1);
     bench.set(client, 1, "/", "x");
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 ok"]);
     assert!(bench.word(1, *b"srvr").contains("\nMode: observer\n"));
     assert!(bench.word(1, *b"conf").contains("peerType=1\n"));
     assert!(bench.word(0, *b"mntr").contains("\nzk_synced_observers\t1\n"));

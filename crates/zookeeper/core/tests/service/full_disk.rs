@@ -9,7 +9,7 @@ use crate::bench::{Bench, Client};
 use crate::order::create;
 
 /// Sends a write and has it refused for lack of disk space.
-fn write_in_vain(bench: &mut Bench, client: Client, xid: i32, path: &str) {
+fn write_refused(bench: &mut Bench, client: Client, xid: i32, path: &str) {
     bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
     bench.refuse_for(0, Refusal::NoRoom);
 }
@@ -17,7 +17,7 @@ fn write_in_vain(bench: &mut Bench, client: Client, xid: i32, path: &str) {
 /// Reports the disk space level to the server.
 fn room_is(bench: &mut Bench, room: DiskSpace) {
     let facts = HostFacts { room, ..HostFacts::default() };
-    bench.tell(0, ClientRequest::HostFacts(Box::new(facts)));
+    bench.submit(0, ClientRequest::HostFacts(Box::new(facts)));
 }
 
 /// ZK-6: each write fails with -127 and has no effect, while reads succeed. Once there is space, writes resume without
@@ -26,14 +26,14 @@ fn room_is(bench: &mut Bench, room: DiskSpace) {
 fn writes_are_refused_at_once_and_leave_no_gap() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
-    write_in_vain(&mut bench, client, 1, "/a");
-    write_in_vain(&mut bench, client, 2, "/b");
+    write_refused(&mut bench, client, 1, "/a");
+    write_refused(&mut bench, client, 2, "/b");
     bench.read(client, 3, opcode::EXISTS, "/a", false);
-    assert_eq!(bench.story(client), ["1 error -127", "2 error -127", "3 error -101"]);
+    assert_eq!(bench.transcript(client), ["1 error -127", "2 error -127", "3 error -101"]);
     bench.write(client, 4, opcode::CREATE, &create("/a", CreateMode::Persistent));
     bench.write(client, 5, opcode::CREATE, &create("/a/b", CreateMode::Persistent));
-    bench.settle();
-    assert_eq!(bench.story(client), ["4 ok", "5 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["4 ok", "5 ok"]);
     assert!(bench.tree(0).znode("/b").is_none());
 }
 
@@ -49,10 +49,10 @@ fn a_write_of_unknown_outcome_is_retried_until_there_is_space() {
     bench.write(client, 2, opcode::CREATE, &create("/b", CreateMode::Persistent));
     bench.pass(250);
     bench.refuse_for(0, Refusal::NoRoom);
-    assert_eq!(bench.story(client), [""; 0], "it is not said to be refused");
+    assert_eq!(bench.transcript(client), [""; 0], "it is not said to be refused");
     bench.keep_proposals = false;
     bench.pass(1_000);
-    assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok"]);
 }
 
 /// If no space is freed in time, the server closes the connection to signal that the write's
@@ -71,7 +71,7 @@ fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
         }
     }
     assert!(bench.is_closed(client));
-    assert_eq!(bench.story(client), [""; 0]);
+    assert_eq!(bench.transcript(client), [""; 0]);
 }
 
 /// ZK-11: a server with only its reserved disk space left refuses to create or attach sessions
@@ -84,7 +84,7 @@ fn a_server_on_its_disk_reserve_refuses_new_clients() {
         let client = bench.open(0);
         let request = ConnectRequest { session, ..ConnectRequest::default() };
         bench.send(client, request.encode().slice(4..));
-        bench.settle();
+        bench.run_until_idle();
         bench.is_closed(client)
     };
     room_is(&mut bench, DiskSpace::Little);
@@ -92,7 +92,7 @@ fn a_server_on_its_disk_reserve_refuses_new_clients() {
     room_is(&mut bench, DiskSpace::Reserve);
     assert_eq!([knock(&mut bench, 0), knock(&mut bench, 77)], [true, true]);
     bench.read(old, 1, opcode::EXISTS, "/a", false);
-    assert_eq!(bench.story(old), ["1 error -101"], "who is here goes on reading");
+    assert_eq!(bench.transcript(old), ["1 error -101"], "who is here goes on reading");
     room_is(&mut bench, DiskSpace::Enough);
     assert!(!knock(&mut bench, 0));
 }

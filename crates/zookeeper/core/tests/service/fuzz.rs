@@ -120,16 +120,16 @@ fn storm(round: u64, corpus: &[(&str, Vec<u8>)], random: &mut Random) {
     for step in 0..1_000 {
         act(&mut bench, &mut hostile, corpus, random);
         if step % 50 == 0 {
-            bench.settle();
+            bench.run_until_idle();
             bench.pass(250);
             let xid = step / 50 + 1;
             bench.ask(good, xid, opcode::WHO_AM_I, |_| {});
-            bench.settle();
-            let story = bench.story(good);
-            assert_eq!(story, [format!("{xid} ok")], "round {round}, step {step}");
+            bench.run_until_idle();
+            let transcript = bench.transcript(good);
+            assert_eq!(transcript, [format!("{xid} ok")], "round {round}, step {step}");
         }
     }
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(bench.tree(0).digest(), bench.tree(1).digest(), "round {round}");
 }
 
@@ -148,7 +148,7 @@ fn act(
     let nth = random.below(hostile.len() as u64) as usize;
     let Hostile { client, joined } = &mut hostile[nth];
     match random.below(20) {
-        0 => bench.settle(),
+        0 => bench.run_until_idle(),
         1 => {
             bench.hang_up(*client);
             hostile.remove(nth);
@@ -158,7 +158,7 @@ fn act(
         // Most sessions start with a valid handshake, so that later packets reach deeper code.
         _ if !*joined && random.below(4) > 0 => {
             bench.send(*client, corpus[0].1.clone());
-            bench.settle();
+            bench.run_until_idle();
             *joined = true;
         }
         _ => {

@@ -14,8 +14,8 @@ fn requests_in_flight_are_answered_before_the_connection_ends() {
     bench.read(client, 2, opcode::EXISTS, "/a", false);
     bench.half_close(client);
     assert!(!bench.is_closed(client), "two requests wait");
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok"]);
     assert!(bench.is_closed(client));
 }
 
@@ -25,7 +25,7 @@ fn an_idle_half_closed_client_is_disconnected_but_keeps_its_session() {
     let (client, _) = bench.client(0);
     bench.read(client, 1, opcode::EXISTS, "/", true);
     bench.half_close(client);
-    assert_eq!(bench.story(client), ["1 ok"]);
+    assert_eq!(bench.transcript(client), ["1 ok"]);
     assert!(bench.is_closed(client));
     assert_eq!(bench.word(0, *b"wchs"), "0 connections watching 0 paths\nTotal watches:0\n");
     assert_eq!(bench.tree(0).sessions().len(), 1);
@@ -45,7 +45,7 @@ fn requests_pipelined_behind_the_handshake_are_answered() {
     bench.half_close(talks);
     bench.half_close(leaves);
     assert_eq!((bench.is_closed(talks), bench.is_closed(leaves)), (false, true));
-    bench.settle();
+    bench.run_until_idle();
     assert!(bench.is_closed(talks) && bench.unread(talks) > bench.unread(leaves));
     assert_eq!((bench.unread(leaves), bench.tree(0).sessions().len()), (0, 1));
 }

@@ -3,7 +3,7 @@
 use quorate_zk::command::CreateMode;
 use quorate_zk::wire::{JuteReader, opcode};
 
-use crate::bench::{Bench, Client, Heard};
+use crate::bench::{Bench, Client, Received};
 use crate::order::create;
 
 fn names(bench: &mut Bench, client: Client, after: &str) -> Vec<String> {
@@ -12,7 +12,7 @@ fn names(bench: &mut Bench, client: Client, after: &str) -> Vec<String> {
         out.str(after);
     });
     let heard = bench.heard(client);
-    let [Heard::Reply(7, 0, record)] = &heard[..] else { panic!("{heard:?}") };
+    let [Received::Reply(7, 0, record)] = &heard[..] else { panic!("{heard:?}") };
     let names = JuteReader::new(record).strs().expect("a list");
     names.into_iter().map(str::to_string).collect()
 }
@@ -28,12 +28,12 @@ fn an_oversized_child_listing_is_refused_but_can_be_paged() {
         let path = format!("/p/child-{number:02}");
         bench.write(client, 2, opcode::CREATE, &create(&path, CreateMode::Persistent));
     }
-    bench.settle();
-    bench.story(client);
+    bench.run_until_idle();
+    bench.transcript(client);
     bench.read(client, 3, opcode::GET_CHILDREN, "/p", true);
     bench.read(client, 4, opcode::GET_CHILDREN2, "/p", true);
     bench.read(client, 5, opcode::GET_CHILDREN, "/", true);
-    assert_eq!(bench.story(client), ["3 error -5", "4 error -5", "5 ok"]);
+    assert_eq!(bench.transcript(client), ["3 error -5", "4 error -5", "5 ok"]);
     assert!(bench.word(0, *b"wchs").contains("watching 1 paths"));
 
     let mut all = names(&mut bench, client, "");
@@ -52,5 +52,5 @@ fn an_oversized_child_listing_is_refused_but_can_be_paged() {
         out.str("/p");
         out.str("gone");
     });
-    assert_eq!(bench.story(client), ["8 error -101"]);
+    assert_eq!(bench.transcript(client), ["8 error -101"]);
 }

@@ -5,13 +5,13 @@ use quorate_zk::wire::opcode;
 
 use crate::bench::{Bench, Client, data_of};
 
-fn wish(bench: &mut Bench, client: Client, wish: &str) -> Vec<String> {
+fn request_mode(bench: &mut Bench, client: Client, request_mode: &str) -> Vec<String> {
     bench.ask(client, -4, opcode::AUTH, |out| {
         out.int(0);
         out.str("quorate");
-        out.buffer(Some(wish.as_bytes()));
+        out.buffer(Some(request_mode.as_bytes()));
     });
-    bench.story(client)
+    bench.transcript(client)
 }
 
 /// ZK-8: after a client authenticates with the scheme `quorate` and the credential `linearizable`,
@@ -21,22 +21,22 @@ fn a_session_can_opt_in_to_linearizable_reads() {
     let mut bench = Bench::new(2);
     let (plain, _) = bench.client(1);
     let (client, _) = bench.client(1);
-    assert_eq!(wish(&mut bench, client, "linearizable"), ["-4 ok"]);
+    assert_eq!(request_mode(&mut bench, client, "linearizable"), ["-4 ok"]);
     bench.read(plain, 1, opcode::GET_DATA, "/", false);
-    assert_eq!((bench.story(plain), bench.barriers.len()), (vec!["1 ok".to_string()], 0));
+    assert_eq!((bench.transcript(plain), bench.barriers.len()), (vec!["1 ok".to_string()], 0));
     bench.read(client, 1, opcode::GET_DATA, "/", false);
     bench.read(client, 2, opcode::EXISTS, "/", false);
-    assert_eq!((bench.story(client).len(), bench.barriers.len()), (0, 2));
+    assert_eq!((bench.transcript(client).len(), bench.barriers.len()), (0, 2));
     // Replies stay in order even if the second barrier completes first.
     bench.barriers.swap(0, 1);
     bench.end_barrier(true);
-    assert_eq!(bench.story(client).len(), 0);
+    assert_eq!(bench.transcript(client).len(), 0);
     bench.end_barrier(true);
-    assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
-    assert_eq!(wish(&mut bench, client, "local"), ["-4 ok"]);
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok"]);
+    assert_eq!(request_mode(&mut bench, client, "local"), ["-4 ok"]);
     bench.read(client, 3, opcode::GET_DATA, "/", false);
-    assert_eq!(bench.story(client), ["3 ok"]);
-    assert_eq!(wish(&mut bench, client, "faster"), ["-4 error -115"]);
+    assert_eq!(bench.transcript(client), ["3 ok"]);
+    assert_eq!(request_mode(&mut bench, client, "faster"), ["-4 error -115"]);
 }
 
 /// ZK-6, ZK-8: a linearizable read sees exactly the writes that precede it. Later writes are
@@ -57,7 +57,7 @@ fn a_linearizable_read_keeps_its_place_between_writes() {
         bench.heard(client).is_empty(),
         "the barrier alone does not do: the own write comes first"
     );
-    bench.settle();
+    bench.run_until_idle();
     let heard = bench.heard(client);
     assert_eq!((heard.len(), data_of(&heard[1]).0), (3, "one".to_string()));
     bench.read(client, 4, opcode::GET_DATA, "/", false);
@@ -76,7 +76,7 @@ fn a_refused_barrier_is_retried() {
     bench.pass(500);
     assert_eq!(bench.barriers.len(), 1);
     bench.end_barrier(true);
-    assert_eq!(bench.story(client), ["1 ok"]);
+    assert_eq!(bench.transcript(client), ["1 ok"]);
     bench.read(client, 2, opcode::EXISTS, "/", false);
     bench.hang_up(client);
     bench.end_barrier(false);
@@ -90,7 +90,7 @@ fn a_standalone_barrier_is_answered_once_it_completes() {
     let mut bench = Bench::new(2);
     let connection = ConnectionId(u64::MAX);
     let copier = Client { connection, server: 1 };
-    bench.tell(1, ClientRequest::Barrier { connection });
+    bench.submit(1, ClientRequest::Barrier { connection });
     bench.end_barrier(false);
     assert_eq!((bench.unread(copier), bench.barriers.len()), (0, 0));
     bench.pass(250);

@@ -4,7 +4,7 @@ use quorate_zk::command::{AclEntry, CreateMode, Op};
 use quorate_zk::tree::{anyone, perms};
 use quorate_zk::wire::{ConnectRequest, JuteReader, opcode};
 
-use crate::bench::{Bench, Client, Heard, data_of};
+use crate::bench::{Bench, Client, Received, data_of};
 
 pub(crate) fn create<'a>(path: &'a str, mode: CreateMode) -> Op<'a> {
     let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
@@ -22,10 +22,10 @@ fn a_pipeline_is_answered_in_order() {
         bench.read(client, xid + 1, opcode::GET_DATA, "/a", false);
     }
     assert!(bench.heard(client).is_empty(), "nothing is answered before it is committed");
-    bench.settle();
+    bench.run_until_idle();
     let heard = bench.heard(client);
     let xids: Vec<i32> =
-        heard.iter().map(|h| if let Heard::Reply(xid, ..) = h { *xid } else { 0 }).collect();
+        heard.iter().map(|h| if let Received::Reply(xid, ..) = h { *xid } else { 0 }).collect();
     assert_eq!(xids, [1, 2, 3, 4, 5]);
     assert_eq!((data_of(&heard[2]).0, data_of(&heard[4]).0), ("one".into(), "two".into()));
 }
@@ -41,8 +41,8 @@ fn writes_in_flight_are_applied_exactly_once_across_a_leader_change() {
     bench.write(client, 2, opcode::CREATE, &create("/n-", CreateMode::PersistentSequential));
     bench.proposed.clear(); // lost with the old leader
     bench.elect(0, 2);
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok"]);
     let names: Vec<&str> = bench.tree(0).znode("/").expect("the root").children().collect();
     let made = names.iter().filter(|name| name.starts_with("n-")).count();
     assert_eq!(made, 2, "{names:?}");
@@ -58,8 +58,8 @@ fn a_lost_write_is_proposed_again_before_later_ones_apply() {
     for (xid, path) in [(2, "/a/b"), (3, "/a/b/c")] {
         bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
     }
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 ok", "2 ok", "3 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok", "3 ok"]);
     assert!(!bench.is_closed(client));
 }
 
@@ -74,8 +74,8 @@ fn a_write_lost_after_a_leader_change_is_proposed_again() {
     bench.proposed.clear();
     bench.pass(250);
     bench.set(client, 2, "/zookeeper", "b");
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok"]);
 }
 
 /// ZK-6: if a busy leader refuses part of a pipeline, the client sees only a delay.
@@ -88,21 +88,21 @@ fn a_refused_proposal_is_retried_without_reordering_the_pipeline() {
         bench.write(client, xid, opcode::CREATE, &create(path, CreateMode::Persistent));
     }
     bench.refuse(0);
-    bench.settle();
+    bench.run_until_idle();
     bench.read(client, 5, opcode::EXISTS, "/a/b/c/d", false);
     bench.set(client, 6, "/a/b", "x");
     assert_eq!(bench.proposed, [], "what follows a refused write waits");
     bench.pass(1_000);
-    assert_eq!(bench.story(client), ["1 ok", "2 ok", "3 ok", "4 ok", "5 ok", "6 ok"]);
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok", "3 ok", "4 ok", "5 ok", "6 ok"]);
     (7..10).for_each(|xid| bench.set(client, xid, "/a/b", "y"));
     bench.refuse(1);
-    bench.settle();
-    assert_eq!(bench.story(client), ["7 ok", "8 ok", "9 ok"], "one before it got through");
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["7 ok", "8 ok", "9 ok"], "one before it got through");
     (10..12).for_each(|xid| bench.set(client, xid, "/a/b", "z"));
     (0..2).for_each(|_| bench.refuse(0));
     bench.elect(0, 2);
-    bench.settle();
-    assert_eq!(bench.story(client), ["10 ok", "11 ok"], "a new leader is asked at once");
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["10 ok", "11 ok"], "a new leader is asked at once");
 }
 
 /// ZK-1, ZK-2: as in ZooKeeper, cversion counts creations and deletions, while the sequential suffix counts only
@@ -123,9 +123,9 @@ fn sequence_suffixes_count_creates_and_cversion_also_counts_deletes() {
     bench.write(client, 4, opcode::DELETE, &Op::Delete { path: "/d/s-0000000000", version: -1 });
     bench.write(client, 5, opcode::CREATE, &create("/d/s-", CreateMode::PersistentSequential));
     bench.read(client, 6, opcode::GET_DATA, "/d", false);
-    bench.settle();
+    bench.run_until_idle();
     let heard = bench.heard(client);
-    let Heard::Reply(5, 0, path) = &heard[4] else { panic!("{heard:?}") };
+    let Received::Reply(5, 0, path) = &heard[4] else { panic!("{heard:?}") };
     assert_eq!(JuteReader::new(path).str(), Ok("/d/s-0000000002"));
     let (_, stat) = data_of(&heard[5]);
     assert_eq!((stat.cversion, stat.num_children, stat.version), (4, 2, 0));
@@ -150,13 +150,13 @@ fn refusals_have_zookeepers_codes() {
         (Op::SetData { path: "/a", data: None, version: 7 }, opcode::SET_DATA, -103),
         (Op::SetAcl { path: "/a", acl: vec![], version: -1 }, opcode::SET_ACL, -114),
     ];
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(client);
     let before = bench.tree(0).znodes();
     for (op, opcode, error) in cases {
         bench.write(client, 9, opcode, &op);
-        bench.settle();
-        assert_eq!(bench.story(client), [format!("9 error {error}")], "{op:?}");
+        bench.run_until_idle();
+        assert_eq!(bench.transcript(client), [format!("9 error {error}")], "{op:?}");
     }
     assert_eq!(bench.tree(0).znodes(), before);
 }
@@ -167,7 +167,7 @@ fn a_path_with_a_nul_byte_is_refused() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.read(client, 1, opcode::EXISTS, "/a\0b", true);
-    assert_eq!(bench.story(client), ["1 error -8"]);
+    assert_eq!(bench.transcript(client), ["1 error -8"]);
 }
 
 /// ZK-20: a request with a malformed body gets error -5. A packet without a header closes the
@@ -179,14 +179,14 @@ fn malformed_packets_affect_only_their_own_connection() {
     let (client, _) = bench.client(0);
     for packet in [&b"\0\0\0\x01\0\0\0\x04\x7f\xff\xff\xff"[..], b"\0\0\0\x01\0\0\0\x0e\xff"] {
         bench.send(client, packet.to_vec());
-        assert_eq!(bench.story(client), ["1 error -5"], "{packet:?}");
+        assert_eq!(bench.transcript(client), ["1 error -5"], "{packet:?}");
     }
     bench.send(client, &b"\0\0"[..]);
     assert!(bench.is_closed(client), "not even a header");
     let (client, _) = bench.client(0);
     bench.ask(client, 1, 77, |_| {});
     assert_eq!(
-        (bench.story(client), bench.is_closed(client)),
+        (bench.transcript(client), bench.is_closed(client)),
         (vec!["1 error -6".to_string()], true)
     );
     let fresh = bench.open(0);
@@ -211,14 +211,14 @@ fn too_many_pending_requests_or_bytes_pause_the_connection() {
         bench.set(large, xid, "/zookeeper", &data);
     }
     assert!(bench.is_paused(many) && bench.is_paused(large));
-    bench.settle();
+    bench.run_until_idle();
     assert!(!bench.is_paused(many) && !bench.is_paused(large));
 }
 
 fn large_znode(bench: &mut Bench, client: Client) {
     bench.write(client, 1, opcode::CREATE, &create("/large", CreateMode::Persistent));
     bench.set(client, 2, "/large", &"x".repeat(15_000));
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(client);
 }
 
@@ -234,20 +234,20 @@ fn replies_wait_for_a_slow_client() {
     }
     bench.set(client, 9, "/large", "small");
     bench.read(client, 10, opcode::GET_DATA, "/large", false);
-    bench.settle();
+    bench.run_until_idle();
     assert!(bench.unread(client) < 40_000, "{} bytes wait", bench.unread(client));
     bench.stall(client, false);
-    bench.settle();
+    bench.run_until_idle();
     let heard = bench.heard(client);
-    let told: Vec<(i32, usize)> = heard
+    let reported: Vec<(i32, usize)> = heard
         .iter()
         .map(|heard| match heard {
-            Heard::Reply(xid, 0, record) => (*xid, record.len() / 15_000),
+            Received::Reply(xid, 0, record) => (*xid, record.len() / 15_000),
             other => panic!("{other:?}"),
         })
         .collect();
     let expected: Vec<(i32, usize)> = (1..=10).map(|xid| (xid, usize::from(xid < 9))).collect();
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
 }
 
 /// ZK-20: a client that stops reading is disconnected once its backlog exceeds the limit.
@@ -263,7 +263,7 @@ fn a_client_that_never_reads_is_disconnected() {
     bench.stall(deaf, true);
     for xid in 0..6_000 {
         bench.set(writer, xid, "/zookeeper", "x");
-        bench.settle();
+        bench.run_until_idle();
         bench.heard(writer);
     }
     assert!(bench.is_closed(deaf) && !bench.is_closed(writer));
@@ -300,9 +300,9 @@ fn wchc_and_wchp_are_restricted_to_administrators_by_default() {
     let sid = session.session;
     let by_session = format!("0x{sid:x}\n\t/a\n\t/b\n\n");
     let by_path = format!("/a\n\t0x{sid:x}\n/b\n\t0x{sid:x}\n\n");
-    for (word, told) in [(*b"wchc", by_session), (*b"wchp", by_path)] {
+    for (word, reported) in [(*b"wchc", by_session), (*b"wchp", by_path)] {
         assert!(bench.word(0, word).contains("not in the whitelist"));
-        assert_eq!(bench.administrators_word(0, word), told);
+        assert_eq!(bench.administrators_word(0, word), reported);
     }
     assert_eq!(bench.word(0, *b"dirs"), "datadir_size: 0\nlogdir_size: 0\n");
     assert!(
@@ -316,7 +316,7 @@ fn mntr_and_srvr_report_latencies_and_proposal_sizes() {
     let mut bench = Bench::new(2);
     let (client, _) = bench.client(0);
     bench.set(client, 1, "/zookeeper", "x");
-    bench.settle();
+    bench.run_until_idle();
     bench.read(client, 2, opcode::EXISTS, "/", false);
     let mntr = bench.word(0, *b"mntr");
     for line in [
@@ -337,7 +337,7 @@ fn cons_and_stat_report_connection_counters_and_crst_resets_them() {
     let mut bench = Bench::new(1);
     let (client, session) = bench.client(0);
     bench.set(client, 0x1a, "/zookeeper", "x");
-    bench.settle();
+    bench.run_until_idle();
     let (cons, stat) = (bench.word(0, *b"cons"), bench.word(0, *b"stat"));
     let sid = session.session;
     let expected = format!(
@@ -372,7 +372,7 @@ fn a_write_is_answered_only_after_the_clients_server_applies_it() {
     bench.write(client, 1, opcode::CREATE, &create("/a", CreateMode::Persistent));
     bench.commit();
     bench.apply(0);
-    assert!(bench.tree(0).znode("/a").is_some() && bench.story(client).is_empty());
+    assert!(bench.tree(0).znode("/a").is_some() && bench.transcript(client).is_empty());
     bench.apply(1);
-    assert_eq!(bench.story(client), ["1 ok"]);
+    assert_eq!(bench.transcript(client), ["1 ok"]);
 }

@@ -11,14 +11,14 @@ const STATS: &str = "/zookeeper/quota/q/zookeeper_stats";
 
 fn write(bench: &mut Bench, client: Client, opcode: i32, op: &Op<'_>) -> String {
     bench.write(client, 1, opcode, op);
-    bench.settle();
-    bench.story(client).pop().expect("a reply")
+    bench.run_until_idle();
+    bench.transcript(client).pop().expect("a reply")
 }
 
 fn set(bench: &mut Bench, client: Client, path: &str, data: &str) -> String {
     bench.set(client, 1, path, data);
-    bench.settle();
-    bench.story(client).pop().expect("a reply")
+    bench.run_until_idle();
+    bench.transcript(client).pop().expect("a reply")
 }
 
 fn usage(bench: &mut Bench, client: Client) -> (String, i32) {
@@ -68,11 +68,11 @@ fn a_hard_quota_refuses_writes_that_exceed_it() {
     let made = ["/q/a", "/q/b", "/q/c"].map(|path| create(path, CreateMode::Persistent));
     let ops: Vec<(i32, &Op<'_>)> = made.iter().map(|op| (opcode::CREATE, op)).collect();
     bench.multi(client, 2, &ops);
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(bench.multi_errors(client), [0, 0, -125]);
     bench.multi(client, 2, &ops[..2]);
-    bench.settle();
-    assert_eq!(bench.story(client), ["2 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["2 ok"]);
     assert_eq!(write(&mut bench, client, opcode::CREATE, &made[2]), "1 error -125");
     set(&mut bench, client, LIMITS, "countHardLimit=1,byteHardLimit=1");
     assert_eq!(set(&mut bench, client, "/q/z", "1"), "1 ok", "it shrinks");

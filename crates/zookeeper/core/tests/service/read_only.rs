@@ -27,11 +27,11 @@ fn read_only_clients_can_read_without_a_quorum() {
     bench.read(reader, 1, opcode::GET_CHILDREN, "/", false);
     bench.set(reader, 2, "/", "x");
     bench.ask(reader, -2, opcode::PING, |_| {});
-    assert_eq!(bench.story(reader), ["1 ok", "2 error -119", "-2 ok"]);
+    assert_eq!(bench.transcript(reader), ["1 ok", "2 error -119", "-2 ok"]);
     assert!(bench.proposed.is_empty(), "not even a session is written");
-    bench.tell(0, ClientRequest::Serving);
+    bench.submit(0, ClientRequest::Serving);
     bench.elect(0, 1);
-    bench.settle();
+    bench.run_until_idle();
     assert!(bench.is_closed(reader));
     assert_eq!(bench.word(0, *b"isro"), "rw");
     let reader = bench.open(0);
@@ -44,7 +44,7 @@ fn read_only_clients_can_read_without_a_quorum() {
 #[test]
 fn an_existing_session_can_reconnect_in_read_only_mode() {
     let mut bench = Bench::configured(1, |config| config.read_only_mode = true);
-    bench.tell(0, ClientRequest::Serving);
+    bench.submit(0, ClientRequest::Serving);
     let (_, session) = bench.client(0);
     bench.step(0, ServiceInput::Leader { leader: None, term: Term(2) });
     bench.pass(1_000);

@@ -13,13 +13,13 @@ fn made(bench: &mut Bench, client: Client, path: &str, mode: CreateMode) {
         _ => opcode::CREATE,
     };
     bench.write(client, 1, opcode, &create(path, mode));
-    bench.settle();
-    assert_eq!(bench.story(client).last().map(String::as_str), Some("1 ok"), "{path}");
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client).last().map(String::as_str), Some("1 ok"), "{path}");
 }
 
 fn gone(bench: &mut Bench, client: Client, path: &str) {
     bench.write(client, 2, opcode::DELETE, &Op::Delete { path, version: -1 });
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(client);
 }
 
@@ -67,7 +67,7 @@ fn childless_ttl_znodes_are_deleted_when_they_expire() {
     made(&mut bench, client, "/parent/c", CreateMode::Persistent);
     a_minute(&mut bench, client);
     bench.set(client, 3, "/set", "alive");
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(client);
     a_minute(&mut bench, client);
     let left = |bench: &Bench| {
@@ -99,7 +99,7 @@ fn a_child_created_during_reaping_keeps_its_container_alive() {
     bench.keep_proposals = false;
     made(&mut bench, client, "/box/b", CreateMode::Persistent);
     bench.proposed.extend(reap);
-    bench.settle();
+    bench.run_until_idle();
     assert!(bench.tree(0).znode("/box/b").is_some());
 }
 
@@ -110,8 +110,8 @@ fn out_of_range_ttls_are_refused() {
     let (client, _) = bench.client(0);
     for (ttl, expected) in [(0, "1 error -8"), (-1, "1 error -8"), (1 << 40, "1 error -8")] {
         bench.write(client, 1, opcode::CREATE_TTL, &create("/t", CreateMode::Ttl(ttl)));
-        bench.settle();
-        assert_eq!(bench.story(client), [expected], "{ttl}");
+        bench.run_until_idle();
+        assert_eq!(bench.transcript(client), [expected], "{ttl}");
     }
     made(&mut bench, client, "/t", CreateMode::Ttl((1 << 40) - 1));
     assert_eq!(bench.tree(0).znode("/t").expect("it is there").stat().ephemeral_owner, 0);

@@ -39,17 +39,20 @@ fn a_moved_session_refuses_writes_from_its_old_connection() {
     let mut bench = Bench::new(2);
     let (old, session) = bench.client(0);
     bench.write(old, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
-    bench.settle();
+    bench.run_until_idle();
     let new = bench.open(1);
     let response = bench.join(new, &again(&session)).expect("it is attached");
     assert_eq!((response.session, response.password), (session.session, session.password));
     bench.heard(old);
     bench.set(old, 2, "/e", "stale");
-    bench.settle();
-    assert_eq!((bench.story(old), bench.is_closed(old)), (vec!["2 error -118".to_string()], true));
+    bench.run_until_idle();
+    assert_eq!(
+        (bench.transcript(old), bench.is_closed(old)),
+        (vec!["2 error -118".to_string()], true)
+    );
     bench.set(new, 1, "/e", "fresh");
-    bench.settle();
-    assert_eq!(bench.story(new), ["1 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(new), ["1 ok"]);
     assert_eq!(bench.tree(0).znode("/e").expect("it lives").data(), Some(&b"fresh"[..]));
 }
 
@@ -83,7 +86,7 @@ fn a_server_does_not_admit_a_client_that_has_seen_a_newer_zxid() {
     let (patient, request) = (bench.open(0), ahead(&bench));
     assert_eq!(bench.join(patient, &request), None);
     bench.set(client, 1, "/zookeeper", "something happens");
-    bench.settle();
+    bench.run_until_idle();
     assert!(!bench.heard(patient).is_empty() && !bench.is_closed(patient), "it is admitted");
     let (hopeless, request) = (bench.open(0), ahead(&bench));
     let request = ConnectRequest { last_zxid_seen: request.last_zxid_seen + 1_000, ..request };
@@ -117,8 +120,8 @@ fn requests_may_be_sent_before_the_handshake_completes() {
         bench.read(client, 2, opcode::GET_DATA, path, false);
         assert!(bench.is_paused(client) && !bench.is_closed(client), "{path}");
         bench.set(other, 1, "/zookeeper", "something happens");
-        bench.settle();
-        assert_eq!(bench.story(client)[1..], ["-4 ok", "1 ok", "2 ok"], "{path}");
+        bench.run_until_idle();
+        assert_eq!(bench.transcript(client)[1..], ["-4 ok", "1 ok", "2 ok"], "{path}");
         assert!(!bench.is_paused(client), "{path}");
     }
 }
@@ -132,7 +135,7 @@ fn a_silent_session_expires_with_its_ephemeral_znodes() {
     let (lively, _) = bench.client(1);
     bench.write(silent, 1, opcode::CREATE, &create("/silent", CreateMode::Ephemeral));
     bench.write(lively, 1, opcode::CREATE, &create("/lively", CreateMode::Ephemeral));
-    bench.settle();
+    bench.run_until_idle();
     bench.hang_up(silent);
     for _ in 0..10 {
         bench.ask(lively, -2, opcode::PING, |_| {});
@@ -182,8 +185,8 @@ fn closing_a_session_deletes_its_ephemeral_znodes() {
     let (client, _) = bench.client(0);
     bench.write(client, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
     bench.ask(client, 2, opcode::CLOSE_SESSION, |_| {});
-    bench.settle();
-    assert_eq!(bench.story(client), ["1 ok", "2 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["1 ok", "2 ok"]);
     assert!(bench.is_closed(client) && bench.tree(0).znode("/e").is_none());
 }
 
@@ -200,7 +203,7 @@ fn a_session_is_created_only_once_across_a_leader_change() {
     bench.hang_up(gone);
     bench.commit();
     bench.elect(0, 2);
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(bench.tree(0).sessions().len(), 1);
     assert!(!bench.is_closed(patient) && bench.unread(patient) > 0);
 }
@@ -213,14 +216,14 @@ fn a_delayed_duplicate_attach_does_not_move_the_session_back() {
     let first = bench.open(0);
     bench.send(first, again(&session).encode().slice(4..));
     let late = bench.proposed.clone();
-    bench.settle();
+    bench.run_until_idle();
     let second = bench.open(1);
     bench.join(second, &again(&session)).expect("it moves");
     bench.proposed.extend(late);
-    bench.settle();
+    bench.run_until_idle();
     bench.write(second, 1, opcode::CREATE, &create("/e", CreateMode::Ephemeral));
-    bench.settle();
-    assert_eq!(bench.story(second), ["1 ok"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(second), ["1 ok"]);
 }
 
 /// ZK-20: an idle connection is closed if its client never sent a handshake, or if its session has
@@ -253,7 +256,7 @@ fn a_session_paused_by_backpressure_does_not_expire() {
     bench.pass(20_000);
     bench.lossy = false;
     bench.pass(40_000);
-    assert_eq!(bench.story(client).len(), 10);
+    assert_eq!(bench.transcript(client).len(), 10);
 }
 
 /// ZK-11: if a session reattaches with a shorter timeout, the new timeout applies immediately.
@@ -279,7 +282,7 @@ fn the_session_of_a_client_that_stops_reading_expires() {
     let mut bench = Bench::new(1);
     let (client, _) = bench.client(0);
     bench.set(client, 1, "/zookeeper", &"x".repeat(15_000));
-    bench.settle();
+    bench.run_until_idle();
     bench.stall(client, true);
     for xid in 2..20 {
         bench.read(client, xid, opcode::GET_DATA, "/zookeeper", false);

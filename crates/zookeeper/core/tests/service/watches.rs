@@ -8,7 +8,7 @@ use crate::order::create;
 
 fn made(bench: &mut Bench, client: Client, path: &str) {
     bench.write(client, 100, opcode::CREATE, &create(path, CreateMode::Persistent));
-    bench.settle();
+    bench.run_until_idle();
     bench.heard(client);
 }
 
@@ -24,9 +24,9 @@ fn the_event_comes_before_its_effect_is_seen() {
     bench.set(client, 3, "/a", "x");
     bench.write(client, 4, opcode::CREATE, &create("/a/c", CreateMode::Persistent));
     bench.set(client, 5, "/a", "y");
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(
-        bench.story(client),
+        bench.transcript(client),
         ["1 ok", "2 ok", "event 3 /a", "3 ok", "event 4 /a", "4 ok", "5 ok"]
     );
 }
@@ -44,9 +44,9 @@ fn a_reader_sees_the_ready_znode_deleted_before_it_sees_new_data() {
     bench.write(writer, 1, opcode::DELETE, &Op::Delete { path: "/ready", version: -1 });
     bench.set(writer, 2, "/f", "new");
     bench.write(writer, 3, opcode::CREATE, &create("/ready", CreateMode::Persistent));
-    bench.settle();
+    bench.run_until_idle();
     bench.read(reader, 2, opcode::GET_DATA, "/f", false);
-    assert_eq!(bench.story(reader), ["1 ok", "event 2 /ready", "2 ok"]);
+    assert_eq!(bench.transcript(reader), ["1 ok", "event 2 /ready", "2 ok"]);
 }
 
 /// ZK-12: after a reconnect, watches on znodes that have changed fire immediately. The remaining
@@ -70,17 +70,17 @@ fn set_watches_fires_missed_events_and_restores_the_other_watches() {
         }
     });
     assert_eq!(
-        bench.story(client),
+        bench.transcript(client),
         ["event 3 /changed", "event 2 /gone", "event 1 /appeared", "event 4 /parent", "-8 ok"]
     );
     bench.set(client, 2, "/kept", "x");
     made_without_reading(&mut bench, client, "/awaited");
-    assert_eq!(bench.story(client), ["event 3 /kept", "2 ok", "event 1 /awaited", "100 ok"]);
+    assert_eq!(bench.transcript(client), ["event 3 /kept", "2 ok", "event 1 /awaited", "100 ok"]);
 }
 
 fn made_without_reading(bench: &mut Bench, client: Client, path: &str) {
     bench.write(client, 100, opcode::CREATE, &create(path, CreateMode::Persistent));
-    bench.settle();
+    bench.run_until_idle();
 }
 
 /// ZK-12: persistent and recursive watches stay until they are removed.
@@ -97,9 +97,9 @@ fn persistent_and_recursive_watches_keep_firing_and_can_be_removed() {
     }
     bench.write(client, 3, opcode::CREATE, &create("/p/c", CreateMode::Persistent));
     bench.set(client, 4, "/p", "x");
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(
-        bench.story(client),
+        bench.transcript(client),
         ["1 ok", "2 ok", "event 1 /p/c", "event 4 /p", "3 ok", "event 3 /p", "4 ok"]
     );
     for (xid, expected) in [(5, "5 ok"), (6, "6 error -121")] {
@@ -107,7 +107,7 @@ fn persistent_and_recursive_watches_keep_firing_and_can_be_removed() {
             out.str("/p");
             out.int(3);
         });
-        assert_eq!(bench.story(client), [expected]);
+        assert_eq!(bench.transcript(client), [expected]);
     }
 }
 
@@ -120,10 +120,10 @@ fn watches_have_a_limit() {
     for xid in 1..100 {
         bench.read(client, xid, opcode::EXISTS, &format!("/w{xid}"), true);
     }
-    let story = bench.story(client);
-    assert_eq!((&story[0][..], &story[98][..]), ("1 error -101", "99 error -125"));
+    let transcript = bench.transcript(client);
+    assert_eq!((&transcript[0][..], &transcript[98][..]), ("1 error -101", "99 error -125"));
     made_without_reading(&mut bench, client, "/w1");
-    assert_eq!(bench.story(client), ["event 1 /w1", "100 ok"]);
+    assert_eq!(bench.transcript(client), ["event 1 /w1", "100 ok"]);
     let long = "/x".repeat(6_000);
     bench.ask(client, -8, opcode::SET_WATCHES, |out: &mut JuteWriter| {
         out.long(0);
@@ -143,13 +143,13 @@ fn the_ensemble_is_published_in_the_config_znode() {
     let (client, _) = bench.client(1);
     bench.read(client, 1, opcode::GET_DATA, "/zookeeper/config", true);
     bench.pass(500);
-    assert_eq!(bench.story(client), ["1 ok", "event 3 /zookeeper/config"]);
+    assert_eq!(bench.transcript(client), ["1 ok", "event 3 /zookeeper/config"]);
     bench.read(client, 2, opcode::GET_DATA, "/zookeeper/config", false);
     let (text, _) = crate::bench::data_of(&bench.heard(client)[0]);
     assert_eq!(text, ensemble);
     bench.set(client, 3, "/zookeeper/config", "x");
-    bench.settle();
-    assert_eq!(bench.story(client), ["3 error -102"]);
+    bench.run_until_idle();
+    assert_eq!(bench.transcript(client), ["3 error -102"]);
 }
 
 /// ZK-12: as in ZooKeeper 3.9, an event carries the zxid of the write that caused it.
@@ -162,7 +162,7 @@ fn an_event_carries_the_zxid_of_its_write() {
     bench.heard(client);
     bench.set(client, 2, "/a", "x");
     bench.write(client, 3, opcode::CREATE, &create("/later", CreateMode::Persistent));
-    bench.settle();
+    bench.run_until_idle();
     let (event, stat) = (bench.peek_header(client), bench.tree(0).znode("/a").unwrap().stat());
     assert_eq!((event.xid, event.zxid), (-1, stat.mzxid));
 }

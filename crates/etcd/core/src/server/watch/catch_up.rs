@@ -83,7 +83,7 @@ impl Server {
         let Some(stream) = self.watch_registry.streams.get_mut(&to.0) else { return 0 };
         if let Some(watch) = stream.watches.get_mut(&to.1) {
             watch.next = slice.next;
-            watch.told_at = step.now;
+            watch.notified_at = step.now;
         }
         if slice.next > delivered {
             stream.lagging.remove(&to.1);

@@ -16,7 +16,7 @@ const MATCHES_MAX: usize = 200_000;
 
 impl Server {
     /// Delivers the events of newly written revisions.
-    pub(in crate::server) fn tell_written(&mut self, step: &mut Step<'_>) {
+    pub(in crate::server) fn deliver_written(&mut self, step: &mut Step<'_>) {
         let first = self.watch_registry.delivered.next();
         self.watch_registry.delivered = step.store.revision();
         if self.watch_registry.by_key.is_empty() && self.watch_registry.by_range.is_empty() {
@@ -36,7 +36,7 @@ impl Server {
             let has_room = stream.has_room();
             let Some(watch) = stream.watches.get_mut(&to.1) else { continue };
             if has_room {
-                watch.told_at = step.now;
+                watch.notified_at = step.now;
                 stream.send_events(to, header, events, self.config.request_bytes_max, step.out);
             } else {
                 // The stream's buffer is full, so the watch must catch up later.
@@ -47,7 +47,7 @@ impl Server {
     }
 
     /// Makes watches catch up from the store's history after a snapshot has been restored.
-    pub(in crate::server) fn tell_restored(&mut self, store: &Store) {
+    pub(in crate::server) fn catch_up_after_restore(&mut self, store: &Store) {
         let next = self.watch_registry.delivered.next();
         self.watch_registry.delivered = store.revision();
         let ids: Vec<_> = self.watch_registry.streams.keys().copied().collect();
@@ -67,7 +67,7 @@ impl Server {
     }
 
     /// Sends progress notifications to idle watches that requested them.
-    pub(in crate::server) fn tell_progress(&mut self, step: &mut Step<'_>) {
+    pub(in crate::server) fn notify_progress(&mut self, step: &mut Step<'_>) {
         let newest = step.store.revision();
         let header = Some(self.header(newest));
         if self.watch_registry.events.room() == 0 {
@@ -80,8 +80,9 @@ impl Server {
             let mut due = Vec::new();
             for (id, watch) in &mut stream.watches {
                 let up_to_date = !stream.lagging.contains(id) && watch.has_begun(newest);
-                if watch.progress_notify && up_to_date && step.now.since(watch.told_at) >= quiet {
-                    watch.told_at = step.now;
+                if watch.progress_notify && up_to_date && step.now.since(watch.notified_at) >= quiet
+                {
+                    watch.notified_at = step.now;
                     due.push(*id);
                 }
             }

@@ -100,7 +100,7 @@ struct Watch {
     prev_kv: bool,
     fragment: bool,
     progress_notify: bool,
-    told_at: Time,
+    notified_at: Time,
 }
 
 impl WatchRegistry {

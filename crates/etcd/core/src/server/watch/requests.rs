@@ -114,7 +114,7 @@ impl Server {
             prev_kv: create.prev_kv,
             fragment: create.fragment,
             progress_notify: create.progress_notify,
-            told_at: step.now,
+            notified_at: step.now,
         };
         if self.watch_memory_bytes() + watch.memory_bytes() > self.config.watch_memory_bytes {
             self.watch_registry.refused += 1;

@@ -40,7 +40,7 @@ impl Auth {
         for role in roles {
             auth.roles.insert(text(role.name)?, role.key_permission);
         }
-        auth.digest_anew();
+        auth.recompute_digest();
         Some(auth)
     }
 }

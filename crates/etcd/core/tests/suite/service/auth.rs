@@ -301,10 +301,10 @@ fn a_watch_with_an_invalid_token_is_canceled_with_the_grpc_status_text() {
     let token = Some(Token::Secret("forgotten".to_string()));
     fixture.open_watches(1, Context { token, ..Default::default() });
     fixture.watch(1, prefix("a"));
-    let told = fixture.told(1).remove(0);
-    assert!(told.created && told.canceled);
+    let responses = fixture.take_responses(1).remove(0);
+    assert!(responses.created && responses.canceled);
     let text = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-    assert_eq!(told.cancel_reason, text);
+    assert_eq!(responses.cancel_reason, text);
     fixture.watch(1, pb::WatchCreateRequest { start_revision: -1, ..prefix("a") });
-    assert_eq!(fixture.told(1).remove(0).cancel_reason, Refusal::Compacted.text());
+    assert_eq!(fixture.take_responses(1).remove(0).cancel_reason, Refusal::Compacted.text());
 }

@@ -34,7 +34,7 @@ pub(crate) struct Fixture {
     pub(crate) barriers: Option<Vec<RequestId>>,
     pub(crate) replies: Vec<ClientReply>,
     /// The messages to other servers.
-    pub(crate) told: Vec<ServerMessage>,
+    pub(crate) sent_messages: Vec<ServerMessage>,
 }
 
 impl Fixture {
@@ -55,7 +55,7 @@ impl Fixture {
             loses_probes: false,
             barriers: None,
             replies: Vec::new(),
-            told: Vec::new(),
+            sent_messages: Vec::new(),
         };
         fixture.elect(Some(ME), 1);
         fixture
@@ -82,10 +82,10 @@ impl Fixture {
                     Some(barriers) => barriers.push(id),
                     None => self.step(ServiceInput::ReadReady { id }),
                 },
-                ServiceOutput::Tell { to, message } if to == ME => {
+                ServiceOutput::Send { to, message } if to == ME => {
                     self.step(ServiceInput::Received { from: ME, message });
                 }
-                ServiceOutput::Tell { message, .. } => self.told.push(message),
+                ServiceOutput::Send { message, .. } => self.sent_messages.push(message),
                 ServiceOutput::Reply(reply) => self.replies.push(reply),
             }
         }
@@ -111,7 +111,7 @@ impl Fixture {
     }
 
     /// Runs all work that is already due.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         self.pass(Duration::ZERO);
     }
 
@@ -178,34 +178,34 @@ impl Fixture {
             stream: StreamId(stream),
             request,
         }));
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Returns a watch stream's responses and reports them as sent.
-    pub(crate) fn told(&mut self, wanted: u64) -> Vec<pb::WatchResponse> {
-        let (told, sent) = self.told_unread(wanted);
+    pub(crate) fn take_responses(&mut self, wanted: u64) -> Vec<pb::WatchResponse> {
+        let (responses, sent) = self.peek_responses(wanted);
         self.step(ServiceInput::Requested(ClientRequest::WatchSent {
             stream: StreamId(wanted),
             bytes: sent,
         }));
-        told
+        responses
     }
 
     /// Returns a watch stream's responses and their size, without reporting them as sent.
-    pub(crate) fn told_unread(&mut self, wanted: u64) -> (Vec<pb::WatchResponse>, usize) {
-        let (mut told, mut sent) = (Vec::new(), 0);
+    pub(crate) fn peek_responses(&mut self, wanted: u64) -> (Vec<pb::WatchResponse>, usize) {
+        let (mut responses, mut sent) = (Vec::new(), 0);
         for reply in std::mem::take(&mut self.replies) {
             match reply {
                 ClientReply::Watch { stream, response, bytes, .. }
                     if stream == StreamId(wanted) =>
                 {
-                    told.push(*response);
+                    responses.push(*response);
                     sent += bytes;
                 }
                 other => self.replies.push(other),
             }
         }
-        (told, sent)
+        (responses, sent)
     }
 }
 

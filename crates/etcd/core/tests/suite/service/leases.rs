@@ -189,7 +189,7 @@ fn an_answer_from_before_a_restart_confirms_no_other_lease() {
         let request = pb::LeaseKeepAliveRequest { id };
         let keep_alive = ClientRequest::KeepAlive { stream: StreamId(5), context, request };
         fixture.step(ServiceInput::Requested(keep_alive));
-        let Some(ServerMessage::Ask { ticket, .. }) = fixture.told.pop() else {
+        let Some(ServerMessage::Ask { ticket, .. }) = fixture.sent_messages.pop() else {
             panic!("no query")
         };
         (fixture, ticket)

@@ -92,7 +92,7 @@ fn compacting_at_the_revision_of_a_deletion_frees_the_deleted_values() {
     fixture.open_watches(1, Context::default());
     let start_revision = fixture.store.revision().0;
     fixture.watch(1, pb::WatchCreateRequest { start_revision, prev_kv: true, ..prefix("k") });
-    assert_eq!(fixture.told(1)[1].events.len(), 9, "the deletions can still be watched");
+    assert_eq!(fixture.take_responses(1)[1].events.len(), 9, "the deletions can still be watched");
     fixture.call(large(0)).expect("there is room again");
 }
 
@@ -320,9 +320,14 @@ fn a_watch_gets_its_part_of_a_large_deletion_or_is_told_that_it_is_too_large() {
         }
         for (stream, (start, events)) in (1..).zip(watches) {
             fixture.pass(Duration::from_secs(1));
-            let told = fixture.told(stream);
-            assert_eq!(told.iter().map(|it| it.events.len()).sum::<usize>(), events, "{start}");
-            let is_cancelled = told.iter().any(|it| it.cancel_reason.contains("request_keys_max"));
+            let responses = fixture.take_responses(stream);
+            assert_eq!(
+                responses.iter().map(|it| it.events.len()).sum::<usize>(),
+                events,
+                "{start}"
+            );
+            let is_cancelled =
+                responses.iter().any(|it| it.cancel_reason.contains("request_keys_max"));
             assert_eq!(is_cancelled, start == "k", "{start}");
         }
     }
@@ -475,8 +480,8 @@ fn watches_beyond_their_memory_are_refused_by_name() {
     let mut fixture = Fixture::with(|config| config.watch_memory_bytes = 10_000);
     fixture.open_watches(1, Context::default());
     (0..30).for_each(|_| fixture.watch(1, prefix("k")));
-    let told = fixture.told(1);
-    let refused: Vec<_> = told.iter().filter(|it| it.canceled).collect();
+    let responses = fixture.take_responses(1);
+    let refused: Vec<_> = responses.iter().filter(|it| it.canceled).collect();
     assert_eq!((fixture.server.watches(), refused.len()), (19, 11));
     assert!(refused[0].cancel_reason.ends_with(Refusal::WatchesFull.text()));
     let stream = quorate_etcd::server::StreamId(1);
@@ -491,7 +496,7 @@ fn a_large_fan_out_stays_within_its_memory_and_loses_no_event() {
     for stream in 1..=30 {
         fixture.open_watches(stream, Context::default());
         fixture.watch(stream, if stream == 30 { prefix("other") } else { prefix("k") });
-        fixture.told(stream);
+        fixture.take_responses(stream);
     }
     for key in ["k1", "k2", "k3"] {
         fixture.put(key, &"v".repeat(10_000));
@@ -501,7 +506,7 @@ fn a_large_fan_out_stays_within_its_memory_and_loses_no_event() {
         fixture.pass(Duration::from_millis(10));
         assert!(fixture.server.events().used() < 100_000 + 62_000, "more than one response over");
         for (stream, seen) in (1..).zip(&mut revisions) {
-            let events = fixture.told(stream).into_iter().flat_map(|it| it.events);
+            let events = fixture.take_responses(stream).into_iter().flat_map(|it| it.events);
             seen.extend(events.map(|event| event.kv.expect("a key").mod_revision));
         }
     }
@@ -517,12 +522,16 @@ fn a_watch_ends_at_a_revision_whose_events_are_too_large() {
     fixture.call(delete("k", "l", false)).expect("its reply is small");
     fixture.open_watches(1, Context::default());
     fixture.watch(1, pb::WatchCreateRequest { prev_kv: true, start_revision: 2, ..prefix("k") });
-    let mut told = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..10 {
-        told.extend(fixture.told(1));
+        responses.extend(fixture.take_responses(1));
         fixture.pass(Duration::from_millis(10));
     }
-    assert_eq!(told.iter().map(|it| it.events.len()).sum::<usize>(), 10, "the puts come first");
-    let last = told.last().expect("there are responses");
+    assert_eq!(
+        responses.iter().map(|it| it.events.len()).sum::<usize>(),
+        10,
+        "the puts come first"
+    );
+    let last = responses.last().expect("there are responses");
     assert!(last.canceled && last.cancel_reason.ends_with(Refusal::RevisionTooLarge.text()));
 }

@@ -14,7 +14,7 @@ fn watching(create: pb::WatchCreateRequest) -> Fixture {
     let mut fixture = Fixture::new();
     fixture.open_watches(1, Context::default());
     fixture.watch(1, create);
-    fixture.told(1);
+    fixture.take_responses(1);
     fixture
 }
 
@@ -39,7 +39,10 @@ fn the_events_of_one_revision_arrive_in_one_response() {
     fixture.call(Request::Txn(txn)).expect("it is done");
     fixture.put("b", "2");
     fixture.call(delete("a1")).expect("it is done");
-    assert_eq!(lines(&fixture.told(1)), ["0 put a1=1@2, put a2=1@2 at 2", "0 delete a1@4 at 4"]);
+    assert_eq!(
+        lines(&fixture.take_responses(1)),
+        ["0 put a1=1@2, put a2=1@2 at 2", "0 delete a1@4 at 4"]
+    );
 }
 
 /// KV-1: a watch starts at the requested revision, whether past or future.
@@ -52,14 +55,14 @@ fn a_watch_begins_at_any_revision_that_is_kept() {
     fixture.open_watches(1, Context::default());
     fixture.watch(1, pb::WatchCreateRequest { start_revision: 3, prev_kv: true, ..prefix("a") });
     assert_eq!(
-        lines(&fixture.told(1)),
+        lines(&fixture.take_responses(1)),
         ["0 created at 5", "0 put a=2@3 was 1, put a=3@4 was 2, put a=4@5 was 3 at 5"]
     );
     fixture.watch(1, pb::WatchCreateRequest { start_revision: 7, ..prefix("a") });
     fixture.put("a", "5");
     fixture.put("a", "6");
     assert_eq!(
-        lines(&fixture.told(1)),
+        lines(&fixture.take_responses(1)),
         ["1 created at 5", "0 put a=5@6 was 4 at 6", "0 put a=6@7 was 5 at 7", "1 put a=6@7 at 7"]
     );
 }
@@ -75,7 +78,7 @@ fn filters_leave_out_puts_or_deletes() {
     fixture.put("a", "1");
     fixture.call(delete("a")).expect("it is done");
     assert_eq!(
-        lines(&fixture.told(1)),
+        lines(&fixture.take_responses(1)),
         ["1 created at 1", "1 put a=1@2 at 2", "0 delete a@3 was 1 at 3"]
     );
 }
@@ -95,7 +98,7 @@ fn an_invalid_watch_is_canceled_with_a_reason() {
     fixture.ask_watch(1, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 5 }));
     fixture.put("a", "1");
     assert_eq!(
-        lines(&fixture.told(1)),
+        lines(&fixture.take_responses(1)),
         [
             "-1 created canceled mvcc: duplicate watch ID provided on the WatchStream at 1",
             "-1 created canceled mvcc: watcher range is empty at 1",
@@ -120,7 +123,7 @@ fn a_watch_below_the_compacted_revision_ends() {
     fixture.watch(1, pb::WatchCreateRequest { start_revision: 5, ..prefix("a") });
     fixture.watch(1, pb::WatchCreateRequest { start_revision: 6, ..prefix("a") });
     assert_eq!(
-        lines(&fixture.told(1)),
+        lines(&fixture.take_responses(1)),
         ["0 created at 6", "0 canceled compacted 6 at 0", "1 created at 6", "1 delete a@6 at 6"]
     );
 }
@@ -134,8 +137,8 @@ fn a_slow_watcher_gets_every_event_with_bounded_buffering() {
     for n in 0..100 {
         fixture.put(&format!("k{n:03}"), &large);
     }
-    fixture.settle();
-    let (first, sent) = fixture.told_unread(1);
+    fixture.run_until_idle();
+    let (first, sent) = fixture.peek_responses(1);
     assert!(sent < 1_200_000, "{sent} bytes are on their way");
     let mut revisions: Vec<i64> = Vec::new();
     let mut take = |responses: Vec<pb::WatchResponse>| {
@@ -150,8 +153,8 @@ fn a_slow_watcher_gets_every_event_with_bounded_buffering() {
             stream,
             bytes,
         }));
-        fixture.settle();
-        fixture.told_unread(1)
+        fixture.run_until_idle();
+        fixture.peek_responses(1)
     };
     let mut bytes = sent;
     while bytes > 0 {
@@ -161,7 +164,7 @@ fn a_slow_watcher_gets_every_event_with_bounded_buffering() {
         bytes = sent;
     }
     fixture.put("k", "last");
-    take(fixture.told(1));
+    take(fixture.take_responses(1));
     assert_eq!(revisions, (2..=102).collect::<Vec<i64>>());
 }
 
@@ -174,9 +177,9 @@ fn a_slow_watcher_overtaken_by_compaction_is_canceled() {
         fixture.put(&format!("k{n}"), &large);
     }
     compact(&mut fixture, 6);
-    fixture.told(1);
-    fixture.settle();
-    assert_eq!(lines(&fixture.told(1)), ["0 canceled compacted 6 at 0"]);
+    fixture.take_responses(1);
+    fixture.run_until_idle();
+    assert_eq!(lines(&fixture.take_responses(1)), ["0 canceled compacted 6 at 0"]);
 }
 
 /// KV-1: a revision's events can be fragmented if the client allows it.
@@ -186,25 +189,25 @@ fn a_large_revision_is_fragmented_only_on_request() {
     fixture.open_watches(1, Context::default());
     fixture.watch(1, pb::WatchCreateRequest { fragment: true, ..prefix("k") });
     fixture.watch(1, prefix("k"));
-    fixture.told(1);
+    fixture.take_responses(1);
     let value = "x".repeat(60);
     for key in ["k1", "k2"] {
         fixture.put(key, &value);
     }
-    fixture.told(1);
+    fixture.take_responses(1);
     let all =
         pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     fixture.call(Request::DeleteRange(all)).expect("it is done");
     for n in 0..20 {
         fixture.put(&format!("k{n:030}"), "");
     }
-    fixture.told(1);
+    fixture.take_responses(1);
     let all =
         pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     fixture.call(Request::DeleteRange(all)).expect("it is done");
-    let told = fixture.told(1);
+    let responses = fixture.take_responses(1);
     let (pieces, whole): (Vec<_>, Vec<_>) =
-        told.into_iter().partition(|response| response.watch_id == 0);
+        responses.into_iter().partition(|response| response.watch_id == 0);
     assert_eq!(whole.len(), 1);
     assert!(pieces.len() > 5);
     assert!(
@@ -222,11 +225,11 @@ fn progress_notifications_report_the_current_revision() {
     let mut fixture = watching(pb::WatchCreateRequest { progress_notify: true, ..prefix("a") });
     fixture.put("b", "1");
     fixture.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    assert_eq!(lines(&fixture.told(1)), ["-1 at 2"]);
+    assert_eq!(lines(&fixture.take_responses(1)), ["-1 at 2"]);
     fixture.pass(Duration::from_secs(599));
-    assert_eq!(lines(&fixture.told(1)), Vec::<String>::new());
+    assert_eq!(lines(&fixture.take_responses(1)), Vec::<String>::new());
     fixture.pass(Duration::from_secs(2));
-    assert_eq!(lines(&fixture.told(1)), ["0 at 2"]);
+    assert_eq!(lines(&fixture.take_responses(1)), ["0 at 2"]);
 }
 
 /// KV-1: a watch gets no progress notification before its start revision. Otherwise its client would resume too early
@@ -238,12 +241,12 @@ fn no_progress_is_reported_before_the_start_revision() {
     let ask = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
     fixture.pass(Duration::from_secs(601));
     fixture.ask_watch(1, ask.clone());
-    assert_eq!(lines(&fixture.told(1)), Vec::<String>::new());
+    assert_eq!(lines(&fixture.take_responses(1)), Vec::<String>::new());
     fixture.put("b", "1");
     fixture.put("b", "2");
     fixture.ask_watch(1, ask);
     fixture.pass(Duration::from_secs(1));
-    assert_eq!(lines(&fixture.told(1)), ["-1 at 3", "0 at 3"]);
+    assert_eq!(lines(&fixture.take_responses(1)), ["-1 at 3", "0 at 3"]);
 }
 
 /// KV-1: no progress notification is sent until a lagging watch has caught up.
@@ -254,21 +257,21 @@ fn progress_waits_for_watches_that_lag() {
     for n in 0..4 {
         fixture.put(&format!("k{n}"), &large);
     }
-    let (_, sent) = fixture.told_unread(1);
+    let (_, sent) = fixture.peek_responses(1);
     fixture.ask_watch(1, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    assert_eq!(fixture.told_unread(1).0.len(), 0, "it lags");
+    assert_eq!(fixture.peek_responses(1).0.len(), 0, "it lags");
     let stream = quorate_etcd::server::StreamId(1);
     fixture.step(ServiceInput::Requested(quorate_etcd::server::ClientRequest::WatchSent {
         stream,
         bytes: sent,
     }));
-    fixture.settle();
-    let told = fixture.told(1);
+    fixture.run_until_idle();
+    let responses = fixture.take_responses(1);
     assert_eq!(
-        told.last().map(|response| (response.watch_id, response.events.len())),
+        responses.last().map(|response| (response.watch_id, response.events.len())),
         Some((-1, 0))
     );
-    assert_eq!(told.iter().map(|response| response.events.len()).sum::<usize>(), 2);
+    assert_eq!(responses.iter().map(|response| response.events.len()).sum::<usize>(), 2);
 }
 
 /// KV-2: a watch that requires a leader can start during an election and misses no events.
@@ -282,8 +285,8 @@ fn a_watch_that_requires_a_leader_begins_during_an_election() {
     fixture.watch(1, prefix("a"));
     fixture.elect(Some(ME), 3);
     fixture.put("a", "1");
-    fixture.settle();
-    assert_eq!(lines(&fixture.told(1)), ["0 created at 1", "0 put a=1@2 at 2"]);
+    fixture.run_until_idle();
+    assert_eq!(lines(&fixture.take_responses(1)), ["0 created at 1", "0 put a=1@2 at 2"]);
 }
 
 /// KV-2: if a server has had no leader for a long time, it immediately rejects new streams that

@@ -223,13 +223,13 @@ fn body(words: &[&str], line: &str) -> Result<Body, Refusal> {
         "compact" => Body::Compact(pb::CompactionRequest { revision: number(1), physical: false }),
         "lease" => Body::LeaseGrant(pb::LeaseGrantRequest { id: number(1), ttl: number(2) }),
         "revoke" => Body::LeaseRevoke(pb::LeaseRevokeRequest { id: number(1) }),
-        "reign" => Body::Reign(term(1)),
-        "expire" => Body::ExpireLease { lease: LeaseId(number(1)), reign: term(2) },
+        "reign" => Body::TakeOverExpiry(term(1)),
+        "expire" => Body::ExpireLease { lease: LeaseId(number(1)), expiry_term: term(2) },
         "open" => Body::OpenClient(ClientId(number(1) as u128)),
         "expire-client" => Body::ExpireClient {
             client: ClientId(number(1) as u128),
             last_used: LogIndex(number(2) as u64),
-            reign: term(3),
+            expiry_term: term(3),
         },
         "alarm" => Body::Alarm(pb::AlarmRequest {
             action: ["get", "activate", "deactivate"]

@@ -101,16 +101,19 @@ fn a_cluster_restored_from_a_backup_keeps_keys_but_not_clients_or_terms() {
     let mut player = Player::default();
     player.apply(put("k".to_string()));
     player.apply(Command::of_server(Body::OpenClient(ClientId(7))));
-    player.apply(Command::of_server(Body::Reign(Term(57))));
-    let reign = || Command::of_server(Body::Reign(Term(2)));
-    assert!(player.apply(reign()).1.is_empty(), "in the old cluster that leader is a former one");
+    player.apply(Command::of_server(Body::TakeOverExpiry(Term(57))));
+    let expiry_term = || Command::of_server(Body::TakeOverExpiry(Term(2)));
+    assert!(
+        player.apply(expiry_term()).1.is_empty(),
+        "in the old cluster that leader is a former one"
+    );
     let revision = player.store.revision();
-    player.store.begin_anew();
-    assert_eq!(player.apply(reign()).1, [Event::Reign(Term(2))]);
+    player.store.reset_for_new_cluster();
+    assert_eq!(player.apply(expiry_term()).1, [Event::TakeOverExpiry(Term(2))]);
     assert_eq!((player.store.keys(), player.store.revision()), (1, revision));
     let mut new = Player::default();
     new.apply(put("k".to_string()));
-    new.apply(reign());
+    new.apply(expiry_term());
     assert_eq!(player.store.digest(), new.store.digest(), "nothing else of the old one is left");
 }
 

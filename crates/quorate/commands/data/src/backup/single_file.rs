@@ -158,9 +158,9 @@ impl Contents {
 
     /// Drops the sessions, restarts the leases, and skips zxids and revisions.
     pub(super) fn into_first_states(mut self, gap: RevisionGap) -> FirstStates {
-        self.tree.begin_anew(StartPosition::after(self.tree.last_zxid()));
+        self.tree.reset_for_new_cluster(StartPosition::after(self.tree.last_zxid()));
         let mut store = self.store.unwrap_or_default();
-        store.begin_anew();
+        store.reset_for_new_cluster();
         store.skip_revisions(gap.0);
         let mut states: Vec<(_, Box<dyn FirstState>)> =
             vec![("zookeeper", Box::new(self.tree)), ("etcd", Box::new(store))];

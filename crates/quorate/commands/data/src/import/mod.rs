@@ -190,7 +190,7 @@ impl Zookeeper {
         }
         tree.last_zxid = tree.last_zxid.max(self.zxid_above);
         if !self.to.is_empty() {
-            report.founded = Some(self.found(&tree, store, redis.map(|data| data.store))?);
+            report.founded = Some(self.bootstrap(&tree, store, redis.map(|data| data.store))?);
         }
         report.print(self.json);
         let same = report.differences.is_none_or(|differences| differences.is_empty());
@@ -229,14 +229,14 @@ impl Zookeeper {
         Ok((tree, report))
     }
 
-    fn found(
+    fn bootstrap(
         &self,
         imported: &ImportedTree,
         store: Option<Store>,
         redis: Option<quorate_redis::Store>,
     ) -> Result<Founded, Failure> {
         let start_position = StartPosition::after(imported.last_zxid);
-        let tree = Tree::found(imported, start_position).map_err(|flaw| {
+        let tree = Tree::bootstrap(imported, start_position).map_err(|flaw| {
             Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
         })?;
         Founded::create(&self.to, tree, start_position.zxid, store, redis)

@@ -3,7 +3,7 @@
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::terminal::parse_size;
-use quorate_management::backups::{Keep, S3Access, Wish};
+use quorate_management::backups::{Keep, S3Access, ScheduleRequest};
 use quorate_runtime::config::units::Unit;
 
 use crate::backup::Password;
@@ -58,13 +58,13 @@ fn second_of_day(text: &str) -> Result<u64, &'static str> {
 }
 
 impl Options {
-    pub(super) fn wish(&self) -> Result<Wish, Failure> {
+    pub(super) fn wish(&self) -> Result<ScheduleRequest, Failure> {
         let keep = Keep {
             last: self.keep_last.unwrap_or(0),
             daily: self.keep_daily.unwrap_or(0),
             weekly: self.keep_weekly.unwrap_or(0),
         };
-        Ok(Wish {
+        Ok(ScheduleRequest {
             repository: self.repository.clone(),
             every_s: self.every,
             at_s: self.at,

@@ -1,7 +1,7 @@
 //! The text output of `quorate status`: the findings, a table of nodes, and a summary of each service.
 
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, counted, duration, left, right};
-use quorate_server::health::{Health, Sickness, sickness};
+use quorate_server::health::{Health, Impairment, impairment};
 use quorate_server::{NodeStatus, ServicesStatus, host_of};
 
 use super::{budgets, cluster_of, files, findings, guests, raft, redis, workers};
@@ -98,11 +98,11 @@ pub(super) fn state(row: &Row, status: &NodeStatus) -> Cell {
             group.stalled_ms.map(|_| "stalled").or(group.outage.map(|it| it.kind.name()))?;
         Some(format!("{} {state}", group.name))
     });
-    let word = match (sickness(status), outage) {
+    let word = match (impairment(status), outage) {
         _ if row.removed => return Cell::new("removed", Tone::Odd),
-        (Some(Sickness::DiskHangs), _) => "disk hangs",
-        (Some(Sickness::DiskFull), _) => "disk full",
-        (Some(Sickness::Damaged), _) => "damaged",
+        (Some(Impairment::DiskHangs), _) => "disk hangs",
+        (Some(Impairment::DiskFull), _) => "disk full",
+        (Some(Impairment::Damaged), _) => "damaged",
         (_, Some(outage)) => return Cell::new(outage, Tone::Bad),
         (Some(_), _) => "not serving",
         _ if status.leaderless().next().is_some() => "no leader",

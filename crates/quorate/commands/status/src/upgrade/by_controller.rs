@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind, say};
-use quorate_management::roles::{End, RestartProgress, Wish};
+use quorate_management::roles::{End, RestartProgress, RestartRequest};
 use serde_json::{Value, json};
 
 use super::by_hand::{check_downtime, order};
@@ -26,7 +26,7 @@ struct Shown {
 impl Upgrade {
     pub(super) fn by_controller(&self, first: &Survey) -> Result<(), Failure> {
         check_downtime(first, &order(first, &self.only)?, self.allow_downtime)?;
-        let wish = Wish {
+        let wish = RestartRequest {
             only: self.only.iter().copied().collect(),
             timeout_s: self.timeout,
             allow_downtime: self.allow_downtime,

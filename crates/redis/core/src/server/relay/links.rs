@@ -9,7 +9,7 @@ use quorate_contracts::{ReadOptions, ServiceOutput, Time, WireFormat};
 use super::Relay;
 use super::backlog::Backlog;
 use crate::Store;
-use crate::frames::{Frames, NO_CLIENT, Room, ToGateway, ToReplica, push_frame};
+use crate::frames::{Frames, NO_CLIENT, OutputWindow, ToGateway, ToReplica, push_frame};
 use crate::server::backpressure::WaitingReply;
 use crate::server::connection::{Connection, Wait};
 use crate::server::executor::{Turn, USERS};
@@ -48,12 +48,12 @@ struct Link {
     /// The total size of the frames that have been queued.
     sent_bytes: u64,
     /// The gateway's room for large replies, if it has reported any.
-    room: Option<ReplyRoom>,
+    room: Option<ReplyWindow>,
     /// The replies that wait for that room, oldest first.
     waiting: Vec<WaitingReply>,
 }
 
-struct ReplyRoom {
+struct ReplyWindow {
     bytes: usize,
     needed_max: usize,
 }
@@ -140,7 +140,7 @@ impl Server {
                     link.clients.insert(client, new);
                     self.open_relayed(new, (id, client), *open, store, out);
                 }
-                (Some(Ok(ToReplica::Room(room))), _) => self.set_gateway_room(id, room),
+                (Some(Ok(ToReplica::OutputWindow(room))), _) => self.set_gateway_room(id, room),
                 (Some(Ok(message)), Some(known)) => self.handle_relayed(known, message, store, out),
                 (Some(Ok(_)), None) => {}
                 (None, _) => self.gateways.push(id, client, &ToGateway::Close),
@@ -150,14 +150,14 @@ impl Server {
     }
 
     /// Records the free space that a gateway has reported, and resumes the waiting reads that fit.
-    fn set_gateway_room(&mut self, id: ConnectionId, room: Room) {
+    fn set_gateway_room(&mut self, id: ConnectionId, room: OutputWindow) {
         let Some(link) = self.gateways.links.get_mut(&id) else { return };
         let connections = link.clients.values().filter_map(|id| self.connections.get(id));
         let held_bytes: usize = connections.map(|it| it.reply.bytes.len()).sum();
         let mut bytes =
             (room.until.saturating_sub(link.sent_bytes) as usize).saturating_sub(held_bytes);
         let needed_max = room.needed_max as usize;
-        link.room = Some(ReplyRoom { bytes, needed_max });
+        link.room = Some(ReplyWindow { bytes, needed_max });
         let mut resumed = Vec::new();
         link.waiting.retain(|reply| {
             let fits = reply.bytes.min(needed_max) <= bytes;
@@ -171,7 +171,7 @@ impl Server {
             self.gateways.push(id, NO_CLIENT, &ToGateway::AwaitRoom);
         }
         for connection in resumed {
-            self.update(connection, |connection| connection.resume(Wait::Room));
+            self.update(connection, |connection| connection.resume(Wait::OutputWindow));
         }
     }
 
@@ -193,7 +193,7 @@ impl Server {
             ToReplica::Ended => Request::Ended(id),
             ToReplica::Writable => Request::Writable(id),
             ToReplica::Closed | ToReplica::Open(_) => Request::Closed(id),
-            ToReplica::Heartbeat | ToReplica::Room(_) => return,
+            ToReplica::Heartbeat | ToReplica::OutputWindow(_) => return,
         };
         self.handle(request, store, out);
     }

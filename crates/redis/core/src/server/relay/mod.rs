@@ -118,7 +118,7 @@ impl Turn<'_> {
     }
 
     /// Notes the end of an `EXEC`, a blocking command or a long script, which run alone.
-    fn settle_relayed(&mut self) {
+    fn finish_exclusive(&mut self) {
         if self.connection.in_flight == self.connection.unconfirmed
             && !self.connection.awaits_own_reply()
             && let Some(relay) = &mut self.connection.relay
@@ -156,12 +156,12 @@ impl Turn<'_> {
     /// Does what must precede the commands of a turn.
     pub(super) fn begin_relayed_turn(&mut self) {
         self.continue_resuming();
-        self.settle_relayed();
+        self.finish_exclusive();
     }
 
     /// Sends the output as a checkpoint, if there is anything that the gateway needs.
     pub(super) fn send_checkpoint(&mut self, bytes: Vec<u8>) {
-        self.settle_relayed();
+        self.finish_exclusive();
         let (state, is_scarce) = (self.relayed_state(), self.server.is_input_scarce());
         let Connection { requests, wait, transaction, is_closing, .. } = &*self.connection;
         let (is_last, is_subscribed) = (*is_closing, self.connection.is_subscribed());
@@ -178,8 +178,8 @@ impl Turn<'_> {
         let has_too_much_room = relay.room_until > end + room_max;
         let is_behind = is_subscribed && backlog.is_far_behind(relay.checkpoint.published);
         let state = Some(state).filter(|it| !relay.is_executing && *it != relay.state);
-        let has_news = relay.sent < relay.needed || state.is_some();
-        let is_due = has_news || needs_receipt || has_room || has_too_much_room || is_behind;
+        let has_changes = relay.sent < relay.needed || state.is_some();
+        let is_due = has_changes || needs_receipt || has_room || has_too_much_room || is_behind;
         if relay.resuming.is_some() || (bytes.is_empty() && !is_due && !is_last) {
             return;
         }

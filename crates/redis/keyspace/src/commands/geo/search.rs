@@ -5,7 +5,7 @@ use super::query::{Center, Output, Query};
 use super::sphere::Area;
 use super::{geohash, locate, reply_distance, reply_point};
 use crate::args::is;
-use crate::bounds::Room;
+use crate::bounds::MemoryAllowance;
 use crate::commands::sorted_sets::{build, store};
 use crate::context::Context;
 use crate::error::Result;
@@ -66,7 +66,7 @@ fn find<'a>(view: View<'a>, query: &Query) -> Result<Vec<Match<'a>>> {
 fn select<'a>(
     matches: impl Iterator<Item = Match<'a>>,
     output: &Output,
-    room: Room,
+    room: MemoryAllowance,
 ) -> Result<Vec<Match<'a>>> {
     let count = output.count.unwrap_or(usize::MAX);
     let matches = matches.take(if output.takes_any { count } else { usize::MAX });

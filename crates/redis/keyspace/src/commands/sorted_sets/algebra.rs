@@ -7,7 +7,7 @@ use hashbrown::{HashMap, HashSet};
 
 use super::{Layout, build, store};
 use crate::args::{Keyword, Options};
-use crate::bounds::Room;
+use crate::bounds::MemoryAllowance;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::number::parse_double;
@@ -96,7 +96,11 @@ pub(super) fn zintercard(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 /// The result is in no particular order.
-fn union(mut inputs: Vec<Input>, aggregate: Aggregate, room: Room) -> Result<Vec<Scored>> {
+fn union(
+    mut inputs: Vec<Input>,
+    aggregate: Aggregate,
+    room: MemoryAllowance,
+) -> Result<Vec<Scored>> {
     // Start with the smallest input, as Redis does, because floating-point rounding depends on the
     // order of addition.
     inputs.sort_by_key(Input::len);
@@ -118,7 +122,11 @@ fn intersection(mut inputs: Vec<Input>, aggregate: Aggregate) -> impl Iterator<I
     })
 }
 
-fn difference<'a>(first: Input<'a>, others: &[Input<'a>], room: Room) -> Result<Vec<Scored<'a>>> {
+fn difference<'a>(
+    first: Input<'a>,
+    others: &[Input<'a>],
+    room: MemoryAllowance,
+) -> Result<Vec<Scored<'a>>> {
     // Merge the small inputs into one set, so that a single lookup checks a member against all of
     // them.
     let (small, large): (Vec<Input>, _) =

@@ -8,7 +8,7 @@ use crate::number::parse_double;
 use crate::types::SortedSet;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum By {
+pub(super) enum RangeKind {
     Rank,
     Score,
     Lex,
@@ -30,17 +30,17 @@ pub(super) enum Cut<T> {
 }
 
 impl<'a> Interval<'a> {
-    pub(super) fn parse(by: By, min: &'a [u8], max: &'a [u8]) -> Result<Self> {
+    pub(super) fn parse(by: RangeKind, min: &'a [u8], max: &'a [u8]) -> Result<Self> {
         Ok(match by {
-            By::Rank => Self::Rank(integer(min)?, integer(max)?),
-            By::Score => Self::Score([score_cut(min, false)?, score_cut(max, true)?]),
-            By::Lex => Self::Lex([lex_cut(min, false)?, lex_cut(max, true)?]),
+            RangeKind::Rank => Self::Rank(integer(min)?, integer(max)?),
+            RangeKind::Score => Self::Score([score_cut(min, false)?, score_cut(max, true)?]),
+            RangeKind::Lex => Self::Lex([lex_cut(min, false)?, lex_cut(max, true)?]),
         })
     }
 
     /// Parses the interval of a reverse query, in which the maximum comes first and ranks count
     /// from the end.
-    pub(super) fn parse_reverse(by: By, max: &'a [u8], min: &'a [u8]) -> Result<Self> {
+    pub(super) fn parse_reverse(by: RangeKind, max: &'a [u8], min: &'a [u8]) -> Result<Self> {
         Ok(match Self::parse(by, min, max)? {
             Self::Rank(min, max) => Self::Rank(-1 - min, -1 - max),
             interval => interval,

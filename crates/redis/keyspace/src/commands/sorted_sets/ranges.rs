@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use super::interval::{By, Interval};
+use super::interval::{Interval, RangeKind};
 use super::{Layout, build, store};
 use crate::args::Options;
 use crate::context::Context;
@@ -12,7 +12,7 @@ use crate::types::SortedSet;
 use crate::view::View;
 use crate::{Args, Reply};
 
-pub(super) fn count(by: By, view: View, args: Args, reply: &mut Reply) -> Result {
+pub(super) fn count(by: RangeKind, view: View, args: Args, reply: &mut Reply) -> Result {
     let interval = Interval::parse(by, args[2], args[3])?;
     reply.count(view.get(args[1])?.map_or(0, |set| interval.ranks(set).len()));
     Ok(())
@@ -24,7 +24,7 @@ pub(super) fn zrange(view: View, args: Args, reply: &mut Reply) -> Result {
 
 /// The older range commands, whose names determine the kind of interval and the direction.
 pub(super) fn range<const REVERSE: bool>(
-    by: By,
+    by: RangeKind,
     view: View,
     args: Args,
     reply: &mut Reply,
@@ -56,7 +56,7 @@ struct Query<'a> {
 impl<'a> Query<'a> {
     /// Parses `key start stop [options]`. If the command's name implies `by`, the options cannot
     /// override `by` or the direction.
-    fn parse(args: Args<'a>, mut by: Option<By>, mut is_reverse: bool) -> Result<Self> {
+    fn parse(args: Args<'a>, mut by: Option<RangeKind>, mut is_reverse: bool) -> Result<Self> {
         let (mut options, allows_rev) = (Options::new(&args[3..]), by.is_none());
         let (mut with_scores, mut offset, mut count) = (false, 0, -1);
         while let Some(word) = options.keyword() {
@@ -64,17 +64,17 @@ impl<'a> Query<'a> {
                 "withscores" => with_scores = true,
                 "limit" => (offset, count) = (options.integer()?, options.integer()?),
                 "rev" if allows_rev && !is_reverse => is_reverse = true,
-                "byscore" if by.is_none() => by = Some(By::Score),
-                "bylex" if by.is_none() => by = Some(By::Lex),
+                "byscore" if by.is_none() => by = Some(RangeKind::Score),
+                "bylex" if by.is_none() => by = Some(RangeKind::Lex),
                 _ => return Err(Error::SYNTAX),
             }
         }
-        let by = by.unwrap_or(By::Rank);
+        let by = by.unwrap_or(RangeKind::Rank);
         match by {
-            By::Rank if count != -1 => return Err(LIMIT_BY_RANK),
-            By::Rank => offset = 0,
-            By::Lex if with_scores => return Err(SCORES_BY_LEX),
-            By::Lex | By::Score => {}
+            RangeKind::Rank if count != -1 => return Err(LIMIT_BY_RANK),
+            RangeKind::Rank => offset = 0,
+            RangeKind::Lex if with_scores => return Err(SCORES_BY_LEX),
+            RangeKind::Lex | RangeKind::Score => {}
         }
         let parse = if is_reverse { Interval::parse_reverse } else { Interval::parse };
         // A negative offset gives an empty result, and a negative count means no limit.

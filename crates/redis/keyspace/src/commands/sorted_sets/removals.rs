@@ -1,7 +1,7 @@
 //! Commands that remove members from a sorted set: by name, by interval, or by popping them from one end.
 
 use super::Layout;
-use super::interval::{By, Interval};
+use super::interval::{Interval, RangeKind};
 use crate::args::{Keyword, at_least, multi_pop, timeout};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -17,7 +17,12 @@ pub(super) fn zrem(context: &mut Context, args: Args, reply: &mut Reply) -> Resu
     Ok(())
 }
 
-pub(super) fn zremrange(by: By, context: &mut Context, args: Args, reply: &mut Reply) -> Result {
+pub(super) fn zremrange(
+    by: RangeKind,
+    context: &mut Context,
+    args: Args,
+    reply: &mut Reply,
+) -> Result {
     let (interval, event) = (Interval::parse(by, args[2], args[3])?, Keyword::new(args[0]));
     reply.count(shrink(context, args[1], event.as_str(), |set| {
         set.remove_range(interval.ranks(set))

@@ -33,9 +33,9 @@ fn random_schedules_preserve_the_invariants() {
         seen.add(&run);
     }
     // Guard against runs that pass because too little happened.
-    let few = EventCounts { elections: 2, entries: 30, reads: 10, changes: 2, spoilt: 0 };
+    let few = EventCounts { elections: 2, entries: 30, reads: 10, changes: 2, corrupted: 0 };
     assert!(seen.at_least(&few, SEEDS), "too little happened: {seen:?}");
-    assert!(seen.spoilt > SEEDS, "too little was spoilt: {seen:?}");
+    assert!(seen.corrupted > SEEDS, "too little was spoilt: {seen:?}");
 }
 
 /// Event counts across all runs.
@@ -45,7 +45,7 @@ struct EventCounts {
     entries: u64,
     reads: u64,
     changes: u64,
-    spoilt: u64,
+    corrupted: u64,
 }
 
 impl EventCounts {
@@ -54,7 +54,7 @@ impl EventCounts {
         self.entries += run.committed.len() as u64;
         self.reads += run.reads_answered;
         self.changes += run.cluster.changes_done;
-        self.spoilt += run.spoilt;
+        self.corrupted += run.corrupted;
     }
 
     fn at_least(&self, few: &Self, times: u64) -> bool {
@@ -75,7 +75,7 @@ struct Run {
     reads: BTreeMap<RequestId, LogIndex>,
     reads_answered: u64,
     /// The number of times that a disk lost data.
-    spoilt: u64,
+    corrupted: u64,
     next: u64,
 }
 
@@ -97,8 +97,8 @@ impl Run {
         let servers: Vec<NodeId> = (1..=SERVERS).map(NodeId).collect();
         let cluster = Cluster::start(setting, &servers);
         let (leaders, committed, reads) = Default::default();
-        let (reads_answered, spoilt, next) = (0, 0, 1);
-        Self { seed, random, cluster, leaders, committed, reads, reads_answered, spoilt, next }
+        let (reads_answered, corrupted, next) = (0, 0, 1);
+        Self { seed, random, cluster, leaders, committed, reads, reads_answered, corrupted, next }
     }
 
     fn any(&mut self) -> NodeId {
@@ -177,7 +177,7 @@ impl Run {
         if self.cluster.raft(id).is_ok() {
             drop(self.cluster.crash(id));
             if self.random.chance_ppm(400_000) {
-                self.spoil(id);
+                self.corrupt(id);
             }
         } else {
             self.cluster.restart(id);
@@ -185,7 +185,7 @@ impl Run {
     }
 
     /// Damages the disk of a stopped server, provided that all other disks are intact.
-    fn spoil(&mut self, id: NodeId) {
+    fn corrupt(&mut self, id: NodeId) {
         let disks = self.cluster.nodes.iter().filter(|(other, _)| **other != id);
         if !disks.into_iter().all(|(_, node)| node.disk.is_whole()) {
             return;
@@ -199,7 +199,7 @@ impl Run {
         } else {
             node.disk.forget(first);
         }
-        self.spoilt += u64::from(!node.disk.is_whole());
+        self.corrupted += u64::from(!node.disk.is_whole());
     }
 
     fn hold_or_release(&mut self, id: NodeId) {
@@ -249,7 +249,7 @@ impl Run {
             assert!(
                 index >= floor,
                 "{}",
-                self.story(&format!("{read} reads at {index}, before {floor}"))
+                self.transcript(&format!("{read} reads at {index}, before {floor}"))
             );
         }
         let excess = self.cluster.output.len().saturating_sub(80);
@@ -260,7 +260,7 @@ impl Run {
         let raft = self.cluster.raft(id).expect("it is up");
         if raft.is_leader() {
             let (term, leader) = (raft.term(), *self.leaders.entry(raft.term()).or_insert(id));
-            assert!(leader == id, "{}", self.story(&format!("{leader} and {id} lead {term}")));
+            assert!(leader == id, "{}", self.transcript(&format!("{leader} and {id} lead {term}")));
         }
         let raft = self.cluster.raft(id).expect("it is up");
         let (commit, base) = (raft.commit().0, raft.base().index.0);
@@ -270,13 +270,21 @@ impl Run {
             let entry = EntryId::new(index, term);
             match self.committed.get(index.0 as usize - 1) {
                 Some(was) => {
-                    assert!(*was == entry, "{}", self.story(&format!("{id}: {entry}, was {was}")));
+                    assert!(
+                        *was == entry,
+                        "{}",
+                        self.transcript(&format!("{id}: {entry}, was {was}"))
+                    );
                 }
                 None => self.committed.push(entry),
             }
         }
         let covered = self.committed.len() as u64 >= commit;
-        assert!(covered, "{}", self.story(&format!("{id} commits {commit} that nobody had seen")));
+        assert!(
+            covered,
+            "{}",
+            self.transcript(&format!("{id} commits {commit} that nobody had seen"))
+        );
     }
 
     /// Stops all faults and checks that the cluster elects a leader and converges.
@@ -303,7 +311,7 @@ impl Run {
         if self.cannot_be_repaired() {
             return;
         }
-        panic!("{}", self.story("no agreement after a minute of quiet"));
+        panic!("{}", self.transcript("no agreement after a minute of quiet"));
     }
 
     /// Whether a server's log is damaged and there are too few voters to elect a leader without
@@ -336,7 +344,7 @@ impl Run {
             })
     }
 
-    fn story(&self, what: &str) -> String {
+    fn transcript(&self, what: &str) -> String {
         let deadlines = self.cluster.nodes.iter().map(|(id, node)| {
             let deadline = node.raft.as_ref().and_then(Process::deadline);
             format!("{id} at {} waits for {deadline:?}", node.clock)

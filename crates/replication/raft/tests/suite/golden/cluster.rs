@@ -17,7 +17,7 @@ use super::event::{self, View};
 
 /// The initial contents of a server's disk.
 #[derive(Clone, Default)]
-pub(crate) struct Given {
+pub(crate) struct InitialDisk {
     pub(crate) hard_state: HardState,
     pub(crate) terms: Vec<u64>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Given {
 #[derive(Clone)]
 pub(crate) struct Setting {
     pub(crate) voters: Vec<NodeId>,
-    pub(crate) given: BTreeMap<NodeId, Given>,
+    pub(crate) given: BTreeMap<NodeId, InitialDisk>,
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
     pub(crate) lease: Option<Lease>,
@@ -60,7 +60,7 @@ pub(crate) struct Node {
     /// The server's incarnation.
     pub(crate) incarnation: Incarnation,
     /// Pending disk completions.
-    disk_news: VecDeque<Input<Raft>>,
+    disk_events: VecDeque<Input<Raft>>,
     /// If set, completions stay pending.
     pub(crate) is_disk_stalled: bool,
 }
@@ -114,14 +114,14 @@ impl Cluster {
             clock: Time::from_millis(1_000_000),
             starts: 0,
             incarnation: Incarnation::FOUNDER,
-            disk_news: VecDeque::new(),
+            disk_events: VecDeque::new(),
             is_disk_stalled: false,
         };
         self.nodes.insert(id, node);
         self.restart(id);
     }
 
-    pub(crate) fn tell(&mut self, node: NodeId, what: impl std::fmt::Display) {
+    pub(crate) fn log_line(&mut self, node: NodeId, what: impl std::fmt::Display) {
         self.output.push(format!("{node}  {what}"));
     }
 
@@ -166,7 +166,7 @@ impl Cluster {
         let node = self.node_mut(id)?;
         node.raft = None;
         node.disk.crash();
-        node.disk_news.clear();
+        node.disk_events.clear();
         self.in_flight.retain(|m| m.to != id);
         Ok(())
     }
@@ -179,14 +179,14 @@ impl Cluster {
         let mut out = Vec::new();
         raft.step(node.clock, input, &mut out);
         let after = View::of(raft);
-        if !before.same_office(&after) {
-            self.tell(id, format_args!("{before} → {after}"));
+        if !before.same_role_and_leader(&after) {
+            self.log_line(id, format_args!("{before} → {after}"));
         }
         out.into_iter().for_each(|output| self.execute(id, output));
         if after.commit > before.commit {
             let term = self.raft(id).ok().and_then(|raft| raft.term_at(after.commit));
             let term = term.expect("what is committed is in the log");
-            self.tell(id, format_args!("commits {}@{term}", after.commit));
+            self.log_line(id, format_args!("commits {}@{term}", after.commit));
         }
     }
 
@@ -194,7 +194,7 @@ impl Cluster {
         match output {
             Output::Persist { mark, record } => {
                 if let Some(what) = event::of_record(&record) {
-                    self.tell(id, what);
+                    self.log_line(id, what);
                 }
                 if let Some(node) = self.nodes.get_mut(&id) {
                     node.disk.write(mark, record);
@@ -202,7 +202,7 @@ impl Cluster {
             }
             Output::Send { when, to, message } => {
                 if let Some(what) = event::of_vote(to, &message) {
-                    self.tell(id, what);
+                    self.log_line(id, what);
                 }
                 let Some(node) = self.nodes.get_mut(&id) else { return };
                 if let Some((to, message)) = node.gate.pass(when, (to, message)) {
@@ -213,7 +213,7 @@ impl Cluster {
             Output::ReadLog { from, to, bytes_max } => {
                 let Some(node) = self.nodes.get_mut(&id) else { return };
                 let entries = node.disk.read(from, to, bytes_max);
-                node.disk_news.push_back(Input::Read { from, entries });
+                node.disk_events.push_back(Input::Read { from, entries });
             }
             Output::Snapshot(work) => self.snapshot_work(id, work),
         }
@@ -222,13 +222,13 @@ impl Cluster {
     fn snapshot_work(&mut self, id: NodeId, work: quorate_contracts::SnapshotOutput) {
         use quorate_contracts::SnapshotOutput::{Begin, Load};
         match &work {
-            Begin { meta } => self.tell(id, format_args!("receives snapshot {}", meta.last)),
-            Load => self.tell(id, "loads the snapshot"),
+            Begin { meta } => self.log_line(id, format_args!("receives snapshot {}", meta.last)),
+            Load => self.log_line(id, "loads the snapshot"),
             _ => {}
         }
         let Some(node) = self.nodes.get_mut(&id) else { return };
-        if let Some(news) = node.disk.snapshot(work) {
-            node.disk_news.push_back(Input::Snapshot(news));
+        if let Some(event) = node.disk.snapshot(work) {
+            node.disk_events.push_back(Input::Snapshot(event));
         }
     }
 
@@ -237,17 +237,17 @@ impl Cluster {
             Reply::ReadReady { ids, index } => {
                 self.reads_ready.extend(ids.iter().map(|id| (*id, *index)));
                 let ids = event::reads(ids);
-                self.tell(id, format_args!("reads {ids} once {index} is applied"));
+                self.log_line(id, format_args!("reads {ids} once {index} is applied"));
             }
             Reply::ReadRefused { ids, reason } => {
                 let ids = event::reads(ids);
-                self.tell(id, format_args!("refuses reads {ids}: {reason:?}"));
+                self.log_line(id, format_args!("refuses reads {ids}: {reason:?}"));
             }
             Reply::Members(outcome) => {
                 self.changes_done += u64::from(matches!(outcome, ChangeOutcome::Done { .. }));
-                self.tell(id, format_args!("change of members: {outcome:?}"));
+                self.log_line(id, format_args!("change of members: {outcome:?}"));
             }
-            Reply::Transfer(outcome) => self.tell(id, format_args!("transfer: {outcome:?}")),
+            Reply::Transfer(outcome) => self.log_line(id, format_args!("transfer: {outcome:?}")),
         }
     }
 
@@ -261,7 +261,7 @@ impl Cluster {
         if let Some(reason) = raft.proposal_refusal() {
             let leader =
                 raft.leader().map_or("nobody known leads".into(), |n| format!("{n} leads"));
-            self.tell(id, format_args!("refuses: {reason:?}, {leader}"));
+            self.log_line(id, format_args!("refuses: {reason:?}, {leader}"));
         } else {
             for command in commands {
                 self.step(id, Input::Requested(Request::Propose(command)));
@@ -315,8 +315,8 @@ impl Cluster {
 
     fn disk_answers(&mut self, id: NodeId) -> bool {
         let node = self.nodes.get_mut(&id).filter(|node| !node.is_disk_stalled);
-        let Some(news) = node.and_then(|node| node.disk_news.pop_front()) else { return false };
-        self.step(id, news);
+        let Some(event) = node.and_then(|node| node.disk_events.pop_front()) else { return false };
+        self.step(id, event);
         true
     }
 
@@ -345,7 +345,7 @@ impl Cluster {
     }
 
     /// Delivers messages until none remain, without advancing time.
-    pub(crate) fn settle(&mut self) -> Result<(), String> {
+    pub(crate) fn run_until_idle(&mut self) -> Result<(), String> {
         for _ in 0..ROUNDS_MAX {
             let worked = self.work_locally();
             if !self.deliver() && !worked {
@@ -356,11 +356,11 @@ impl Cluster {
     }
 
     /// Advances the clocks of these servers together, firing timers in order.
-    pub(crate) fn wait(&mut self, duration: Duration, whose: &[NodeId]) -> Result<(), String> {
+    pub(crate) fn wait(&mut self, duration: Duration, servers: &[NodeId]) -> Result<(), String> {
         let mut left = duration;
         loop {
-            self.settle()?;
-            let until_next = whose.iter().filter_map(|id| {
+            self.run_until_idle()?;
+            let until_next = servers.iter().filter_map(|id| {
                 let node = self.nodes.get(id)?;
                 let (at, _) = node.raft.as_ref()?.deadline()?;
                 Some(at.since(node.clock))
@@ -369,7 +369,7 @@ impl Cluster {
             if left.is_zero() {
                 return Ok(());
             }
-            for (_, node) in self.nodes.iter_mut().filter(|(id, _)| whose.contains(id)) {
+            for (_, node) in self.nodes.iter_mut().filter(|(id, _)| servers.contains(id)) {
                 node.clock += pass;
             }
             left -= pass;
@@ -394,7 +394,7 @@ impl Cluster {
         disk.snapshot(quorate_contracts::SnapshotOutput::Write { offset: 0, bytes });
         let finished = disk.snapshot(quorate_contracts::SnapshotOutput::Finish);
         if let Some(SnapshotInput::Finished { meta, bytes }) = finished {
-            self.tell(id, format_args!("takes snapshot {last}"));
+            self.log_line(id, format_args!("takes snapshot {last}"));
             self.step(id, Input::Snapshot(SnapshotInput::Finished { meta, bytes }));
             self.work_locally();
         }

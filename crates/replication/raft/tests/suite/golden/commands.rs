@@ -49,7 +49,7 @@ use quorate_contracts::{
 };
 use quorate_raft::{Lease, Members, Request, RoleName};
 
-use super::cluster::{Cluster, Given, InFlight, Setting};
+use super::cluster::{Cluster, InFlight, InitialDisk, Setting};
 use super::disk::Disk;
 use super::event::{self, View};
 
@@ -82,9 +82,9 @@ impl Runner {
             "campaign" => self.campaign(node(rest, 0)?),
             "elect" => self.elect(node(rest, 0)?),
             "quietly" => {
-                let told = self.take_output();
+                let reported = self.take_output();
                 self.run(&rest.join(" "))?;
-                self.cluster.output = told;
+                self.cluster.output = reported;
                 Ok(())
             }
             "messages" => {
@@ -106,11 +106,11 @@ impl Runner {
                 cluster.request(node(rest, 0)?, Request::Transfer(to))
             }
             "change" => change(cluster, node(rest, 0)?, &rest[1..]),
-            "settle" => cluster.settle(),
+            "settle" => cluster.run_until_idle(),
             "deliver" => deliver(cluster, rest),
             "wait" => {
-                let whose = if rest.len() > 1 { nodes(&rest[1..])? } else { cluster.up() };
-                cluster.wait(Duration::from_millis(number(rest, 0)?), &whose)
+                let servers = if rest.len() > 1 { nodes(&rest[1..])? } else { cluster.up() };
+                cluster.wait(Duration::from_millis(number(rest, 0)?), &servers)
             }
             "partition" => partition(cluster, rest),
             "cut" => cut(cluster, node(rest, 0)?, node(rest, 1)?),
@@ -127,7 +127,7 @@ impl Runner {
             "room" => room(cluster, node(rest, 0)?, rest.get(1).copied()),
             "crash" => cluster.crash(node(rest, 0)?),
             "restart" => restart(cluster, node(rest, 0)?),
-            "rot" | "forget" | "revert" | "wipe" | "replace" => spoil(cluster, verb, rest),
+            "rot" | "forget" | "revert" | "wipe" | "replace" => corrupt(cluster, verb, rest),
             "snapshot" => snapshot(cluster, rest),
             "count" => count(cluster),
             _ => Err("there is no such command".to_string()),
@@ -160,7 +160,7 @@ impl Runner {
     }
 
     fn given(&mut self, rest: &[&str]) -> Done {
-        let mut given = Given::default();
+        let mut given = InitialDisk::default();
         for word in &rest[1..] {
             let (name, value) = word.split_once('=').ok_or("expected NAME=VALUE")?;
             match name {
@@ -207,7 +207,7 @@ impl Runner {
                 }
                 Err(_) => "down".to_string(),
             };
-            self.cluster.tell(id, line);
+            self.cluster.log_line(id, line);
         }
         Ok(())
     }
@@ -230,7 +230,7 @@ impl Runner {
 
     fn elect(&mut self, id: NodeId) -> Done {
         self.campaign(id)?;
-        self.cluster.settle()?;
+        self.cluster.run_until_idle()?;
         match self.cluster.raft(id)?.role() {
             RoleName::Leader => Ok(()),
             role => Err(format!("{id} is {role:?}")),
@@ -360,7 +360,7 @@ fn room(cluster: &mut Cluster, id: NodeId, room: Option<&str>) -> Done {
         _ => return Err("expected enough, little or reserve".to_string()),
     };
     cluster.raft(id)?;
-    cluster.step(id, Input::Room(room));
+    cluster.step(id, Input::DiskSpace(room));
     cluster.work_locally();
     Ok(())
 }
@@ -374,7 +374,7 @@ fn restart(cluster: &mut Cluster, id: NodeId) -> Done {
 }
 
 /// Damages durable data on a stopped server's disk.
-fn spoil(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
+fn corrupt(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
     let id = node(rest, 0)?;
     if cluster.raft(id).is_ok() {
         return Err("it is up".to_string());

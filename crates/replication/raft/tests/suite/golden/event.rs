@@ -8,7 +8,7 @@ use quorate_contracts::{
 use quorate_raft::{Body, Membership, Message, Raft, RoleName};
 
 /// Longer batches are abbreviated to their first and last entry.
-const ENTRIES_TOLD: usize = 8;
+const ENTRIES_SHOWN: usize = 8;
 
 /// A server's observable state.
 #[derive(Clone, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl View {
     }
 
     /// Whether both views have the same role, term and leader.
-    pub(crate) fn same_office(&self, other: &Self) -> bool {
+    pub(crate) fn same_role_and_leader(&self, other: &Self) -> bool {
         (self.role, self.term, self.leader) == (other.role, other.term, other.leader)
     }
 }
@@ -55,7 +55,7 @@ pub(crate) fn of_record(record: &Record) -> Option<String> {
     let truncated = record.truncate_from.map(|from| format!("removes {from} and after"));
     let appended = match &record.entries[..] {
         [] => None,
-        [first, .., last] if record.entries.len() > ENTRIES_TOLD => {
+        [first, .., last] if record.entries.len() > ENTRIES_SHOWN => {
             Some(format!("appends {}..{}", first.id, last.id))
         }
         few => {

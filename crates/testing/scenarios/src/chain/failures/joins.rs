@@ -75,7 +75,7 @@ fn replica(node: NodeId) -> Replica<RegisterService> {
     for (epoch, count) in [(1, 1), (2, 1), (3, 2)] {
         let view =
             View { epoch: Epoch(epoch), members: members[..count].to_vec(), ..View::default() };
-        let leased_view = ChainRequest::Outlook(LeasedView { view, ..LeasedView::default() });
+        let leased_view = ChainRequest::ViewChanged(LeasedView { view, ..LeasedView::default() });
         replica.step(Time::ZERO, Input::Requested(leased_view), &mut Vec::new());
     }
     replica

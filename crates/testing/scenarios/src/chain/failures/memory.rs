@@ -12,7 +12,7 @@ const DELAY: Duration = Duration::from_millis(20);
 impl Fixture {
     /// Starts a chain with tiny snapshot pieces, so that a snapshot takes long.
     fn with_slow_snapshots() -> Self {
-        let mut profile = Weather::quiet(3, LEASE);
+        let mut profile = FaultProfile::quiet(3, LEASE);
         profile.piece_bytes = 8;
         let mut fixture = Self::start(1, profile);
         let head = fixture.line()[0];

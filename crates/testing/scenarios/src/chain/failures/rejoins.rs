@@ -9,7 +9,7 @@ use super::*;
 impl Fixture {
     /// Starts a chain whose replicas keep few entries in memory, and compact their logs often.
     fn compacting(durability: Durability) -> Self {
-        let mut profile = Weather::quiet(3, LEASE);
+        let mut profile = FaultProfile::quiet(3, LEASE);
         (profile.durability, profile.snapshot_log_bytes) = (durability, 20_000);
         Self::start(1, profile)
     }
@@ -130,7 +130,7 @@ fn a_replica_whose_state_has_lost_entries_gets_a_copy() {
 
 #[test]
 fn a_replica_asks_for_a_copy_until_the_cluster_is_upgraded() {
-    let mut profile = Weather::quiet(3, LEASE);
+    let mut profile = FaultProfile::quiet(3, LEASE);
     profile.is_upgraded = false;
     let mut fixture = Fixture::start(1, profile);
     let victim = fixture.line()[0];

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_chain::{
-    Chore, Cluster, Exit, Instance, InstancePlanner, Instances, Needs, Placer, PlacerConfig, Shard,
-    Supervisor,
+    Cluster, Exit, Instance, InstancePlanner, Instances, Needs, Placer, PlacerConfig, Shard,
+    Supervisor, SupervisorAction,
 };
 use quorate_contracts::NodeId;
 use quorate_roster::{RecordEdit, Records, Section};
@@ -37,7 +37,7 @@ pub(super) struct Control {
     /// Edits that are on their way to the log.
     proposed: Vec<Vec<RecordEdit>>,
     requests: Vec<Request>,
-    minds: BTreeMap<NodeId, Mind>,
+    volatile_states: BTreeMap<NodeId, VolatileState>,
     replace_after: Duration,
     /// The chain that is kept down.
     broken: Option<usize>,
@@ -64,7 +64,7 @@ impl Version {
 
 /// What a running node keeps in memory.
 #[derive(Default)]
-struct Mind {
+struct VolatileState {
     /// Its version of the records.
     version: usize,
     /// A voter's copy of the views.
@@ -89,13 +89,13 @@ impl Control {
     pub(super) fn new(replace_after: Duration) -> Self {
         let mut records = Records::default();
         records.apply(vec![records.put(Section::MEMORY, "claims", "{}")]).expect("no conflict");
-        let (proposed, requests, minds) = Default::default();
+        let (proposed, requests, volatile_states) = Default::default();
         let versions = vec![Version::new(records)];
-        Self { versions, proposed, requests, minds, replace_after, broken: None }
+        Self { versions, proposed, requests, volatile_states, replace_after, broken: None }
     }
 
     pub(super) fn crash(&mut self, node: NodeId) {
-        self.minds.remove(&node);
+        self.volatile_states.remove(&node);
     }
 }
 
@@ -120,7 +120,11 @@ impl World {
 
     /// The node that serves a client of `node`.
     pub(super) fn route(&mut self, node: NodeId, chain: usize) -> NodeId {
-        let followed = self.control.minds.get(&node).and_then(|mind| mind.chains.get(&chain));
+        let followed = self
+            .control
+            .volatile_states
+            .get(&node)
+            .and_then(|volatile_state| volatile_state.chains.get(&chain));
         match followed
             .map(|it| it.placer.route())
             .filter(|it| !it.is_local && !it.replicas.is_empty())
@@ -142,17 +146,18 @@ impl World {
             }
             // A node that has restarted replays its log.
             let version = newest.saturating_sub(self.random.below(12) as usize);
-            let new = || Mind { version, views: self.views.clone(), ..Mind::default() };
-            let mut mind = self.control.minds.remove(&node).unwrap_or_else(new);
+            let new =
+                || VolatileState { version, views: self.views.clone(), ..VolatileState::default() };
+            let mut volatile_state = self.control.volatile_states.remove(&node).unwrap_or_else(new);
             if self.random.chance_ppm(FOLLOW_PPM) {
-                mind.version = newest.min(mind.version + 1);
-                mind.views.clone_from(&self.views);
+                volatile_state.version = newest.min(volatile_state.version + 1);
+                volatile_state.views.clone_from(&self.views);
             }
             if VOTERS.contains(&node) && self.random.chance_ppm(PLAN_PPM) {
-                self.plan(node, &mut mind);
+                self.plan(node, &mut volatile_state);
             }
-            (0..NAMES.len()).try_for_each(|chain| self.follow(node, chain, &mut mind))?;
-            self.control.minds.insert(node, mind);
+            (0..NAMES.len()).try_for_each(|chain| self.follow(node, chain, &mut volatile_state))?;
+            self.control.volatile_states.insert(node, volatile_state);
         }
         Ok(())
     }
@@ -176,15 +181,16 @@ impl World {
     }
 
     /// Each voter takes its own part of the requests, so that they race.
-    fn plan(&mut self, node: NodeId, mind: &mut Mind) {
+    fn plan(&mut self, node: NodeId, volatile_state: &mut VolatileState) {
         let mut reachable =
             BTreeSet::from_iter(self.nodes().filter(|it| self.peers.process(*it).is_some()));
         reachable.retain(|other| !self.peers.network().is_cut(*other, node));
-        let (placement, views, room) = (&self.placement, &mind.views, &self.room);
+        let (placement, views, room) = (&self.placement, &volatile_state.views, &self.room);
         let cluster = Cluster { key: KEY, placement, views, reachable: &reachable, room };
         let Control { versions, proposed, requests, replace_after, .. } = &mut self.control;
-        let Version { records, instances, .. } = &versions[mind.version];
-        let planned = mind.planner.plan(self.peers.now(), instances, &cluster, *replace_after);
+        let Version { records, instances, .. } = &versions[volatile_state.version];
+        let planned =
+            volatile_state.planner.plan(self.peers.now(), instances, &cluster, *replace_after);
         let is_planner = cluster.planner() == Some(node);
         let own =
             requests.iter().enumerate().filter(|(number, _)| VOTERS[number % VOTERS.len()] == node);
@@ -200,16 +206,21 @@ impl World {
     }
 
     /// Makes a node's replica of a chain follow the node's copy of the records.
-    fn follow(&mut self, node: NodeId, chain: usize, mind: &mut Mind) -> Result<(), Failure> {
-        let (shard, is_deleted) = &self.control.versions[mind.version].rows[chain];
+    fn follow(
+        &mut self,
+        node: NodeId,
+        chain: usize,
+        volatile_state: &mut VolatileState,
+    ) -> Result<(), Failure> {
+        let (shard, is_deleted) = &self.control.versions[volatile_state.version].rows[chain];
         if *is_deleted {
-            mind.chains.remove(&chain);
+            volatile_state.chains.remove(&chain);
             return self.abandon(node, chain);
         }
         let Some(shard) = shard else { return Ok(()) };
         let has_files = self.volume(node, chain).has_files;
         let (is_worker, replace_after) = (!VOTERS.contains(&node), self.control.replace_after);
-        let followed = mind.chains.entry(chain).or_insert_with(|| Followed {
+        let followed = volatile_state.chains.entry(chain).or_insert_with(|| Followed {
             placer: Placer::new(PlacerConfig {
                 chain: KEY,
                 node,
@@ -226,7 +237,7 @@ impl World {
         });
         let own_view =
             self.replica(node, chain).map(|it| it.view()).filter(|it| it.epoch > Epoch(0));
-        let view = if is_worker { own_view } else { mind.views.get(NAMES[chain]) };
+        let view = if is_worker { own_view } else { volatile_state.views.get(NAMES[chain]) };
         let known = followed.placer.assignment().cloned();
         followed.placer.follow_shard(&self.placement, REPLICAS, shard, view);
         let is_asked =
@@ -282,13 +293,13 @@ impl World {
         let needs =
             Needs { must_run: it.placer.must_run(), has_files: self.volume(node, chain).has_files };
         match it.supervisor.chore(now, needs) {
-            Chore::Start if !is_broken => {
+            SupervisorAction::Start if !is_broken => {
                 it.supervisor.started(now);
                 (it.has_process, it.has_served, it.writes_min) = (true, false, None);
                 self.volume(node, chain).has_retired = false;
                 self.command(node, chain, Command::Start);
             }
-            Chore::Delete(_) => {
+            SupervisorAction::Delete(_) => {
                 self.volume(node, chain).wipe();
                 it.supervisor.deleted(now, true);
             }

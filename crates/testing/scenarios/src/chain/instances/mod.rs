@@ -83,17 +83,17 @@ fn script(world: &mut World, checker_steps: u64) -> Result<(), Failure> {
     world.add_last_node();
     world.pass(STORM)?;
     world.calm();
-    settle(world)?;
+    converge(world)?;
     take_down_shard(world)?;
     take_down_node(world)?;
     world.drain_if_others_have_room();
-    settle(world)?;
+    converge(world)?;
     let mut histories = world.clients.iter().map(Workload::history);
     histories.try_for_each(|it| check_history::linearizable(&Kv::default(), it, checker_steps))
 }
 
 /// Waits until every chain is in place, and stays there.
-fn settle(world: &mut World) -> Result<(), Failure> {
+fn converge(world: &mut World) -> Result<(), Failure> {
     let end = world.peers.now() + SETTLE_MAX;
     let (mut seen, mut since) = (None, Time::ZERO);
     loop {

@@ -14,7 +14,7 @@ use quorate_views::View;
 use super::control::{Control, REPLICA_BYTES};
 use crate::Failure;
 use crate::chain::clients::Clients;
-use crate::chain::fault_profile::Weather;
+use crate::chain::fault_profile::FaultProfile;
 use crate::chain::machine::{SharedVolume, Volume};
 use crate::chain::node::{Command, Node};
 use crate::chain::register::RegisterService;
@@ -42,7 +42,7 @@ const KILL_PPM: u32 = 100_000;
 const DRAIN_PPM: u32 = 5_000;
 
 pub(super) struct World {
-    pub(super) profile: Weather,
+    pub(super) profile: FaultProfile,
     pub(super) setting: Setting,
     pub(super) peers: Peers<Server<Clients>>,
     /// The clients of each chain.
@@ -62,7 +62,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, is_traced: bool) -> Self {
         let mut random = Random::new(seed).derive("instances");
-        let mut profile = Weather::of_seed(seed);
+        let mut profile = FaultProfile::of_seed(seed);
         (profile.nodes, profile.workers, profile.clients) = (NODES, NODES - 3, 2);
         let setting = Setting { names: NAMES, is_upgraded: true, ..profile.setting() };
         let mut volume = |_| Volume::new(Random::new(random.next_u64()));
@@ -184,8 +184,14 @@ impl World {
     }
 
     fn harm(&mut self) {
-        let Weather {
-            crash_ppm, restart_ppm, pause_ppm, resume_ppm, one_way_ppm, heal_ppm, ..
+        let FaultProfile {
+            crash_ppm,
+            restart_ppm,
+            pause_ppm,
+            resume_ppm,
+            one_way_ppm,
+            heal_ppm,
+            ..
         } = self.profile;
         let [server, other] =
             [(); 2].map(|()| NodeId(self.random.between(1, NODES + 2).min(NODES + 1)));

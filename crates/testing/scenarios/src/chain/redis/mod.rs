@@ -26,7 +26,7 @@ use quorate_checker::{ClientId, HistoryOf};
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_redis::{Config, ConnectionId, Peer, Port, Request, Response, Server};
 
-use super::fault_profile::Weather;
+use super::fault_profile::FaultProfile;
 use super::workload::Workload;
 use crate::{Failure, Report, RunOptions, Summary};
 use commands::Command;
@@ -60,7 +60,7 @@ fn run_clients<const RELAYS: bool>(
     seed: u64,
     options: &RunOptions,
 ) -> Result<Summary, Box<Report>> {
-    let mut profile = Weather::of_seed(seed);
+    let mut profile = FaultProfile::of_seed(seed);
     profile.writes_min = if seed.is_multiple_of(2) { 2 } else { 1 };
     profile.digest_interval = seed.is_multiple_of(3).then_some(Duration::from_millis(200));
     super::run_in::<Clients<RELAYS>>(Clients::<RELAYS>::NAME, seed, profile, options)
@@ -227,7 +227,7 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
 
     const NAME: &str = if RELAYS { GATEWAY_NAME } else { NAME };
 
-    fn new(random: Random, profile: &Weather) -> Self {
+    fn new(random: Random, profile: &FaultProfile) -> Self {
         let mut roles = [Role::Consumer, Role::Subscriber].repeat(2);
         roles.extend([Role::Worker].repeat(profile.clients));
         roles.push(Role::Operator);

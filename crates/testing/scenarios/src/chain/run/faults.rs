@@ -55,7 +55,7 @@ impl<W: Workload> Run<W> {
             self.restart(server);
         }
         if pause {
-            self.say(server, "stands still".to_owned());
+            self.annotate(server, "stands still".to_owned());
             self.peers.pause(server);
             self.group_of(server).for_each(|group| group.pause(server));
         }
@@ -69,7 +69,7 @@ impl<W: Workload> Run<W> {
             self.heal();
         }
         if remove && (!profile.loses_nodes() || self.others_serve(node)) {
-            self.say(other, format!("is told to take {node} out of the chain"));
+            self.annotate(other, format!("is told to take {node} out of the chain"));
             self.command(other, Command::Remove(node));
         }
         if jump {
@@ -93,12 +93,12 @@ impl<W: Workload> Run<W> {
         if self.operator.chance_ppm(self.profile.strand_ppm) && self.others_serve(node) {
             self.stranded_until = Some(now + self.setting.terms.length * 3 / 2);
             if self.operator.chance_ppm(300_000) {
-                self.say(node, "gets no updates".to_owned());
+                self.annotate(node, "gets no updates".to_owned());
                 self.command(node, Command::Hold(Hold::Updates));
             } else {
                 self.partition(|id| id == node);
             }
-            self.say(other, format!("is told to take {node} out of the chain"));
+            self.annotate(other, format!("is told to take {node} out of the chain"));
             self.command(other, Command::Remove(node));
         }
     }
@@ -115,7 +115,7 @@ impl<W: Workload> Run<W> {
             && self.replica(node).is_some()
             && (!self.profile.loses_nodes() || self.others_serve(node))
         {
-            self.say(node, "is told to stop".to_owned());
+            self.annotate(node, "is told to stop".to_owned());
             self.stopping.insert(node);
             self.command(node, Command::Stop);
         }
@@ -140,7 +140,7 @@ impl<W: Workload> Run<W> {
     pub(in crate::chain) fn crash(&mut self, node: NodeId) {
         if self.peers.process(node).is_some() {
             self.down_since.insert(node, self.peers.now());
-            self.tell(TraceEventKind::Crashed { node, noticed: false });
+            self.add_to_trace(TraceEventKind::Crashed { node, noticed: false });
             self.peers.crash(node);
             self.stopping.remove(&node);
             let loses_power = self.operator.chance_ppm(750_000);
@@ -158,7 +158,7 @@ impl<W: Workload> Run<W> {
         let stays_down = self.placing.as_ref().is_some_and(|placing| placing.stays_down(node));
         if self.peers.process(node).is_none() && !stays_down {
             self.down_since.remove(&node);
-            self.tell(TraceEventKind::Restarted { node });
+            self.add_to_trace(TraceEventKind::Restarted { node });
             self.peers.restart(node);
             self.group_of(node).for_each(|group| group.world.restart(node));
             self.announce_start(node);
@@ -180,7 +180,7 @@ impl<W: Workload> Run<W> {
     /// Occasionally wipes a crashed node's disk.
     fn lose_disk(&mut self, node: NodeId) {
         if self.random.chance_ppm(self.profile.disk_loss_ppm) && self.may_lose_disk(node) {
-            self.say(node, "loses its disk".to_owned());
+            self.annotate(node, "loses its disk".to_owned());
             self.volume(node).wipe();
         }
     }
@@ -234,7 +234,7 @@ impl<W: Workload> Run<W> {
 
     fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         self.is_cut = true;
-        self.tell(TraceEventKind::Link { from, to, cut: true });
+        self.add_to_trace(TraceEventKind::Link { from, to, cut: true });
         self.peers.network().cut_one_way(from, to);
         if !self.setting.is_worker(from) {
             self.group_of(to).for_each(|group| group.world.cut_one_way(from, to));
@@ -242,7 +242,7 @@ impl<W: Workload> Run<W> {
     }
 
     pub(super) fn heal(&mut self) {
-        self.tell(TraceEventKind::Healed);
+        self.add_to_trace(TraceEventKind::Healed);
         self.peers.network().heal();
         self.group.iter_mut().for_each(|group| group.world.heal());
     }

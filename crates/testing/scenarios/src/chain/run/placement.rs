@@ -90,7 +90,7 @@ impl<W: Workload> Run<W> {
     pub(super) fn place(&mut self) -> Result<(), Failure> {
         let Some(mut placing) = self.placing.take() else { return Ok(()) };
         if placing.random.chance_ppm(APPLY_PPM) && placing.table.apply_one(&mut placing.random) {
-            self.say(NodeId(1), format!("the row becomes {:?}", placing.row()));
+            self.annotate(NodeId(1), format!("the row becomes {:?}", placing.row()));
         }
         let mut stopped = Vec::new();
         let outcome = self.setting.members().try_for_each(|node| {
@@ -242,7 +242,7 @@ impl<W: Workload> Run<W> {
         self.crash(node);
         if self.may_lose_disk(node) {
             self.placing.iter_mut().for_each(|it| it.dead = it.doomed.take());
-            self.say(node, DIES_FOR_GOOD.to_owned());
+            self.annotate(node, DIES_FOR_GOOD.to_owned());
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_chain::{Chore, Deletion, Exit, Needs, Supervisor, Verdict};
+use quorate_chain::{Deletion, Exit, Needs, Supervisor, SupervisorAction, Verdict};
 use quorate_contracts::{NodeId, Random, Time};
 
 use super::{Run, TICK};
@@ -103,10 +103,10 @@ impl<W: Workload> Run<W> {
         let has_files = self.volume(node).has_files;
         let is_needed = (is_placed || has_files) && !self.stopping.contains(&node);
         match it.supervisor.chore(self.peers.now(), Needs { must_run, has_files }) {
-            Chore::Start => self.start_process(node, it, is_needed)?,
-            Chore::Delete(deletion) => self.delete_files(node, it, deletion)?,
-            Chore::Exit => return Ok(Outcome::Exit),
-            Chore::Idle | Chore::Watch | Chore::Pause { .. } => {
+            SupervisorAction::Start => self.start_process(node, it, is_needed)?,
+            SupervisorAction::Delete(deletion) => self.delete_files(node, it, deletion)?,
+            SupervisorAction::Exit => return Ok(Outcome::Exit),
+            SupervisorAction::Idle | SupervisorAction::Watch | SupervisorAction::Pause { .. } => {
                 let is_missing = is_needed && it.process.is_none();
                 it.missing = if is_missing { it.missing + TICK } else { Duration::ZERO };
             }
@@ -176,7 +176,7 @@ impl<W: Workload> Run<W> {
             }
             Verdict::Overdue => {
                 process.is_killed = true;
-                self.say(node, KILLS_HUNG.to_owned());
+                self.annotate(node, KILLS_HUNG.to_owned());
                 self.command(node, Command::Kill);
             }
         }
@@ -198,7 +198,7 @@ impl<W: Workload> Run<W> {
         it.missing_max = if is_healthy { Duration::ZERO } else { DELAY_MAX };
         it.quick_failures = if is_healthy || has_lasted { 0 } else { it.quick_failures + 1 };
         if it.supervisor.ended(it.ended_at, exit) > DELAY_MIN {
-            self.say(node, BACKS_OFF.to_owned());
+            self.annotate(node, BACKS_OFF.to_owned());
         }
     }
 
@@ -218,7 +218,7 @@ impl<W: Workload> Run<W> {
         }
         let fails = self.harms_processes() && it.random.chance_ppm(100_000);
         if std::mem::take(&mut it.has_retired) && !fails {
-            self.say(node, DELETES_FILES.to_owned());
+            self.annotate(node, DELETES_FILES.to_owned());
             self.volume(node).wipe();
         }
         it.missing_max = if fails { DELAY_MAX } else { Duration::ZERO };
@@ -246,7 +246,7 @@ impl<W: Workload> Run<W> {
         };
         if kills || breaks {
             process.is_killed = true;
-            self.say(node, "loses its process".to_owned());
+            self.annotate(node, "loses its process".to_owned());
             self.command(node, Command::Kill);
         } else if hangs && process.round.is_none() {
             let ends_after = random.chance_ppm(500_000).then(|| TICK * random.below(120) as u32);

@@ -62,7 +62,7 @@ pub(super) struct Contender {
     /// Whether the lease has had only one call. If not, the client revokes it in the end.
     is_single: bool,
     /// Whether the client cancels its call before the first answer can arrive.
-    is_hasty: bool,
+    cancels_early: bool,
     pub(super) grants: u64,
 }
 
@@ -77,7 +77,7 @@ impl Contender {
             lease: (number.cast_signed() + 1) << 32,
             is_lasting: true,
             is_single: true,
-            is_hasty: false,
+            cancels_early: false,
             grants: 0,
         }
     }
@@ -114,7 +114,9 @@ impl Contender {
         let mut chance = |ppm| world.is_up(node) && self.random.chance_ppm(ppm);
         match (self.state.clone(), self.pending) {
             (State::Idle, _) if !is_calm && chance(BEGIN_PPM) => self.begin(world, calls, node),
-            (State::Waiting, Some(ticket)) if self.is_hasty || (!is_calm && chance(CANCEL_PPM)) => {
+            (State::Waiting, Some(ticket))
+                if self.cancels_early || (!is_calm && chance(CANCEL_PPM)) =>
+            {
                 self.state = State::Leaving;
                 calls.cancel(ticket);
             }
@@ -153,7 +155,7 @@ impl Contender {
     fn begin(&mut self, world: &World<Server>, calls: &mut Calls, node: NodeId) {
         self.lease += 1;
         self.is_lasting = self.random.chance_ppm(700_000);
-        self.is_hasty = self.random.chance_ppm(100_000);
+        self.cancels_early = self.random.chance_ppm(100_000);
         self.is_single = true;
         let ttl = if self.is_lasting { LASTING_TTL } else { SHORT_TTL };
         let request = Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id: self.lease });

@@ -9,21 +9,21 @@ use quorate_node::{Event, Hosted, Proxy, Summary};
 use quorate_roster::{Convergence, Roster};
 
 use super::batch::Feedback;
-use super::group::Order;
-use super::thread::{Letter, Sender};
+use super::group::AdminCommand;
+use super::thread::{Sender, ThreadInput};
 use super::{Administered, Shared};
 use crate::status::NodeStatus;
 use crate::supervision::restart_node;
 use crate::traces::stamp;
 
 /// A stalled group is given this many orders. Further ones are dropped, and so fail.
-const ORDERS_MAX: usize = 256;
+const COMMANDS_MAX: usize = 256;
 /// A stalled group pins the shared log, and only a restart can end its thread.
 const STALL_MAX: Duration = Duration::from_secs(600);
 /// Nodes that stall at the same entry restart at different times.
 const STALL_STAGGER: Duration = Duration::from_secs(30);
 
-pub(super) struct Distant {
+pub(super) struct ThreadProxy {
     proxy: Proxy<Sender>,
     node: NodeId,
     /// The group's messages that wait for its writes.
@@ -38,7 +38,7 @@ pub(super) struct Distant {
     malformed: Option<(NodeId, Malformed)>,
 }
 
-impl Distant {
+impl ThreadProxy {
     pub(super) fn new(
         (id, node): (GroupId, NodeId),
         summary: Summary,
@@ -83,7 +83,7 @@ impl Distant {
     }
 }
 
-impl Hosted<Shared> for Distant {
+impl Hosted<Shared> for ThreadProxy {
     fn id(&self) -> GroupId {
         self.hosted().id()
     }
@@ -96,7 +96,7 @@ impl Hosted<Shared> for Distant {
         let (group, mut is_due) = (self.id(), true);
         if let Event::Persisted(mark) = event {
             if self.report.spans.is_some() {
-                self.proxy.queue().send(Letter::DurableAt(mark, stamp()));
+                self.proxy.queue().send(ThreadInput::DurableAt(mark, stamp()));
             }
             self.gate.open(mark, |_, (to, body)| _ = shared.members.push_encoded(to, group, &body));
             // With its acknowledgements sent, a follower can learn of this with its next input.
@@ -129,8 +129,8 @@ impl Hosted<Shared> for Distant {
         self.hosted().convergence(wanted)
     }
 
-    fn is_through(&self, wanted: &Roster) -> bool {
-        self.hosted().is_through(wanted)
+    fn has_converged(&self, wanted: &Roster) -> bool {
+        self.hosted().has_converged(wanted)
     }
 
     fn is_led(&self) -> bool {
@@ -146,7 +146,7 @@ impl Hosted<Shared> for Distant {
     }
 }
 
-impl Administered for Distant {
+impl Administered for ThreadProxy {
     fn report(&self, status: &mut NodeStatus) {
         status.services.include(&self.report.services);
         status.spans = self.report.spans.or(status.spans);
@@ -156,16 +156,16 @@ impl Administered for Distant {
         }));
     }
 
-    fn order(&mut self, _: Time, order: Order, _: &mut Shared) {
+    fn order(&mut self, _: Time, order: AdminCommand, _: &mut Shared) {
         self.orders_in_stall += usize::from(self.stall.is_some());
-        if self.orders_in_stall <= ORDERS_MAX {
-            self.proxy.queue().send(Letter::Order(order));
+        if self.orders_in_stall <= COMMANDS_MAX {
+            self.proxy.queue().send(ThreadInput::AdminCommand(order));
         }
     }
 
     fn begin_report(&mut self) {
         if !std::mem::replace(&mut self.is_reporting, true) {
-            self.proxy.queue().send(Letter::Report(self.node.0));
+            self.proxy.queue().send(ThreadInput::Report(self.node.0));
         }
     }
 

@@ -9,7 +9,7 @@ use quorate_contracts::GroupId;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::batch::GroupNews;
+use super::batch::GroupEvent;
 use crate::event_loop::{Mailbox, RequestQueue};
 use crate::net::Port;
 use crate::sync::lock;
@@ -17,37 +17,37 @@ use crate::tasks::spawn_essential;
 
 /// Makes a group call its adapter's `requests`. Any thread can ring it.
 #[derive(Clone)]
-pub struct Bell(Arc<State>);
+pub struct GroupWaker(Arc<State>);
 
 struct State {
     group: GroupId,
-    is_rung: AtomicBool,
+    is_woken: AtomicBool,
     needs_thread: AtomicBool,
     has_thread: AtomicBool,
     /// Wakes the group's own thread.
     waker: Arc<Notify>,
-    control: Mailbox<GroupNews>,
+    control: Mailbox<GroupEvent>,
 }
 
-impl Bell {
-    pub(super) fn new(group: GroupId, control: Mailbox<GroupNews>) -> Self {
-        let (is_rung, needs_thread, has_thread, waker) = Default::default();
-        Self(Arc::new(State { group, is_rung, needs_thread, has_thread, waker, control }))
+impl GroupWaker {
+    pub(super) fn new(group: GroupId, control: Mailbox<GroupEvent>) -> Self {
+        let (is_woken, needs_thread, has_thread, waker) = Default::default();
+        Self(Arc::new(State { group, is_woken, needs_thread, has_thread, waker, control }))
     }
 
     /// Says that requests wait.
-    pub fn ring(&self) {
-        match self.0.is_rung.swap(true, SeqCst) {
+    pub fn wake(&self) {
+        match self.0.is_woken.swap(true, SeqCst) {
             true => {}
             false if self.has_thread() => self.0.waker.notify_one(),
-            false => self.0.control.push(GroupNews::Rung(self.0.group)),
+            false => self.0.control.push(GroupEvent::Woken(self.0.group)),
         }
     }
 
     /// Moves the group to its own thread, although its state is unused.
     pub fn start_thread(&self) {
         self.0.needs_thread.store(true, SeqCst);
-        self.ring();
+        self.wake();
     }
 
     /// Starts a task that moves the group when a client connects to one of these ports. It keeps
@@ -58,10 +58,10 @@ impl Bell {
     ) -> AbortHandle {
         let mut clients = JoinSet::new();
         ports.into_iter().for_each(|port| _ = clients.spawn_local(port.wait_for_client()));
-        let bell = self.clone();
+        let group_waker = self.clone();
         let task = spawn_essential("the wait for a first client", async move {
             if clients.join_next().await.is_some() {
-                bell.start_thread();
+                group_waker.start_thread();
             }
         });
         task.abort_handle()
@@ -74,18 +74,18 @@ impl Bell {
 
     /// Creates a queue of requests that any thread can add to.
     pub fn queue<R>(&self) -> GroupQueue<R> {
-        GroupQueue { items: Arc::default(), bell: self.clone() }
+        GroupQueue { items: Arc::default(), group_waker: self.clone() }
     }
 
     /// Creates a queue for the tasks of the group's own thread.
     pub fn local_queue<R>(&self) -> RequestQueue<R> {
-        let bell = self.clone();
-        RequestQueue::new(move || bell.ring())
+        let group_waker = self.clone();
+        RequestQueue::new(move || group_waker.wake())
     }
 
     /// Returns whether the bell was rung. The group must then take its requests.
     pub(super) fn take(&self) -> bool {
-        self.0.is_rung.swap(false, SeqCst)
+        self.0.is_woken.swap(false, SeqCst)
     }
 
     pub(super) fn needs_thread(&self) -> bool {
@@ -99,11 +99,11 @@ impl Bell {
     /// Directs later rings to the group's thread, which begins by taking its requests.
     pub(super) fn follow_group(&self) {
         self.0.has_thread.store(true, SeqCst);
-        self.0.is_rung.store(true, SeqCst);
+        self.0.is_woken.store(true, SeqCst);
         self.0.waker.notify_one();
     }
 
-    pub(super) fn control(&self) -> Mailbox<GroupNews> {
+    pub(super) fn control(&self) -> Mailbox<GroupEvent> {
         self.0.control.clone()
     }
 }
@@ -112,12 +112,12 @@ impl Bell {
 /// answers must look at [`len`](Self::len): the group may be stalled.
 pub struct GroupQueue<R> {
     items: Arc<Mutex<VecDeque<R>>>,
-    bell: Bell,
+    group_waker: GroupWaker,
 }
 
 impl<R> Clone for GroupQueue<R> {
     fn clone(&self) -> Self {
-        Self { items: self.items.clone(), bell: self.bell.clone() }
+        Self { items: self.items.clone(), group_waker: self.group_waker.clone() }
     }
 }
 
@@ -125,7 +125,7 @@ impl<R> GroupQueue<R> {
     /// Adds a request.
     pub fn push(&self, request: R) {
         lock(&self.items).push_back(request);
-        self.bell.ring();
+        self.group_waker.wake();
     }
 
     /// Takes all requests, oldest first.
