@@ -249,7 +249,7 @@ impl ClientAdapter<Server> for EtcdAdapter {
             }
             ClientReply::CheckPassword { call, password, hash, caller } => {
                 let signer = self.parts.signed.as_ref().map(Signed::signer);
-                passwords::check(self.queue.clone(), call, (password, hash), caller, signer);
+                passwords::check(self.queue.clone(), call, password, hash, caller, signer);
             }
             ClientReply::HashPassword { call, password } => {
                 passwords::hash(self.queue.clone(), call, password);

@@ -60,7 +60,8 @@ pub(super) fn hash(queue: RequestQueue<GroupMessage>, call: CallId, password: St
 pub(super) fn check(
     queue: RequestQueue<GroupMessage>,
     call: CallId,
-    (password, hash): (String, String),
+    password: String,
+    hash: String,
     caller: Caller,
     signer: Option<Signer>,
 ) {

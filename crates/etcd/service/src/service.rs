@@ -192,9 +192,8 @@ fn start(
     };
     spawn_essential("etcd's level", follow_level(node.level.clone(), queue.clone()));
     let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
-    let (group, adapter) =
-        ((GroupId::KEY_VALUE, Some("kv")), EtcdAdapter::new(parts, Some(waiting)));
-    node.groups.host_service(group, (store, server), adapter, |_| {})?;
+    let adapter = EtcdAdapter::new(parts, Some(waiting));
+    node.groups.host_service(GroupId::KEY_VALUE, Some("kv"), store, server, adapter, |_| {})?;
 
     let for_calls = queue.clone();
     let group_handle = GroupHandle::new(RequestQueue::with_handler(move |calls| {

@@ -71,7 +71,7 @@ impl ServiceStatus for Status {
         metrics.head(name, "1 while this alarm of the key/value store is raised", "gauge");
         for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {
             let is_raised = self.alarms.iter().any(|(_, kind)| *kind == alarm as i32);
-            metrics.labelled(name, ("alarm", alarm.as_str_name()), u8::from(is_raised));
+            metrics.labelled(name, "alarm", alarm.as_str_name(), u8::from(is_raised));
         }
     }
 }

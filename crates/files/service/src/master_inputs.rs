@@ -77,7 +77,7 @@ pub(super) fn open_link(
     let (own, group_waker) = (Rc::new(OnceCell::<Link>::new()), node.groups.group_waker(GROUP));
     let for_events = own.clone();
     let (for_group, link) =
-        GroupLink::open(&node.links, (GROUP, group_waker.clone()), move |event| match *event {
+        GroupLink::open(&node.links, GROUP, group_waker.clone(), move |event| match *event {
             LinkEvent::Connected(worker) => {
                 shared.redirects().linked.insert(worker);
                 if let Some(link) = for_events.get().filter(|_| shared.is_started()) {

@@ -213,8 +213,8 @@ fn start(
             namespace.clone(),
         );
         let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
-        let parts = (State::with_pool(namespace.pool.clone()), master);
-        node.groups.host_service((GROUP, Some("files")), parts, adapter, |_| {})?;
+        let state = State::with_pool(namespace.pool.clone());
+        node.groups.host_service(GROUP, Some("files"), state, master, adapter, |_| {})?;
         Some(namespace)
     } else {
         if DataDir::is_worker_at(node.data_dir.path()) == Some(true) {

@@ -151,13 +151,21 @@ fn host(
     queue: GroupQueue<Request>,
 ) -> Result<(), ServeError> {
     spawn_essential("guests topology", follow_placement(node.placement.clone(), queue.clone()));
-    let (link, _) = GroupLink::open(&node.links, (GROUP, node.groups.group_waker(GROUP)), |_| {});
+    let (link, _) = GroupLink::open(&node.links, GROUP, node.groups.group_waker(GROUP), |_| {});
     let (control, events) = mpsc::unbounded_channel();
     spawn_essential("guests calls", calls::serve(local_guests.clone(), events));
     node.groups.report_locally(move |status| status.services.set(local_guests.status()));
-    let parts = (Registry::default(), Registrar::new(node.node()));
+    let registry = Registry::default();
+    let registrar = Registrar::new(node.node());
     let adapter = GuestsAdapter::new(queue, link, control, node.budgets.demand(DESCRIPTOR.name));
-    Ok(node.groups.host_service((GROUP, None), parts, adapter, shorten_election_timeout)?)
+    Ok(node.groups.host_service(
+        GROUP,
+        None,
+        registry,
+        registrar,
+        adapter,
+        shorten_election_timeout,
+    )?)
 }
 
 /// Keeps the registrar informed of the nodes.

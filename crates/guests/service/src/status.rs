@@ -109,7 +109,7 @@ impl ServiceStatus for Status {
     fn add_metrics(&self, metrics: &mut Metrics) {
         for (name, help, value) in METRICS.iter().filter(|_| !self.all.is_empty()) {
             metrics.head(name, help, if name.ends_with("_total") { "counter" } else { "gauge" });
-            self.all.iter().for_each(|it| metrics.labelled(name, ("guest", &it.name), value(it)));
+            self.all.iter().for_each(|it| metrics.labelled(name, "guest", &it.name, value(it)));
         }
     }
 }

@@ -226,7 +226,7 @@ impl Server {
         scheduler.observe(now, &self.workers);
         if self.decision.is_none_or(|(_, until)| until <= now) {
             let nodes = self.members.len() + self.feeds.count();
-            for command in scheduler.decide(now, jobs, (&self.workers, &self.topology), nodes) {
+            for command in scheduler.decide(now, jobs, &self.workers, &self.topology, nodes) {
                 self.decision = Some((self.propose(&command, out), now + REPEAT));
             }
         }

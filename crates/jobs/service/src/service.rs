@@ -153,7 +153,7 @@ fn host(
         requests.push(Request::LimitMemory(limit));
     });
     spawn_essential("jobs topology", links::follow_table(node.placement.clone(), queue.clone()));
-    let (link, _) = GroupLink::open(&node.links, (GROUP, group_waker), |_| {});
+    let (link, _) = GroupLink::open(&node.links, GROUP, group_waker, |_| {});
     let for_worker = queue.clone();
     let worker = Arc::new(WorkerThread::new(setup, move |request| match request {
         Request::Event(_, Event::Progress(_)) if for_worker.len() >= QUEUED_MAX => {}
@@ -169,7 +169,7 @@ fn host(
         };
         keep_running("jobs revocations", move || revocations.clone().enforce());
     }
-    node.groups.host_service((GROUP, None), (Jobs::default(), server), adapter, |_| {})?;
+    node.groups.host_service(GROUP, None, Jobs::default(), server, adapter, |_| {})?;
     Ok(worker)
 }
 

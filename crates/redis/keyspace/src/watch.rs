@@ -36,7 +36,9 @@ type Journal = Vec<(usize, Vec<u8>, Watchers)>;
 
 /// Removes the watchers for which `is_invalid(existed)` holds.
 fn invalidate_some(
-    (db, key, watchers): (usize, &[u8], &mut Watchers),
+    db: usize,
+    key: &[u8],
+    watchers: &mut Watchers,
     journal: &mut Option<Journal>,
     is_invalid: impl Fn(bool) -> bool,
 ) {
@@ -78,7 +80,7 @@ impl Watches {
     /// expired when the watch began.
     pub(crate) fn expire(&mut self, db: usize, key: &[u8]) {
         if let Some(watchers) = self.intact[db].get_mut(key) {
-            invalidate_some((db, key, watchers), &mut self.journal, |existed| existed);
+            invalidate_some(db, key, watchers, &mut self.journal, |existed| existed);
         }
     }
 
@@ -87,7 +89,7 @@ impl Watches {
     pub(crate) fn replace_database(&mut self, db: usize, new: &Database, now_ms: i64) {
         for (key, watchers) in &mut self.intact[db] {
             let exists = new.holds_live(key, now_ms);
-            invalidate_some((db, key, watchers), &mut self.journal, |existed| existed || exists);
+            invalidate_some(db, key, watchers, &mut self.journal, |existed| existed || exists);
         }
     }
 

@@ -96,7 +96,7 @@ impl ChainAdapter for RedisAdapter {
                 accounts.add_outsider(&login.user.name, token_sha256);
                 continue;
             };
-            accounts.add(&login.user.name, (id, token_sha256), scope.into_parts().as_deref());
+            accounts.add(&login.user.name, id, token_sha256, scope.into_parts().as_deref());
         }
         self.set_accounts(accounts);
     }
@@ -191,7 +191,7 @@ impl ChainAdapter for RedisAdapter {
     fn status(&self, now: Time, replica: &Replica<Server>) -> Vec<u8> {
         let unsent_bytes = self.connections.output.enforce(&self.connections.sockets) as u64;
         let report =
-            Report::new(now, replica, (unsent_bytes, self.connections.output.disconnected()));
+            Report::new(now, replica, unsent_bytes, self.connections.output.disconnected());
         let has_users = self.config.accounts.is_some();
         let denials =
             if has_users { self.denials.unreported(replica.service()) } else { Vec::new() };

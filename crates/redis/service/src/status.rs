@@ -153,7 +153,8 @@ impl Report {
     pub(super) fn new(
         now: Time,
         replica: &Replica<Server>,
-        (unsent_bytes, disconnected): (u64, u64),
+        unsent_bytes: u64,
+        disconnected: u64,
     ) -> Self {
         let (chain, keyspace) = (replica.status(), replica.machine().keyspace());
         let (stats, counters) = (keyspace.stats(), replica.service().counters());
@@ -314,7 +315,7 @@ impl Details {
             if !rows.is_empty() {
                 metrics.head(name, help, kind);
             }
-            rows.iter().for_each(|(of, value)| metrics.labelled(name, (label, of), value));
+            rows.iter().for_each(|(of, value)| metrics.labelled(name, label, of, value));
         };
         let databases = || self.databases.iter();
         let keys = databases().map(|(db, keys, _)| (format!("db{db}"), *keys as f64));

@@ -145,7 +145,8 @@ impl<S: Service> Replica<S> {
         &mut self,
         now: Time,
         to: NodeId,
-        (at_least, cause): (LogIndex, CopyCause),
+        at_least: LogIndex,
+        cause: CopyCause,
         (copy, offset): (Option<EntryId>, u64),
         out: &mut Vec<Output<Self>>,
     ) {

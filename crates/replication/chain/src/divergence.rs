@@ -59,7 +59,8 @@ impl<S: Service> Replica<S> {
     pub(crate) fn receive_digest_message(
         &mut self,
         now: Time,
-        (from, message): (NodeId, DigestMessage),
+        from: NodeId,
+        message: DigestMessage,
         out: &mut Vec<Output<Self>>,
     ) {
         // The head's own request may arrive too late, after the entries that follow its index.

@@ -67,7 +67,8 @@ impl<S: Service> Replica<S> {
         now: Time,
         to: NodeId,
         log: &Outline,
-        (executed, offline): (LogIndex, LogIndex),
+        executed: LogIndex,
+        offline: LogIndex,
         out: &mut Vec<Output<Self>>,
     ) {
         if self.newcomer() != Some(to) {
@@ -84,7 +85,7 @@ impl<S: Service> Replica<S> {
             }
             Some(last) => return self.send(to, Body::Resume { last, commit: self.commit }, out),
         };
-        self.give_copy(now, to, (log.base.index, cause), (None, 0), out);
+        self.give_copy(now, to, log.base.index, cause, (None, 0), out);
     }
 
     /// Keeps the log up to `last`, which the tail has too. The newcomer repeats its request until
@@ -92,7 +93,8 @@ impl<S: Service> Replica<S> {
     pub(crate) fn resume(
         &mut self,
         now: Time,
-        (last, commit): (EntryId, LogIndex),
+        last: EntryId,
+        commit: LogIndex,
         out: &mut Vec<Output<Self>>,
     ) {
         // A copy from an abandoned transfer may be about to replace the log.

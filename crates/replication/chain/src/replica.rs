@@ -15,7 +15,7 @@ use quorate_views::{Epoch, View};
 use crate::copy_stream::CopyStream;
 use crate::dirty::Dirty;
 use crate::executing::Executions;
-use crate::link::Link;
+use crate::link::{AckedPosition, Link};
 use crate::log::Log;
 use crate::pacing::Pacing;
 use crate::plan::Answer;
@@ -281,7 +281,7 @@ impl<S: Service> Replica<S> {
     ) {
         match message.body {
             Body::Service(message) => self.serve(now, ServiceInput::Received { from, message }),
-            Body::Digest(message) => self.receive_digest_message(now, (from, message), out),
+            Body::Digest(message) => self.receive_digest_message(now, from, message, out),
             _ if message.epoch > self.epoch() => out.push(now_reply(ChainReply::AskView)),
             // The sender will get the new view from the configuration service.
             _ if message.epoch < self.epoch() => {}
@@ -301,7 +301,7 @@ impl<S: Service> Replica<S> {
         match body {
             Body::Append { prev, entries, synced, commit } => {
                 if self.place.predecessor == Some(from) {
-                    self.append(now, (prev, entries), (synced, commit), out);
+                    self.append(now, prev, entries, synced, commit, out);
                 }
             }
             // Answer probes during a state transfer. Otherwise the tail would remove this newcomer
@@ -311,7 +311,7 @@ impl<S: Service> Replica<S> {
             }
             Body::Probe if self.place.predecessor == Some(from) => self.acknowledge(true, out),
             Body::Ack { last, synced, commit, resend } => {
-                self.acknowledged(now, from, (last, synced, commit), resend, out);
+                self.acknowledged(now, from, AckedPosition { last, synced }, commit, resend, out);
             }
             Body::AskVersion { number } => self.answer_version_query(now, from, number, out),
             Body::Version { number, commit } => self.reads.version(number, commit),
@@ -327,14 +327,14 @@ impl<S: Service> Replica<S> {
                 _ = self.roll.insert(from, Answer { serving, last, at: now })
             }
             Body::WantCopy { at_least, copy, offset } => {
-                self.give_copy(now, from, (at_least, CopyCause::Asked), (copy, offset), out);
+                self.give_copy(now, from, at_least, CopyCause::Asked, (copy, offset), out);
             }
             Body::WantEntries { log, executed, offline } => {
-                self.give_entries(now, from, &log, (executed, offline), out);
+                self.give_entries(now, from, &log, executed, offline, out);
             }
-            Body::Resume { last, commit } => self.resume(now, (last, commit), out),
+            Body::Resume { last, commit } => self.resume(now, last, commit, out),
             Body::Piece { copy, offset, bytes, last } => {
-                self.take_piece(copy, (offset, bytes, last), out);
+                self.take_piece(copy, offset, bytes, last, out);
             }
             Body::CopyAgain { last } => self.copy_again(now, last),
             Body::Behind => self.is_ahead |= matches!(self.replica_state, ReplicaState::Copying(_)),

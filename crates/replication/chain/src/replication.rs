@@ -66,8 +66,10 @@ impl<S: Service> Replica<S> {
     pub(crate) fn append(
         &mut self,
         now: Time,
-        (prev, entries): (EntryId, Vec<Entry>),
-        (synced, commit): (LogIndex, LogIndex),
+        prev: EntryId,
+        entries: Vec<Entry>,
+        synced: LogIndex,
+        commit: LogIndex,
         out: &mut Vec<Output<Self>>,
     ) {
         if !self.accepts_entries() {
@@ -112,7 +114,8 @@ impl<S: Service> Replica<S> {
         &mut self,
         now: Time,
         from: NodeId,
-        (last, synced, commit): (LogIndex, LogIndex, LogIndex),
+        AckedPosition { last, synced }: AckedPosition,
+        commit: LogIndex,
         resend: bool,
         out: &mut Vec<Output<Self>>,
     ) {

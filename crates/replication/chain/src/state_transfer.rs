@@ -74,7 +74,9 @@ impl<S: Service> Replica<S> {
     pub(crate) fn take_piece(
         &mut self,
         from: EntryId,
-        (offset, bytes, last): (u64, Bytes, bool),
+        offset: u64,
+        bytes: Bytes,
+        last: bool,
         out: &mut Vec<Output<Self>>,
     ) {
         let is_busy = !self.files.may_receive();
@@ -115,7 +117,7 @@ impl<S: Service> Replica<S> {
         }
         self.want_copy(out);
         if let Some((copy, (bytes, last))) = next {
-            self.take_piece(copy, (end, bytes, last), out);
+            self.take_piece(copy, end, bytes, last, out);
         }
     }
 

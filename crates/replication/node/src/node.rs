@@ -104,7 +104,8 @@ impl<G: ?Sized> Node<G> {
     pub fn receive<E>(
         &mut self,
         now: Time,
-        (from, group): (NodeId, GroupId),
+        from: NodeId,
+        group: GroupId,
         body: &Bytes,
         environment: &mut E,
     ) -> Result<(), Malformed>

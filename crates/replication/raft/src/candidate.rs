@@ -145,7 +145,8 @@ impl Raft {
     pub(crate) fn handle_vote_request(
         &mut self,
         now: Time,
-        (from, incarnation): (NodeId, Incarnation),
+        from: NodeId,
+        incarnation: Incarnation,
         last: EntryId,
         transfer: bool,
         out: &mut Outputs,

@@ -507,7 +507,7 @@ impl Raft {
                 self.handle_pre_vote_request(now, from, message.term, last, out);
             }
             Body::RequestVote { last, transfer, .. } => {
-                self.handle_vote_request(now, (from, message.incarnation), last, transfer, out);
+                self.handle_vote_request(now, from, message.incarnation, last, transfer, out);
             }
             Body::Vote { pre_vote, granted } => {
                 self.handle_vote(now, from, message.term, pre_vote, granted, out);

@@ -154,7 +154,8 @@ impl Leader {
     fn grant_rebuild(
         &mut self,
         now: Time,
-        (node, at_least): (NodeId, LogIndex),
+        node: NodeId,
+        at_least: LogIndex,
         digests: &Comparison,
     ) -> bool {
         let is_over = |it: &mut Rebuild| {
@@ -272,7 +273,8 @@ impl<S: Service> Replica<S> {
         &mut self,
         now: Time,
         from: NodeId,
-        (since, at_least): (LogIndex, LogIndex),
+        since: LogIndex,
+        at_least: LogIndex,
     ) {
         if !self.raft.is_leader() || self.outage().is_some() {
             return;
@@ -283,7 +285,7 @@ impl<S: Service> Replica<S> {
         }
         let (digests, out) = (&self.digests, &mut self.raft_out);
         let has_turn = self.raft.lead(|leader, cx| {
-            let has_turn = leader.grant_rebuild(now, (from, at_least), digests);
+            let has_turn = leader.grant_rebuild(now, from, at_least, digests);
             if has_turn {
                 leader.begin_rebuild(cx, now, out);
             }

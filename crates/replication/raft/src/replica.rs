@@ -367,7 +367,7 @@ impl<S: Service> Replica<S> {
             ReplicaMessage::Digest(message) => self.digests.receive(now, from, message, &self.raft),
             ReplicaMessage::Condition(condition) => self.handle_condition(now, from, condition),
             ReplicaMessage::Rebuild { since, at_least } => {
-                self.handle_rebuild_request(now, from, (since, at_least));
+                self.handle_rebuild_request(now, from, since, at_least);
             }
         }
     }

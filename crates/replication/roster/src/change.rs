@@ -453,7 +453,8 @@ mod tests {
     /// Applies a change with this nonce at index `at`.
     fn apply(
         registry: &mut Registry,
-        (at, nonce): (u64, u64),
+        at: u64,
+        nonce: u64,
         from: Option<u64>,
         edit: Edit,
     ) -> Result<u64, NotChanged> {
@@ -474,10 +475,10 @@ mod tests {
     fn each_change_creates_a_version_and_stale_versions_are_refused() {
         let mut registry = Registry::default();
         assert_eq!(registry.roster(), None);
-        assert_eq!(apply(&mut registry, (5, 1), Some(0), merge(&[(4, false)], &[])), Ok(5));
-        let again = apply(&mut registry, (6, 2), Some(0), merge(&[], &[4]));
+        assert_eq!(apply(&mut registry, 5, 1, Some(0), merge(&[(4, false)], &[])), Ok(5));
+        let again = apply(&mut registry, 6, 2, Some(0), merge(&[], &[4]));
         assert_eq!(again, Err(NotChanged::OtherVersion));
-        assert_eq!(apply(&mut registry, (7, 3), Some(5), merge(&[(3, false)], &[1, 9])), Ok(7));
+        assert_eq!(apply(&mut registry, 7, 3, Some(5), merge(&[(3, false)], &[1, 9])), Ok(7));
         let expected = Roster {
             version: RosterVersion(7),
             members: list(&[(2, true), (3, false), (4, false)]),
@@ -491,10 +492,10 @@ mod tests {
     fn a_retried_table_edit_is_applied_once_and_stores_no_roster() {
         let set = |value: &str| Edit::Table(TableEdit::Set("key".into(), Some(value.into())));
         let mut registry = Registry::default();
-        assert_eq!(apply(&mut registry, (5, 1), None, set("old")), Ok(0));
-        assert_eq!(apply(&mut registry, (6, 2), None, set("new")), Ok(0));
+        assert_eq!(apply(&mut registry, 5, 1, None, set("old")), Ok(0));
+        assert_eq!(apply(&mut registry, 6, 2, None, set("new")), Ok(0));
         let mut registry = Registry::from_bytes(&registry.to_bytes()).unwrap();
-        assert_eq!(apply(&mut registry, (7, 1), None, set("old")), Ok(0));
+        assert_eq!(apply(&mut registry, 7, 1, None, set("old")), Ok(0));
         assert_eq!(registry.table().settings["key"], "new");
         assert_eq!(registry.roster(), None);
     }
@@ -504,11 +505,11 @@ mod tests {
     fn a_retried_creation_does_not_bring_a_deleted_record_back() {
         let mut registry = Registry::default();
         let create = Edit::Records(vec![Records::default().put(crate::Section::USERS, "ann", "")]);
-        assert_eq!(apply(&mut registry, (5, 1), None, create.clone()), Ok(0));
+        assert_eq!(apply(&mut registry, 5, 1, None, create.clone()), Ok(0));
         let delete = Edit::Records(vec![registry.records().delete(crate::Section::USERS, "ann")]);
-        assert_eq!(apply(&mut registry, (6, 2), None, delete), Ok(0));
+        assert_eq!(apply(&mut registry, 6, 2, None, delete), Ok(0));
         let mut registry = Registry::from_bytes(&registry.to_bytes()).unwrap();
-        assert_eq!(apply(&mut registry, (7, 1), None, create), Ok(0));
+        assert_eq!(apply(&mut registry, 7, 1, None, create), Ok(0));
         assert_eq!((registry.records().version(), registry.records().bytes()), (2, 0));
     }
 
@@ -517,9 +518,9 @@ mod tests {
     fn a_retried_change_is_applied_once() {
         let mut registry = Registry::default();
         let join = || merge(&[(4, true)], &[]);
-        assert_eq!(apply(&mut registry, (5, 1), None, join()), Ok(5));
-        assert_eq!(apply(&mut registry, (9, 1), None, join()), Ok(5));
-        assert_eq!(apply(&mut registry, (10, 2), None, join()), Ok(10));
+        assert_eq!(apply(&mut registry, 5, 1, None, join()), Ok(5));
+        assert_eq!(apply(&mut registry, 9, 1, None, join()), Ok(5));
+        assert_eq!(apply(&mut registry, 10, 2, None, join()), Ok(10));
     }
 
     /// Published details are merged into the member's entry, whether or not the edit creates a new
@@ -532,10 +533,10 @@ mod tests {
             published: [(service.to_string(), format!("{service} at {id}"))].into(),
             another,
         };
-        assert_eq!(apply(&mut registry, (5, 1), None, merge(&[(4, false)], &[])), Ok(5));
-        assert_eq!(apply(&mut registry, (6, 2), None, publish(4, "etcd", false)), Ok(5));
-        assert_eq!(apply(&mut registry, (7, 3), Some(5), publish(4, "zookeeper", true)), Ok(7));
-        let refused = apply(&mut registry, (8, 4), None, publish(9, "etcd", false));
+        assert_eq!(apply(&mut registry, 5, 1, None, merge(&[(4, false)], &[])), Ok(5));
+        assert_eq!(apply(&mut registry, 6, 2, None, publish(4, "etcd", false)), Ok(5));
+        assert_eq!(apply(&mut registry, 7, 3, Some(5), publish(4, "zookeeper", true)), Ok(7));
+        let refused = apply(&mut registry, 8, 4, None, publish(9, "etcd", false));
         assert_eq!(refused, Err(NotChanged::InvalidMembership));
         let known = &registry.roster().expect("it was changed").members[&NodeId(4)].published;
         let announced: Vec<&str> = known.values().map(|text| &**text).collect();
@@ -551,12 +552,12 @@ mod tests {
             groups: groups.iter().copied().map(GroupId).collect(),
             members: members.into(),
         };
-        assert_eq!(apply(&mut registry, (5, 1), Some(0), bootstrap(&[3], "1 2 3")), Ok(0));
+        assert_eq!(apply(&mut registry, 5, 1, Some(0), bootstrap(&[3], "1 2 3")), Ok(0));
         assert_eq!(registry.roster(), None);
-        assert_eq!(apply(&mut registry, (6, 2), None, merge(&[(4, true)], &[1])), Ok(6));
-        let late = apply(&mut registry, (7, 3), Some(0), bootstrap(&[4], "1 2 3"));
+        assert_eq!(apply(&mut registry, 6, 2, None, merge(&[(4, true)], &[1])), Ok(6));
+        let late = apply(&mut registry, 7, 3, Some(0), bootstrap(&[4], "1 2 3"));
         assert_eq!(late, Err(NotChanged::OtherVersion));
-        assert_eq!(apply(&mut registry, (8, 4), Some(6), bootstrap(&[3, 4], "2 3 4")), Ok(6));
+        assert_eq!(apply(&mut registry, 8, 4, Some(6), bootstrap(&[3, 4], "2 3 4")), Ok(6));
         let expected = [(GroupId(3), "1 2 3".into()), (GroupId(4), "2 3 4".into())];
         assert_eq!(*registry.initial_members(), InitialMembers::from(expected));
         let bytes = registry.to_bytes();
@@ -575,10 +576,7 @@ mod tests {
         for edit in
             [merge(&[], &[1, 2, 3]), Edit::Replace(list(&[(1, false)])), twice(), merge(&many, &[])]
         {
-            assert_eq!(
-                apply(&mut registry, (5, 1), None, edit),
-                Err(NotChanged::InvalidMembership)
-            );
+            assert_eq!(apply(&mut registry, 5, 1, None, edit), Err(NotChanged::InvalidMembership));
         }
         assert_eq!(registry, Registry::default());
     }
@@ -593,7 +591,7 @@ mod tests {
             Registry::restore(&mut &bytes[..]).expect("it reads")
         };
         assert_eq!(restored(&mut registry), registry);
-        apply(&mut registry, (5, 1), None, merge(&[(4, false)], &[2])).expect("it is sound");
+        apply(&mut registry, 5, 1, None, merge(&[(4, false)], &[2])).expect("it is sound");
         let again = restored(&mut registry);
         assert_eq!((again.digest(), again), (registry.digest(), registry));
     }

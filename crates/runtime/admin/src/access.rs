@@ -144,7 +144,7 @@ pub(crate) async fn authorize(
     let need = rules::need(&method, &path, web);
     let users = access.users.as_ref();
     if need == Need::Nothing {
-        return audit::run(users, (ANYBODY, need), request, next).await;
+        return audit::run(users, ANYBODY, need, request, next).await;
     }
     let origin = request.extensions().get::<Arc<Origin>>().cloned();
     let peer = request.extensions().get::<ConnectInfo<Peer>>().map(|info| &info.0);
@@ -166,7 +166,7 @@ pub(crate) async fn authorize(
         return refuse(text, true);
     };
     if let Some(text) = access.objection(&caller, need, needed_role(&method, &path, web)) {
-        audit::refuse(users, (&caller.name, need), &request);
+        audit::refuse(users, &caller.name, need, &request);
         if let (Some(users), Some(user), Need::Grant(grant)) = (users, &caller.user, need) {
             let action = format!("{method} {path}");
             users.refusals().record(&user.name, "admin port", &action, grant.into());
@@ -178,7 +178,7 @@ pub(crate) async fn authorize(
     if let Some(login) = login.clone() {
         request.extensions_mut().insert(login);
     }
-    let response = audit::run(users, (&name, need), request, next).await;
+    let response = audit::run(users, &name, need, request, next).await;
     match (users, login, need) {
         (Some(users), Some(login), Need::Grant(grant)) if is_read(&method) => {
             response.map(|body| until_revoked(body, users.clone(), login, grant))

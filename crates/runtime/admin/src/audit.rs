@@ -39,7 +39,7 @@ fn entry(user: &str, request: &Request) -> AuditEntry {
 }
 
 /// Logs a request whose user lacks the grant.
-pub(crate) fn refuse(users: Option<&UserWatch>, (user, need): (&str, Need), request: &Request) {
+pub(crate) fn refuse(users: Option<&UserWatch>, user: &str, need: Need, request: &Request) {
     if let Some(users) = users.filter(|_| is_recorded(need, request)) {
         users.audit().refuse(&AuditEntry { outcome: "403".into(), ..entry(user, request) });
     }
@@ -57,7 +57,8 @@ impl Drop for Unfinished<'_> {
 /// Runs a request, and records it before it is answered.
 pub(crate) async fn run(
     users: Option<&UserWatch>,
-    (user, need): (&str, Need),
+    user: &str,
+    need: Need,
     request: Request,
     next: Next,
 ) -> Response {

@@ -170,7 +170,8 @@ async fn run(
     host.ports = client_ports(setup);
     setup.cluster_settings.follow(
         &records,
-        (placement, grants),
+        placement,
+        grants,
         services.clone(),
         host.settings.clone(),
     );
@@ -442,10 +443,12 @@ fn start(
         spawn_essential(
             "registration",
             keep_registered(
-                (own, registration),
+                own,
+                registration,
                 rows,
                 placement,
-                (level, data_dir.has_joined()),
+                level,
+                data_dir.has_joined(),
                 membership.clone(),
             ),
         );
@@ -521,10 +524,10 @@ fn host_own_groups(
     let members = catalog.roster(&config.members).members;
     let registrar = Registrar::new(NodeId(config.node), members, first_request()?);
     let machine = quorate_roster::Registry::default();
-    groups.host((GroupId::SYSTEM, None), (machine, registrar), adapter)?;
+    groups.host(GroupId::SYSTEM, None, machine, registrar, adapter)?;
     for number in 0..config.idle_groups {
         let id = GroupId(idle::FIRST_GROUP + number);
-        groups.host((id, None), (NoState, Idle), Closed)?;
+        groups.host(id, None, NoState, Idle, Closed)?;
     }
     Ok(())
 }

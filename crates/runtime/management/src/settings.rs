@@ -119,7 +119,8 @@ impl Settings {
     pub(crate) fn follow(
         &self,
         records: &ClusterRecords,
-        (mut placement, mut grants): (PlacementWatch, watch::Receiver<BTreeMap<String, Granted>>),
+        mut placement: PlacementWatch,
+        mut grants: watch::Receiver<BTreeMap<String, Granted>>,
         services: Services,
         status: watch::Sender<SettingsStatus>,
     ) {

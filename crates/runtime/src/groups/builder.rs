@@ -91,22 +91,26 @@ impl<'c> GroupBuilder<'c> {
     /// Starts a group that stays on the control thread.
     pub fn host<S: Service + 'static>(
         &mut self,
-        group: (GroupId, Option<&'static str>),
-        parts: (S::Machine, S),
+        id: GroupId,
+        name: Option<&'static str>,
+        machine: S::Machine,
+        service: S,
         adapter: impl Inspect<S> + 'static,
     ) -> io::Result<()> {
-        self.host_timed(group, parts, adapter, |_| {})
+        self.host_timed(id, name, machine, service, adapter, |_| {})
     }
 
     /// Like [`Self::host`], but lets the caller override the configured timeouts.
     pub fn host_timed<S: Service + 'static>(
         &mut self,
-        group: (GroupId, Option<&'static str>),
-        parts: (S::Machine, S),
+        id: GroupId,
+        name: Option<&'static str>,
+        machine: S::Machine,
+        service: S,
         adapter: impl Inspect<S> + 'static,
         adjust: fn(&mut Timing),
     ) -> io::Result<()> {
-        let group = self.build(group, parts, adapter, adjust)?;
+        let group = self.build(id, name, machine, service, adapter, adjust)?;
         self.hosted.push(Box::new(group));
         Ok(())
     }
@@ -130,16 +134,18 @@ impl<'c> GroupBuilder<'c> {
     /// override the configured timeouts.
     pub fn host_service<S: SendService>(
         &mut self,
-        group: (GroupId, Option<&'static str>),
-        parts: (S::Machine, S),
+        id: GroupId,
+        name: Option<&'static str>,
+        machine: S::Machine,
+        service: S,
         adapter: impl Movable<S>,
         adjust: fn(&mut Timing),
     ) -> io::Result<()> {
-        let group_waker = self.group_waker(group.0);
-        if self.recovered.get(&group.0).is_some_and(is_large) {
+        let group_waker = self.group_waker(id);
+        if self.recovered.get(&id).is_some_and(is_large) {
             group_waker.start_thread();
         }
-        let group = self.build(group, parts, adapter, adjust)?;
+        let group = self.build(id, name, machine, service, adapter, adjust)?;
         let mut moving = Moving::new(self.service, group_waker, Box::new(group));
         moving.local_report = self.local_report.take();
         self.hosted.push(Box::new(moving));
@@ -148,8 +154,10 @@ impl<'c> GroupBuilder<'c> {
 
     fn build<S: Service, F>(
         &mut self,
-        (id, name): (GroupId, Option<&'static str>),
-        (machine, service): (S::Machine, S),
+        id: GroupId,
+        name: Option<&'static str>,
+        machine: S::Machine,
+        service: S,
         adapter: F,
         adjust: fn(&mut Timing),
     ) -> io::Result<Group<S, F, GroupMonitor>> {
@@ -176,8 +184,13 @@ impl<'c> GroupBuilder<'c> {
 
     fn tracer(&self, group: &'static str) -> Option<Tracer> {
         let share = self.config.tracing.as_ref()?.share;
-        let whose = (group, NodeId(self.config.node), self.cluster_id);
-        Some(Tracer::new(whose, share, self.exporter.clone()?))
+        Some(Tracer::new(
+            group,
+            NodeId(self.config.node),
+            self.cluster_id,
+            share,
+            self.exporter.clone()?,
+        ))
     }
 
     /// Adds a component that runs alongside the groups but has no log.

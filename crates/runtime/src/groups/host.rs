@@ -198,8 +198,8 @@ impl Host {
     fn receive(&mut self, event: MemberEvent) {
         match event {
             MemberEvent::Message { inbound, group, body } => {
-                let from = (inbound.member(), group);
-                let read = self.node.receive(self.now, from, &body, &mut self.shared);
+                let read =
+                    self.node.receive(self.now, inbound.member(), group, &body, &mut self.shared);
                 if let Err(reason) = read {
                     inbound.refuse(reason);
                 }
@@ -231,7 +231,7 @@ impl Host {
                 self.node.take_step(self.now, &roster, &mut self.shared);
             }
             Incoming::Progress { version, stage, timeout, answer } => {
-                self.peers.wait(self.now, (version, stage), timeout, answer);
+                self.peers.wait(self.now, version, stage, timeout, answer);
             }
             Incoming::IsThrough(answer) => {
                 _ = answer.send((self.node.tracker().roster().version, self.node.has_converged()));

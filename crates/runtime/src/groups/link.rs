@@ -45,7 +45,8 @@ impl GroupLink {
     /// Opens the links of a group. `observe` sees each event at once, on the control thread.
     pub fn open(
         links: &Links,
-        (group, group_waker): (GroupId, GroupWaker),
+        group: GroupId,
+        group_waker: GroupWaker,
         observe: impl Fn(&LinkEvent) + 'static,
     ) -> (Self, Link) {
         let inbound = Arc::<Mutex<Inbound>>::default();

@@ -105,7 +105,7 @@ impl<S: SendService, F: Movable<S>> OnControlThread for Group<S, F, GroupMonitor
         self.summarize(&mut summary);
         self.report(&mut report);
         let thread_proxy =
-            ThreadProxy::new((moving.id, node), summary, moving.may_report, sender, report);
+            ThreadProxy::new(moving.id, node, summary, moving.may_report, sender, report);
         _ = hand_over.send(self.map_front(F::depart));
         moving.group_waker.follow_group();
         Ok(thread_proxy)

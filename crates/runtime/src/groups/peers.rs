@@ -178,7 +178,8 @@ impl Peers {
     pub(crate) fn wait(
         &mut self,
         now: Time,
-        (version, stage): (Option<RosterVersion>, Convergence),
+        version: Option<RosterVersion>,
+        stage: Convergence,
         timeout: Duration,
         answer: oneshot::Sender<Progress>,
     ) {

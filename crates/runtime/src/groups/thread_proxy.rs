@@ -40,13 +40,14 @@ pub(super) struct ThreadProxy {
 
 impl ThreadProxy {
     pub(super) fn new(
-        (id, node): (GroupId, NodeId),
+        id: GroupId,
+        node: NodeId,
         summary: Summary,
         may_report: bool,
         sender: Sender,
         report: NodeStatus,
     ) -> Self {
-        let proxy = Proxy::new((id, node), summary, may_report, sender);
+        let proxy = Proxy::new(id, node, summary, may_report, sender);
         Self {
             proxy,
             node,

@@ -166,7 +166,8 @@ pub(super) async fn receive_hello(
     channel: &Channel,
     data_dir: &DataDir,
     members: &KnownMembers,
-    (secret, certified): (Option<&Secret>, Option<&Certified>),
+    secret: Option<&Secret>,
+    certified: Option<&Certified>,
 ) -> Result<(NodeId, Lane), Refused> {
     let mut hello = [0; HELLO_BYTES];
     channel.read_exact(&mut hello).await.map_err(Refused::Silent)?;
@@ -332,7 +333,7 @@ mod tests {
                     let channel = Channel::plain(stream);
                     let known = KnownMembers::default();
                     known.allow([NodeId(1), NodeId(2)]);
-                    receive_hello(&channel, &self.data_dir, &known, (own.as_ref(), None))
+                    receive_hello(&channel, &self.data_dir, &known, own.as_ref(), None)
                         .await
                         .map(|(member, _)| member)
                 },

@@ -183,9 +183,14 @@ impl Acceptor {
                     Channel::accept(stream, tls.current()).await.map_err(Refused::Tls)?
                 }
             };
-            let checks = (self.auth.secret.as_ref(), self.certified.as_deref());
-            let member =
-                handshake::receive_hello(&channel, &self.data_dir, &self.members, checks).await?;
+            let member = handshake::receive_hello(
+                &channel,
+                &self.data_dir,
+                &self.members,
+                self.auth.secret.as_ref(),
+                self.certified.as_deref(),
+            )
+            .await?;
             Ok((channel, member))
         };
         let heard = tokio::time::timeout(HELLO_TIMEOUT, hello).await;

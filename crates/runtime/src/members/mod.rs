@@ -163,10 +163,17 @@ impl Members {
     ) -> Self {
         let (connections, packets_sent) = (Connections::default(), Rc::new(Cell::new(0)));
         let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { KEEPALIVES };
-        let counts = (packets_sent.clone(), traffic.clone());
         let has_dialled = Rc::new(Notify::new());
-        let (dialled, keepalives) =
-            (has_dialled.clone(), send_keepalives(connections.clone(), every, is_adaptive, counts));
+        let (dialled, keepalives) = (
+            has_dialled.clone(),
+            send_keepalives(
+                connections.clone(),
+                every,
+                is_adaptive,
+                packets_sent.clone(),
+                traffic.clone(),
+            ),
+        );
         spawn_essential("keepalives", async move {
             dialled.notified().await;
             keepalives.await;
@@ -318,7 +325,8 @@ async fn send_keepalives(
     connections: Connections,
     interval: Duration,
     is_adaptive: bool,
-    (packets_sent, traffic): (Rc<Cell<u64>>, Traffic),
+    packets_sent: Rc<Cell<u64>>,
+    traffic: Traffic,
 ) {
     loop {
         let due = keepalive::now() + interval;

@@ -63,7 +63,7 @@ pub(super) fn add_metrics(metrics: &mut Metrics, status: &NodeStatus<impl Servic
     for (name, help, kind, value) in families {
         metrics.head(name, help, kind);
         for (group, digests) in status.digests() {
-            metrics.labelled(name, ("group", group), value(digests));
+            metrics.labelled(name, "group", group, value(digests));
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn add_metrics(metrics: &mut Metrics, failures: &[FailureStatus], pan
     for (name, help, kind, value) in families {
         metrics.head(name, help, kind);
         for failure in failures {
-            metrics.labelled(name, ("component", &failure.name), value(failure));
+            metrics.labelled(name, "component", &failure.name, value(failure));
         }
     }
 }

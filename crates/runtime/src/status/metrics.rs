@@ -12,7 +12,7 @@ fn clients(metrics: &mut Metrics, status: &NodeStatus<impl ServiceStatuses>) {
     let name = "quorate_clients";
     metrics.head(name, "clients connected to this node", "gauge");
     for (service, clients) in status.clients() {
-        metrics.labelled(name, ("service", service), clients.connections);
+        metrics.labelled(name, "service", service, clients.connections);
     }
 }
 
@@ -53,7 +53,7 @@ fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
     for (name, help, value) in gauges {
         metrics.head(name, help, "gauge");
         for certificate in certificates {
-            metrics.labelled(name, ("table", &certificate.table), value(certificate));
+            metrics.labelled(name, "table", &certificate.table, value(certificate));
         }
     }
 }
@@ -80,7 +80,7 @@ fn writes(metrics: &mut Metrics, services: &[WritesStatus]) {
     let name = "quorate_writes_refused";
     metrics.head(name, "1 while a service fails writes; `/status` has the cause", "gauge");
     for WritesStatus { service, refused } in services {
-        metrics.labelled(name, ("service", service), u8::from(refused.is_some()));
+        metrics.labelled(name, "service", service, u8::from(refused.is_some()));
     }
 }
 
@@ -102,7 +102,7 @@ fn groups(metrics: &mut Metrics, groups: &[GroupStatus]) {
     for (name, help, value) in gauges {
         metrics.head(name, help, "gauge");
         for group in groups {
-            metrics.labelled(name, ("group", &group.name), value(group));
+            metrics.labelled(name, "group", &group.name, value(group));
         }
     }
 }
@@ -198,7 +198,7 @@ impl Metrics {
     }
 
     /// Writes a sample with one label.
-    pub fn labelled(&mut self, name: &str, (label, of): (&str, &str), value: impl Display) {
+    pub fn labelled(&mut self, name: &str, label: &str, of: &str, value: impl Display) {
         let _ = writeln!(self.text, "{name}{{{label}=\"{of}\"}} {value}");
     }
 

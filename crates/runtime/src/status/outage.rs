@@ -109,7 +109,7 @@ impl<S: ServiceStatuses> NodeStatus<S> {
 pub(super) fn add_metrics(metrics: &mut Metrics, groups: &[GroupStatus]) {
     let mut add = |name, help, kind, value: fn(&GroupStatus) -> f64| {
         metrics.head(name, help, kind);
-        groups.iter().for_each(|it| metrics.labelled(name, ("group", &it.name), value(it)));
+        groups.iter().for_each(|it| metrics.labelled(name, "group", &it.name, value(it)));
     };
     let help = "failures after which the replica's state was discarded";
     add("quorate_raft_failures_total", help, "counter", |it| it.failures as f64);

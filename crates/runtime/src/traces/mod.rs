@@ -93,7 +93,9 @@ impl Tracer {
     /// Creates a tracer that samples a fraction (0 to 1) of a group's writes. Every member samples
     /// the same writes.
     pub(crate) fn new(
-        (group, node, cluster): (&'static str, NodeId, u64),
+        group: &'static str,
+        node: NodeId,
+        cluster: u64,
         share: f64,
         exporter: Exporter,
     ) -> Self {
@@ -274,7 +276,7 @@ mod tests {
 
     fn tracer(node: u64, share: f64) -> (Tracer, Receiver<Span>) {
         let (exporter, spans) = Exporter::for_test(64);
-        (Tracer::new(("kv", NodeId(node), 7), share, exporter), spans)
+        (Tracer::new("kv", NodeId(node), 7, share, exporter), spans)
     }
 
     fn entry(index: u64, origin: u64, request: u64) -> Entry {

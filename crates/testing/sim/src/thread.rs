@@ -43,8 +43,13 @@ pub(crate) struct Threaded<S: Service> {
 
 impl<S: Service> Threaded<S> {
     pub(crate) fn new(group: Simulated<S>) -> Self {
-        let ids = (Hosted::<SimEnvironment>::id(&group), group.replica().raft().node());
-        let proxy = Proxy::new(ids, Summary::default(), false, Letters::default());
+        let proxy = Proxy::new(
+            Hosted::<SimEnvironment>::id(&group),
+            group.replica().raft().node(),
+            Summary::default(),
+            false,
+            Letters::default(),
+        );
         let (summary, requests, has_letters, stalled_until) = Default::default();
         Self { group, proxy, summary, requests, has_letters, stalled_until }
     }

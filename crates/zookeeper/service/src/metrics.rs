@@ -33,7 +33,7 @@ fn summary(metrics: &mut Metrics, name: &str, numbers: &BTreeMap<&str, &str>) {
     for (part, quantile) in
         [("p50", "0.5"), ("p90", "0.9"), ("p95", "0.95"), ("p99", "0.99"), ("p999", "0.999")]
     {
-        metrics.labelled(name, ("quantile", quantile), number(part));
+        metrics.labelled(name, "quantile", quantile, number(part));
     }
     metrics.plain(&format!("{name}_count"), number("cnt"));
     metrics.plain(&format!("{name}_sum"), number("sum"));

@@ -214,9 +214,15 @@ fn start(
         accepts_early: config.read_only_mode,
     };
     let server = Server::new(config.server(node.config, node.catalog, budget)?);
-    let group = (GroupId::COORDINATION, Some("coordination"));
     let adapter = ZooKeeperAdapter::new(parts, Some(waiting));
-    node.groups.host_service(group, (Tree::new(), server), adapter, |_| {})?;
+    node.groups.host_service(
+        GroupId::COORDINATION,
+        Some("coordination"),
+        Tree::new(),
+        server,
+        adapter,
+        |_| {},
+    )?;
     Ok(Box::new(RunningZooKeeper {
         dashboard_client: DashboardClient::new(queue.clone()),
         group_waker,

@@ -70,7 +70,7 @@ async fn give_keys(
     let from = keys::named("from", query.as_deref());
     let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
     let shown = KeysQuery::Keys { prefix, from, at };
-    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(shown)).await
+    dashboard.show_data(GroupId::KEY_VALUE, "key", Query::own(shown)).await
 }
 
 async fn give_key(
@@ -81,7 +81,7 @@ async fn give_key(
 ) -> Result<Response, Unavailable> {
     let key = keys::named("raw", query.as_deref()).unwrap_or_else(|| key.into_bytes());
     let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
-    dashboard.show_data((GroupId::KEY_VALUE, "key"), Query::own(KeysQuery::Key { key, at })).await
+    dashboard.show_data(GroupId::KEY_VALUE, "key", Query::own(KeysQuery::Key { key, at })).await
 }
 
 async fn give_all_watches(

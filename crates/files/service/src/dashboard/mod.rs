@@ -39,7 +39,7 @@ async fn read(
         return Ok((StatusCode::FORBIDDEN, text).into_response());
     };
     let (sender, mut receiver) = mpsc::channel(1);
-    let refusal = dashboard.show_data((GROUP, "file"), Query::own(HandleRequest(sender))).await?;
+    let refusal = dashboard.show_data(GROUP, "file", Query::own(HandleRequest(sender))).await?;
     let Ok(files) = receiver.try_recv() else { return Ok(refusal) };
     let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Unavailable)?;
     // These headers prevent the browser from running a stored HTML file under the dashboard's

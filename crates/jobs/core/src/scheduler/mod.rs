@@ -54,7 +54,8 @@ impl Scheduler {
         &self,
         now: Time,
         jobs: &Jobs,
-        (workers, topology): (&Workers, &Topology),
+        workers: &Workers,
+        topology: &Topology,
         nodes: usize,
     ) -> Vec<Command> {
         let is_silent = |node| now.since(workers.heard_at(node).max(self.since)) >= workers.timeout;

@@ -77,7 +77,7 @@ impl Attempts {
 
     async fn fetch(self: Rc<Self>, reduce: AttemptId, node: u64, maps: Vec<AttemptId>) {
         let mut segments = Vec::new();
-        let fetched = catch_panic(fetch_segments(&self.setup, reduce, (node, maps), &mut segments));
+        let fetched = catch_panic(fetch_segments(&self.setup, reduce, node, maps, &mut segments));
         match fetched.await.unwrap_or_else(|cause| Err(FetchError::Here(cause))) {
             Err(FetchError::Here(cause)) => return self.report(reduce, failed(cause)),
             Err(FetchError::Busy) => return self.report(reduce, Event::Deferred { node }),

@@ -150,7 +150,8 @@ pub(super) async fn fetch_log(setup: &Setup, node: u64, id: AttemptId) -> io::Re
 pub(super) async fn fetch_segments(
     setup: &Setup,
     reduce: AttemptId,
-    (node, maps): (u64, Vec<AttemptId>),
+    node: u64,
+    maps: Vec<AttemptId>,
     out: &mut Vec<Segment>,
 ) -> Result<(), FetchError> {
     use FetchError::{Busy, Here, Source};

@@ -25,7 +25,7 @@ pub struct Accounts {
 
 impl Accounts {
     /// Adds one credential of a user. Without patterns, the user may use all keys.
-    pub fn add(&mut self, name: &str, (id, sha256): (&str, &str), patterns: Option<&[String]>) {
+    pub fn add(&mut self, name: &str, id: &str, sha256: &str, patterns: Option<&[String]>) {
         let user = Granted::describe(name, id, patterns);
         self.users.extend([Granted::upgrade(&user), user.clone()]);
         self.by_password.insert(sha256.into(), user);

@@ -33,11 +33,11 @@ impl Server {
     ) {
         let (channel, _) = message;
         let kind = if sharded { Subscription::Shard } else { Subscription::Channel };
-        self.send_message(port, (kind, channel), message, store);
+        self.send_message(port, kind, channel, message, store);
         let patterns = self.subscribers[Subscription::Pattern as usize].keys();
         let matching = patterns.filter(|pattern| !sharded && glob_matches(pattern, channel));
         for pattern in matching.cloned().collect::<Vec<_>>() {
-            self.send_message(port, (Subscription::Pattern, &pattern), message, store);
+            self.send_message(port, Subscription::Pattern, &pattern, message, store);
         }
     }
 
@@ -45,12 +45,13 @@ impl Server {
     fn send_message(
         &mut self,
         port: Port,
-        (kind, name): (Subscription, &[u8]),
+        kind: Subscription,
+        name: &[u8],
         message: (&[u8], &[u8]),
         store: &Store,
     ) {
         let Some(ids) = self.subscribers[kind as usize].get(name) else { return };
-        let write = message_writer(port, (kind, name), message, store);
+        let write = message_writer(port, kind, name, message, store);
         for id in ids.iter().copied().collect::<Vec<_>>() {
             self.push_message(id, &write);
         }
@@ -61,7 +62,8 @@ impl Server {
 /// is no longer permitted to receive it is disconnected.
 fn message_writer(
     port: Port,
-    (kind, name): (Subscription, &[u8]),
+    kind: Subscription,
+    name: &[u8],
     (channel, payload): (&[u8], &[u8]),
     store: &Store,
 ) -> impl Fn(&mut Connection) {
@@ -98,7 +100,7 @@ pub(super) fn write_if_subscribed(
     let matching = patterns.filter(|pattern| !sharded && glob_matches(pattern, channel));
     let matching = matching.map(|pattern| (Subscription::Pattern, pattern.clone()));
     for (kind, name) in exact.into_iter().chain(matching).collect::<Vec<_>>() {
-        message_writer(connection.peer.port, (kind, &name), message, store)(connection);
+        message_writer(connection.peer.port, kind, &name, message, store)(connection);
     }
 }
 

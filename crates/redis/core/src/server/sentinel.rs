@@ -149,7 +149,7 @@ impl Turn<'_> {
         let describe_master = |reply: &mut Reply, Master { name, primary, replicas }: &Master| {
             let [slaves, others] = [replicas.len(), sentinels.len()].map(|count| count.to_string());
             let counts = [("num-slaves", &*slaves), ("num-other-sentinels", &*others)];
-            describe(reply, ("master", name), (primary.0, &primary.1), &counts);
+            describe(reply, "master", name, primary.0, &primary.1, &counts);
         };
         let named = masters.iter().find(|master| args == [master.name.as_bytes()]);
         let master = named.unwrap_or(&masters[0]);
@@ -184,12 +184,12 @@ impl Turn<'_> {
                 reply.array(replicas.len());
                 replicas
                     .iter()
-                    .for_each(|(node, at)| describe(reply, ("slave", at), (*node, at), &link));
+                    .for_each(|(node, at)| describe(reply, "slave", at, *node, at, &link));
             }
             (b"sentinels", [_]) => {
                 reply.array(sentinels.len());
                 sentinels.iter().for_each(|(node, at)| {
-                    describe(reply, ("sentinel", &at.sentinel), (*node, &at.sentinel), &[])
+                    describe(reply, "sentinel", &at.sentinel, *node, &at.sentinel, &[])
                 });
             }
             _ => {
@@ -203,8 +203,10 @@ impl Turn<'_> {
 
 fn describe(
     reply: &mut Reply,
-    (role, name): (&str, &str),
-    (node, address): (NodeId, &str),
+    role: &str,
+    name: &str,
+    node: NodeId,
+    address: &str,
     more: &[(&str, &str)],
 ) {
     let ((host, port), id) = (host_and_port(address), format!("{:040x}", node.0));

@@ -65,7 +65,8 @@ impl Sizes {
     pub(super) fn push(
         self,
         batch: &mut OpenBatch,
-        (command, args): (&Command, Args<'_>),
+        command: &Command,
+        args: Args<'_>,
         offset: &mut u32,
     ) {
         let (mut places, mut strings) = (Vec::new(), vec![&[][..]]);
@@ -125,7 +126,7 @@ impl Turn<'_> {
         }
         self.require_staged(&[(command, args.to_vec())])?;
         let batch = self.server.pipeline.add(self.connection, Pending::Reply(command));
-        sizes.push(batch, (command, args), &mut 0);
+        sizes.push(batch, command, args, &mut 0);
         self.release_stage();
         Ok(())
     }

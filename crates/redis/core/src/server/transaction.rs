@@ -141,7 +141,7 @@ impl Turn<'_> {
             || transaction.commands.iter().map(|(command, args)| (*command, borrow(args)));
         for (command, args) in commands() {
             match transaction.bytes > sizes.entry {
-                true => sizes.push(batch, (command, &args), &mut offset),
+                true => sizes.push(batch, command, &args, &mut offset),
                 false => batch.push_command(command, &args),
             }
         }

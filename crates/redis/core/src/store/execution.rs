@@ -357,7 +357,7 @@ impl Execution {
             RelayStep::Request(_) => self.skip_request(store, input).map(|()| Ending::Fenced)?,
             _ => {
                 let (node, now_ms) = (self.node, self.stamp.now_ms);
-                store.receipts.run((claim, step), node, now_ms, &mut self.reply.bytes)
+                store.receipts.run(claim, step, node, now_ms, &mut self.reply.bytes)
             }
         };
         self.end_operation(store, ending)
@@ -420,7 +420,7 @@ impl Execution {
             (Operation::Stage, []) => store.stages.clear(self.node),
             (Operation::Stage, [range, piece]) => {
                 let mut range = WireReader::from_slice(range);
-                store.stages.add(self.node, (range.u64()?, range.u64()?), piece);
+                store.stages.add(self.node, range.u64()?, range.u64()?, piece);
             }
             (Operation::CacheScript, [text]) => keyspace.cache_script(text),
             (Operation::Touch, args) => _ = self.execute(store, events, find(args)?, args),

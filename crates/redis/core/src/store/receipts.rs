@@ -133,7 +133,8 @@ impl Receipts {
     /// Runs a step that `node` has proposed, and appends its reply to `out`.
     pub(super) fn run(
         &mut self,
-        (claim, step): (Claim, RelayStep),
+        claim: Claim,
+        step: RelayStep,
         node: NodeId,
         now_ms: i64,
         out: &mut Vec<u8>,
@@ -249,7 +250,7 @@ mod tests {
 
     fn resume(table: &mut Receipts, claim: Claim, now_ms: i64) -> Option<Vec<u8>> {
         let mut out = Vec::new();
-        let ending = table.run((claim, RelayStep::Resume), NodeId(2), now_ms, &mut out);
+        let ending = table.run(claim, RelayStep::Resume, NodeId(2), now_ms, &mut out);
         matches!(ending, Ending::Resumed { .. }).then_some(out)
     }
 

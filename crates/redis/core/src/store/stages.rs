@@ -64,7 +64,7 @@ impl Stages {
 
     /// Adds a piece. One that does not fit or does not follow the last is ignored, and its command
     /// then fails.
-    pub(super) fn add(&mut self, node: NodeId, (offset, size): (u64, u64), piece: &[u8]) {
+    pub(super) fn add(&mut self, node: NodeId, offset: u64, size: u64, piece: &[u8]) {
         if offset == 0 {
             self.clear(node);
             if self.0.values().map(|stage| stage.size).sum::<u64>() + size <= TOTAL_BYTES_MAX {
@@ -112,14 +112,14 @@ mod tests {
     #[test]
     fn a_stage_survives_a_snapshot() {
         let (mut store, mut snapshot) = (Store::default(), Vec::new());
-        store.stages.add(NodeId(2), (0, 4), b"ab");
+        store.stages.add(NodeId(2), 0, 4, b"ab");
         store.begin_snapshot();
         while store.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}
         assert!(snapshot.starts_with(TABLES), "{}", snapshot[..80].escape_ascii());
         let mut copy = Store::restore(&mut &snapshot[..]).unwrap();
         assert_eq!(copy.digest(), store.digest());
-        copy.stages.add(NodeId(2), (3, 4), b"x");
-        copy.stages.add(NodeId(2), (2, 4), b"cd");
+        copy.stages.add(NodeId(2), 3, 4, b"x");
+        copy.stages.add(NodeId(2), 2, 4, b"cd");
         assert_eq!(*copy.stages.get(NodeId(2)), b"abcd");
     }
 }

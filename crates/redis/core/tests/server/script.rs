@@ -119,7 +119,7 @@ impl Cluster {
             "scopes" => {
                 let mut accounts = quorate_redis::Accounts::default();
                 let sha256 = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
-                accounts.add("ann", ("1", sha256), Some(&["a:*".into()]));
+                accounts.add("ann", "1", sha256, Some(&["a:*".into()]));
                 if rest == "new" {
                     accounts.upgrade();
                 }

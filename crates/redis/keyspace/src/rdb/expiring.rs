@@ -27,7 +27,7 @@ pub(super) fn write(hash: &Hash, first_ms: i64, out: &mut Output) {
     }
 }
 
-pub(super) fn read((kind, version): (u8, u16), input: &mut Input, limits: Limits) -> Result<Hash> {
+pub(super) fn read(kind: u8, version: u16, input: &mut Input, limits: Limits) -> Result<Hash> {
     let fields = match (kind, version == VERSION_OF_VALKEY) {
         (VALKEY_TABLE, true) => input.counted(|input| {
             Ok((input.string()?, input.string()?, Some(input.time_ms()?).filter(|it| *it != -1)))

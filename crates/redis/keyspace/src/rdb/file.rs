@@ -188,7 +188,7 @@ impl Parser {
             return Ok(Some(Record::ModuleKey { key, module: input.skip_module()? }));
         }
         let start = input.consumed.len();
-        let value = values::read((kind, self.version), input, self.limits)
+        let value = values::read(kind, self.version, input, self.limits)
             .inspect_err(|_| self.failed_key = Some(key.clone()))?;
         let payload = payload::seal([&[kind], &input.consumed[start..]].concat(), self.version);
         Ok((!value.borrowed().is_exhausted()).then_some(Record::Key {

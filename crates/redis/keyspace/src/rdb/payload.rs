@@ -42,7 +42,7 @@ pub(crate) fn to_value(
         values::STREAM_4.. => return Err(BAD_FORMAT),
         _ => {}
     }
-    let value = values::read((kind, version), &mut input, limits)
+    let value = values::read(kind, version, &mut input, limits)
         .map_err(|problem| refusal(problem, room))?;
     if value.borrowed().is_exhausted() || !body.is_empty() { Err(BAD_FORMAT) } else { Ok(value) }
 }

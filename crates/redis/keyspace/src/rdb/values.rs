@@ -79,7 +79,7 @@ fn write_scored(set: &SortedSet, out: &mut Output) {
 }
 
 /// Reads a value of the given kind and RDB version. The result may be an empty collection.
-pub(super) fn read((kind, version): (u8, u16), input: &mut Input, limits: Limits) -> Result<Value> {
+pub(super) fn read(kind: u8, version: u16, input: &mut Input, limits: Limits) -> Result<Value> {
     match kind {
         STRING => input.string().map(Value::String),
         LIST | LIST_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_NODES => Ok(list(&items(kind, input)?)),
@@ -91,7 +91,7 @@ pub(super) fn read((kind, version): (u8, u16), input: &mut Input, limits: Limits
         STREAM_1 | STREAM_2 | STREAM_3 => streams::read(kind, input, limits).map(Value::from),
         MODULE_1 | MODULE_2 => Err(Problem::Module(input.module_name()?)),
         expiring::FIRST..=expiring::LISTPACK => {
-            expiring::read((kind, version), input, limits).map(Value::from)
+            expiring::read(kind, version, input, limits).map(Value::from)
         }
         _ if version == VERSION_OF_VALKEY => Err(Problem::Damaged("unknown kind of value")),
         STREAM_4 | STREAM_5 => streams::read(kind, input, limits).map(Value::from),

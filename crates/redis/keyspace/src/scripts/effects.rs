@@ -63,7 +63,8 @@ impl Recorder {
         &mut self,
         keyspace: &mut Keyspace,
         caller: &mut Caller,
-        (command, args): (&'static Command, Args),
+        command: &'static Command,
+        args: Args,
         reply: &mut Reply,
         events: &mut Vec<Event>,
     ) {
@@ -82,7 +83,8 @@ impl Recorder {
         &mut self,
         keyspace: &mut Keyspace,
         caller: Caller,
-        (effect, key): (KeyEffect, &[u8]),
+        effect: KeyEffect,
+        key: &[u8],
         events: &mut Vec<Event>,
     ) {
         keyspace.with_seed(self.next_seed(), |keyspace| {

@@ -342,7 +342,7 @@ impl Session {
             (_, Access::Write(keyspace, events)) => {
                 self.begin_undo(keyspace, events);
                 let caller = &mut caller(&self.user, self.db, self.now_ms);
-                self.recorder.run(keyspace, caller, (command, args), reply, events);
+                self.recorder.run(keyspace, caller, command, args, reply, events);
             }
             // Only MEMORY PURGE gets here, and it may do nothing.
             (_, Access::Read(_)) => reply.ok(),
@@ -360,11 +360,11 @@ impl Session {
         let expired = access.keyspace().read_live_keys(&reader, command, args, reply);
         let Some((keyspace, events)) = access.writable() else { return };
         for (db, key) in expired.iter().take(EXPIRED_PER_READ_MAX) {
-            self.affect_key(keyspace, events, *db, (KeyEffect::Expired, key));
+            self.affect_key(keyspace, events, *db, KeyEffect::Expired, key);
         }
         command.for_each_key(args, |key| {
             if let Some(effect) = self.effect_of_read(keyspace, command, key) {
-                self.affect_key(keyspace, events, self.db, (effect, key));
+                self.affect_key(keyspace, events, self.db, effect, key);
             }
         });
     }
@@ -388,10 +388,17 @@ impl Session {
         keyspace: &mut Keyspace,
         events: &mut Vec<Event>,
         db: usize,
-        effect: (KeyEffect, &[u8]),
+        effect: KeyEffect,
+        key: &[u8],
     ) {
         self.begin_undo(keyspace, events);
-        self.recorder.affect_key(keyspace, caller(&self.user, db, self.now_ms), effect, events);
+        self.recorder.affect_key(
+            keyspace,
+            caller(&self.user, db, self.now_ms),
+            effect,
+            key,
+            events,
+        );
     }
 
     fn begin_undo(&mut self, keyspace: &mut Keyspace, events: &[Event]) {

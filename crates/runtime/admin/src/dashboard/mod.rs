@@ -231,7 +231,8 @@ impl Dashboard {
     /// error message if it is not found.
     pub async fn show_data(
         &self,
-        (group, thing): (GroupId, &str),
+        group: GroupId,
+        thing: &str,
         query: Query,
     ) -> Result<Response, Unavailable> {
         if !self.data {

@@ -21,8 +21,13 @@ impl MemberClient {
     /// The expiries of the users, of the CAs and of this node, the earliest first.
     pub fn expiries(&self) -> Vec<Expiry> {
         let trust = Trust::read(&self.members.records());
-        let own = (self.own, &self.certificates.status()[..]);
-        all(&self.users.current(), trust.as_ref(), own, unix_ms() / 1_000)
+        all(
+            &self.users.current(),
+            trust.as_ref(),
+            self.own,
+            &self.certificates.status()[..],
+            unix_ms() / 1_000,
+        )
     }
 
     /// The expiries that are near.
@@ -35,7 +40,8 @@ impl MemberClient {
 fn all(
     users: &Users,
     trust: Option<&Trust>,
-    (node, certificates): (NodeId, &[CertificateStatus]),
+    node: NodeId,
+    certificates: &[CertificateStatus],
     now_s: u64,
 ) -> Vec<Expiry> {
     let chains = trust.into_iter().flat_map(|it| [&it.clients, &it.members, &it.parents]);
@@ -122,7 +128,7 @@ mod tests {
             let until_unix_s = now_s + days * DAY_S;
             let own =
                 CertificateStatus { issuer: issuer.into(), until_unix_s, ..Default::default() };
-            let all = all(&users, Some(&trust), (NodeId(1), &[own]), now_s);
+            let all = all(&users, Some(&trust), NodeId(1), &[own], now_s);
             let near = all.iter().filter(|it| it.is_near(now_s)).map(|it| &*it.name);
             assert_eq!(Vec::from_iter(near), expected, "{issuer}, {days} days");
         }

@@ -35,10 +35,12 @@ pub(crate) fn with_published(
 
 /// Registers a member, and does so again whenever its row is missing or wrong.
 pub(crate) async fn keep_registered(
-    (node, mut own): (NodeId, watch::Receiver<Registration>),
+    node: NodeId,
+    mut own: watch::Receiver<Registration>,
     groups: BTreeMap<GroupId, GroupRow>,
     mut placement: PlacementWatch,
-    (level, has_joined): (ClusterLevel, bool),
+    level: ClusterLevel,
+    has_joined: bool,
     membership: MembershipHandle,
 ) {
     level.reached(WORKERS).await;

@@ -65,7 +65,7 @@ impl Model for Kv {
     }
 
     fn describe(&self, input: &Input, output: Option<&Output>) -> String {
-        register::describe(("get", "put", &format!(" {}", input.key)), &input.op, output)
+        register::describe("get", "put", &format!(" {}", input.key), &input.op, output)
     }
 
     fn describe_state(&self, state: &Self::State) -> String {

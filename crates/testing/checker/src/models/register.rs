@@ -71,7 +71,7 @@ impl Model for Register {
     }
 
     fn describe(&self, input: &Input, output: Option<&Output>) -> String {
-        describe(("read", "write", ""), input, output)
+        describe("read", "write", "", input, output)
     }
 
     fn describe_state(&self, state: &Value) -> String {
@@ -113,7 +113,9 @@ pub(super) fn access<'a>(input: &'a Input, output: Option<&'a Output>) -> Access
 /// Builds a label for an operation, using the given verbs for `read` and `write`. `name` is empty
 /// or a variable name such as ` x`.
 pub(super) fn describe(
-    (read, write, name): (&str, &str, &str),
+    read: &str,
+    write: &str,
+    name: &str,
     input: &Input,
     output: Option<&Output>,
 ) -> String {

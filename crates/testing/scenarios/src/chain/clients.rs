@@ -123,7 +123,7 @@ impl Workload for Clients {
                 })
             }
             (Answer::Read(values), Ask::Read { key, staleness_max }) => {
-                self.check_staleness((key, calling.asked_at), at, staleness_max)?;
+                self.check_staleness(key, calling.asked_at, at, staleness_max)?;
                 Some(Output::Value(seen(key, &values)))
             }
             (Answer::Read(_), ask) => panic!("{ask:?} was answered as a read"),
@@ -231,7 +231,8 @@ impl Clients {
     /// `max` before the read began.
     fn check_staleness(
         &self,
-        (key, asked): (Key, Time),
+        key: Key,
+        asked: Time,
         at: LogIndex,
         max: Duration,
     ) -> Result<(), Failure> {

@@ -40,10 +40,11 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
             fixture.pass(2 * LEASE + Duration::from_millis(random.between(400, 1_000)));
             let line = fixture.line();
             let at = random.below(line.len() as u64) as usize;
-            let nodes = (line[at], line[(at + 1) % line.len()]);
+            let victim = line[at];
+            let other = line[(at + 1) % line.len()];
             match random.below(5) {
-                0 => keep_busy(fixture, nodes, random.between(5, 40)),
-                _ => disturb(fixture, nodes, &mut random),
+                0 => keep_busy(fixture, victim, other, random.between(5, 40)),
+                _ => disturb(fixture, victim, other, &mut random),
             }
             let found = neighbour_epoch(fixture);
             assert!(found == epoch, "the other chain is undisturbed: {epoch:?} became {found:?}");
@@ -56,7 +57,7 @@ fn neighbour_epoch(fixture: &Fixture) -> Option<Epoch> {
 }
 
 /// Keeps a replica in one round for some ticks of its watchdog.
-fn keep_busy(fixture: &mut Fixture, (victim, other): (NodeId, NodeId), ticks: u64) {
+fn keep_busy(fixture: &mut Fixture, victim: NodeId, other: NodeId, ticks: u64) {
     let (epoch, line) = (fixture.view(MAIN).epoch, fixture.line());
     fixture.run.command(victim, Command::Hold(Hold::Everything));
     fixture.write(other);
@@ -78,7 +79,7 @@ fn keep_busy(fixture: &mut Fixture, (victim, other): (NodeId, NodeId), ticks: u6
 
 /// Makes a replica end, stall, or miss its removal. In the last case, its watchdog may report it as
 /// busy, so that the node asks in its place.
-fn disturb(fixture: &mut Fixture, (victim, other): (NodeId, NodeId), random: &mut Random) {
+fn disturb(fixture: &mut Fixture, victim: NodeId, other: NodeId, random: &mut Random) {
     let (fault, mut pause_max) = (random.below(4), 2 * LEASE);
     match fault {
         0 => {

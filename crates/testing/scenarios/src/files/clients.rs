@@ -157,7 +157,7 @@ impl Clients {
                 return Err(Failure::liveness("clients see no error", what));
             }
             (Task::Read(file), Ending::Read(content)) => {
-                self.model.read((began, now), file, &content)?
+                self.model.read(began, now, file, &content)?
             }
             (Task::CreateLog(_), Ending::Failed(_)) => self.backlog.push(task),
             (Task::Read(_) | Task::CreateLog(_), _)

@@ -108,7 +108,8 @@ impl Model {
 
     pub(super) fn read(
         &mut self,
-        (began, now): (Time, Time),
+        began: Time,
+        now: Time,
         file: File,
         content: &[u8],
     ) -> Result<(), Failure> {

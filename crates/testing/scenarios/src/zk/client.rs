@@ -662,7 +662,7 @@ impl Client {
                 if path == COUNTER {
                     self.counter = Some(stat.version);
                 }
-                history.read(self.id, &path, (stat.mzxid.0, zxid), &value)
+                history.read(self.id, &path, stat.mzxid.0, zxid, &value)
             }
             Asked::Configuration { step } => {
                 let value = text(input.buffer().map_err(bad)?);

@@ -114,7 +114,8 @@ impl History {
         &mut self,
         client: ClientId,
         path: &str,
-        (mzxid, zxid): (i64, i64),
+        mzxid: i64,
+        zxid: i64,
         value: &str,
     ) -> Result<(), Failure> {
         if mzxid > zxid {
@@ -206,13 +207,13 @@ mod tests {
         let mut history = History::default();
         history.wrote(A, "/a", 5, 0, Some("x")).expect("the first write");
         assert!(property(history.wrote(A, "/a", 4, history.floor(), None)).starts_with("ZK-5"));
-        assert!(property(history.read(A, "/a", (5, 6), "y")).starts_with("ZK-5"));
+        assert!(property(history.read(A, "/a", 5, 6, "y")).starts_with("ZK-5"));
     }
 
     #[test]
     fn the_final_check_detects_a_read_older_than_its_own_zxid() {
         let mut history = History::default();
-        history.read(A, "/a", (3, 9), "old").expect("nothing is known yet");
+        history.read(A, "/a", 3, 9, "old").expect("nothing is known yet");
         history.wrote(A, "/a", 7, 0, Some("new")).expect("a write");
         assert!(property(history.adds_up(CHECKER_STEPS)).starts_with("ZK-7"));
     }

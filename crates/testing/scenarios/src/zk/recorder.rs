@@ -43,20 +43,20 @@ impl Recorder {
     }
 
     pub(super) fn sets(&mut self, client: ZkClientId, path: &str, value: &str) -> Op {
-        self.begin(client, path, register::Input::Write(value.into()), (true, true))
+        self.begin(client, path, register::Input::Write(value.into()), true, true)
     }
 
     /// Records the start of a read. A read that follows a `sync` must be up to date.
     pub(super) fn reads(&mut self, client: ZkClientId, path: &str, synced: bool) -> Op {
         let counts = path == super::client::COUNTER;
-        self.begin(client, path, register::Input::Read, (synced, !counts))
+        self.begin(client, path, register::Input::Read, synced, !counts)
     }
 
     /// Records a compare-and-set on the counter's version. Several clients may try to write the
     /// same value, so the checker needs a full search for these operations.
     pub(super) fn increments(&mut self, client: ZkClientId, version: i32) -> Op {
         let step = register::Input::Cas(counted(version), counted(version + 1));
-        self.begin(client, super::client::COUNTER, step, (true, false))
+        self.begin(client, super::client::COUNTER, step, true, false)
     }
 
     fn begin(
@@ -64,7 +64,8 @@ impl Recorder {
         client: ZkClientId,
         path: &str,
         op: register::Input,
-        (strict, all): (bool, bool),
+        strict: bool,
+        all: bool,
     ) -> Op {
         let (client, now) = (ClientId(client.0 as u64), self.now);
         let input = Input::new(path, op);

@@ -106,7 +106,7 @@ impl Server {
             _ if request.session == 0 => return self.close(connection, step),
             _ => return self.refuse(connection, &request, step),
         };
-        if !self.lends(connection, (session, request.session == 0), step)
+        if !self.lends(connection, session, request.session == 0, step)
             || !self.may_continue(connection, session, step.tree)
         {
             // The client connects again, and then learns that its session has expired.

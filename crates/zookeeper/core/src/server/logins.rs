@@ -37,7 +37,8 @@ impl Server {
     pub(super) fn lends(
         &mut self,
         connection: ConnectionId,
-        (session, is_new): (SessionId, bool),
+        session: SessionId,
+        is_new: bool,
         step: &Step,
     ) -> bool {
         if !self.is_anonymous(connection) {
@@ -61,7 +62,8 @@ impl Server {
     pub(super) fn log_in(
         &mut self,
         connection: ConnectionId,
-        (rights, subject): (Box<Rights>, String),
+        rights: Box<Rights>,
+        subject: String,
         step: &mut Step,
     ) {
         let Some(known) = self.connections.get_mut(&connection) else { return };
@@ -81,7 +83,8 @@ impl Server {
     pub(super) fn refuse_anonymous(
         &mut self,
         connection: ConnectionId,
-        (header, request): (RequestHeader, &Request<'_>),
+        header: RequestHeader,
+        request: &Request<'_>,
         step: &mut Step,
     ) {
         if header.opcode == opcode::CLOSE_SESSION {

@@ -694,7 +694,7 @@ impl Server {
             }
             ClientRequest::Anonymous { connection } => self.await_login(connection),
             ClientRequest::LoggedIn { connection, rights, subject } => {
-                self.log_in(connection, (rights, subject), step);
+                self.log_in(connection, rights, subject, step);
             }
             ClientRequest::Packet { connection, packet } => {
                 self.handle_packet(connection, packet, step);

@@ -62,16 +62,16 @@ impl Server {
             return self.close(connection, step);
         };
         if self.is_anonymous(connection) {
-            return self.refuse_anonymous(connection, (header, &request), step);
+            return self.refuse_anonymous(connection, header, &request, step);
         }
         if let Request::SetWatches(watches) = &mut request {
             self.retain_granted_watches(connection, watches);
         }
         if !self.is_granted(connection, &request) {
-            return self.refuse_ungranted(connection, (header, &request), step);
+            return self.refuse_ungranted(connection, header, &request, step);
         }
         if let Request::Reconfig(wanted) = &request {
-            return self.reconfigure(connection, (header, arrived), wanted, step);
+            return self.reconfigure(connection, header, arrived, wanted, step);
         }
         self.account(step.now, connection, header, arrived, step.tree);
         if let Some(limit) = self.exhausted()
@@ -93,7 +93,7 @@ impl Server {
                 return self.exists(connection, header, path, watch, step);
             }
             Request::GetChildren { path, watch, stat } => {
-                return self.get_children(connection, header, (path, watch, stat), step);
+                return self.get_children(connection, header, path, watch, stat, step);
             }
             Request::MultiRead(ref reads) => {
                 return self.multi_read(connection, header, reads, step);
@@ -174,7 +174,9 @@ impl Server {
         &mut self,
         connection: ConnectionId,
         header: RequestHeader,
-        (path, watch, stat): (&str, bool, bool),
+        path: &str,
+        watch: bool,
+        stat: bool,
         step: &mut Step,
     ) {
         let ok = ReplyHeader::ok(header.xid, step.tree.last_zxid());

@@ -62,7 +62,8 @@ impl Server {
     pub(super) fn reconfigure(
         &mut self,
         connection: ConnectionId,
-        (header, arrived): (RequestHeader, Time),
+        header: RequestHeader,
+        arrived: Time,
         wanted: &Reconfig<'_>,
         step: &mut Step,
     ) {

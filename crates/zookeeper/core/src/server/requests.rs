@@ -89,23 +89,23 @@ impl Server {
                 self.answer_at_once(connection, header, &request, step);
             }
             _ if self.is_anonymous(connection) => {
-                self.refuse_anonymous(connection, (header, &request), step);
+                self.refuse_anonymous(connection, header, &request, step);
             }
             // The refusal waits for its turn like a read.
             _ if !self.is_granted(connection, &request) => {
-                self.read_in_turn(connection, (packet, Gate::Open), step);
+                self.read_in_turn(connection, packet, Gate::Open, step);
             }
-            Request::Write(op) => self.propose(connection, (header, &packet), op, Vec::new(), step),
+            Request::Write(op) => self.propose(connection, header, &packet, op, Vec::new(), step),
             Request::Multi(ops) => {
                 let (opcodes, ops) = ops.into_iter().unzip();
-                self.propose(connection, (header, &packet), Op::Multi(ops), opcodes, step);
+                self.propose(connection, header, &packet, Op::Multi(ops), opcodes, step);
             }
             Request::Reconfig(_) => {
-                self.read_in_turn(connection, (packet, Gate::Turn), step);
+                self.read_in_turn(connection, packet, Gate::Turn, step);
             }
             _ => {
                 let gate = self.start_gate(connection, step);
-                self.read_in_turn(connection, (packet, gate), step);
+                self.read_in_turn(connection, packet, gate, step);
             }
         }
         self.apply_backpressure(connection, step);
@@ -162,7 +162,8 @@ impl Server {
     fn read_in_turn(
         &mut self,
         connection: ConnectionId,
-        (packet, gate): (Bytes, Gate),
+        packet: Bytes,
+        gate: Gate,
         step: &mut Step,
     ) {
         self.hold_if_short(connection, Some(&packet), step.tree);
@@ -178,7 +179,8 @@ impl Server {
     fn propose(
         &mut self,
         connection: ConnectionId,
-        (header, packet): (RequestHeader, &Bytes),
+        header: RequestHeader,
+        packet: &Bytes,
         op: Op<'_>,
         opcodes: Vec<i32>,
         step: &mut Step,

@@ -199,7 +199,8 @@ impl Server {
     pub(super) fn refuse_ungranted(
         &mut self,
         connection: ConnectionId,
-        (header, request): (RequestHeader, &Request<'_>),
+        header: RequestHeader,
+        request: &Request<'_>,
         step: &mut Step,
     ) {
         let rights = self.rights(connection);

@@ -20,7 +20,8 @@ fn reconfig(
     bench: &mut Bench,
     client: Client,
     xid: i32,
-    (joining, leaving): (&str, &str),
+    joining: &str,
+    leaving: &str,
     version: i64,
 ) {
     bench.ask(client, xid, opcode::RECONFIG, |out| {
@@ -50,12 +51,12 @@ fn publish(bench: &mut Bench, config: &str) {
 fn invalid_reconfigs_are_refused_before_they_reach_the_driver() {
     let mut off = Bench::new(2);
     let client = root(&mut off);
-    reconfig(&mut off, client, 1, (JOINING, ""), -1);
+    reconfig(&mut off, client, 1, JOINING, "", -1);
     assert_eq!(off.transcript(client), ["1 error -123"]);
     let mut alone = Bench::configured(1, |config| config.reconfig_enabled = true);
     alone.members(&[1], &[]);
     let (client, _) = alone.client(0);
-    reconfig(&mut alone, client, 1, (JOINING, ""), -1);
+    reconfig(&mut alone, client, 1, JOINING, "", -1);
     assert_eq!(alone.transcript(client), ["1 error -6"]);
     let mut bench = bench();
     let (stranger, _) = bench.client(0);
@@ -66,7 +67,7 @@ fn invalid_reconfigs_are_refused_before_they_reach_the_driver() {
         (JOINING, "", -1, -102),
         ("", "2", 0, -102),
     ] {
-        reconfig(&mut bench, stranger, 1, (joining, leaving), version);
+        reconfig(&mut bench, stranger, 1, joining, leaving, version);
         assert_eq!(
             bench.transcript(stranger),
             [format!("1 error {expected}")],
@@ -86,7 +87,7 @@ fn a_reconfig_is_answered_once_it_is_published() {
     let (watcher, _) = bench.client(0);
     bench.read(watcher, 1, opcode::GET_DATA, CONFIG, true);
     bench.heard(watcher);
-    reconfig(&mut bench, client, 1, (JOINING, "2"), 0);
+    reconfig(&mut bench, client, 1, JOINING, "2", 0);
     bench.set(client, 2, "/nosuch", "x");
     bench.read(client, 3, opcode::EXISTS, "/", false);
     bench.run_until_idle();
@@ -123,7 +124,7 @@ fn a_reconfig_refused_by_the_driver_does_not_block_later_writes() {
     let mut bench = bench();
     let client = root(&mut bench);
     for (xid, error) in [(1, ErrorCode::NewConfigNoQuorum), (3, ErrorCode::ReconfigInProgress)] {
-        reconfig(&mut bench, client, xid, (JOINING, ""), -1);
+        reconfig(&mut bench, client, xid, JOINING, "", -1);
         bench.set(client, xid + 1, "/", "x");
         let (at, id, _) = bench.reconfigures.remove(0);
         bench.submit(at, ClientRequest::Reconfigured { id, outcome: Err(error) });

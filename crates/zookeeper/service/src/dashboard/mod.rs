@@ -45,8 +45,7 @@ async fn give_znode(
     State(dashboard): State<Dashboard>,
     below: Option<Path<String>>,
 ) -> Result<Response, Unavailable> {
-    let group = (GroupId::COORDINATION, "znode");
-    dashboard.show_data(group, Query::own(ZnodeAt(path(below)))).await
+    dashboard.show_data(GroupId::COORDINATION, "znode", Query::own(ZnodeAt(path(below)))).await
 }
 
 async fn give_watches(

@@ -68,7 +68,7 @@ impl Server {
             return 0;
         }
         let events_max = self.config.limits.request_keys_max as usize / 4;
-        let slice = slice(watch, step.store.mvcc(), budget, (self.replies.limit(), events_max));
+        let slice = slice(watch, step.store.mvcc(), budget, self.replies.limit(), events_max);
         self.watch_registry.catching_up.add(step.now, slice.memory_bytes / 256);
         if let Some(refusal) = slice.refusal {
             self.replies.count_refusal();
@@ -129,12 +129,7 @@ impl super::WatchRegistry {
 /// Collects a watch's events from the next slice of history. The slice ends at a revision boundary,
 /// so that a revision is never split across responses. If the events of one revision take more than
 /// `memory_max`, or are more than `events_max`, the slice is left incomplete.
-fn slice(
-    watch: &Watch,
-    mvcc: &Mvcc,
-    budget: usize,
-    (memory_max, events_max): (u64, usize),
-) -> Slice {
+fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64, events_max: usize) -> Slice {
     let mut slice = Slice { next: watch.next, ..Slice::default() };
     // The number of events, and their memory, before the revision that is being read.
     let (mut bytes, mut earlier) = (0, (0, 0));

@@ -138,7 +138,7 @@ impl Server {
                     self.gateways.opened += 1;
                     let new = ConnectionId(FIRST_ID + self.gateways.opened);
                     link.clients.insert(client, new);
-                    self.open_relayed(new, (id, client), *open, store, out);
+                    self.open_relayed(new, id, client, *open, store, out);
                 }
                 (Some(Ok(ToReplica::OutputWindow(room))), _) => self.set_gateway_room(id, room),
                 (Some(Ok(message)), Some(known)) => self.handle_relayed(known, message, store, out),

@@ -30,7 +30,8 @@ impl Server {
     pub(super) fn open_relayed(
         &mut self,
         id: ConnectionId,
-        (link, client): (ConnectionId, u64),
+        link: ConnectionId,
+        client: u64,
         open: Open,
         store: &Store,
         out: &mut Outputs,
