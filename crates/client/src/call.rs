@@ -254,8 +254,8 @@ mod tests {
         let acl = Acl::open().0;
         let create = Op::Create { path: "/a", data: Some(b"x"), acl, mode: CreateMode::Ephemeral };
         let set = Op::SetData { path: "/a", data: Some(b"y"), version: 0 };
-        let (check, delete) =
-            (Op::Check { path: "/b", version: 3 }, Op::Delete { path: "/c", version: -1 });
+        let check = Op::Check { path: "/b", version: 3 };
+        let delete = Op::Delete { path: "/c", version: -1 };
         assert_eq!(request, Request::Multi(vec![(1, create), (5, set), (13, check), (2, delete)]));
     }
 }

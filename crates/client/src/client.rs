@@ -83,7 +83,8 @@ impl Client {
             options.packet_bytes_max,
             state_sender,
         );
-        let (notifications, distrust) = (task.notifications.clone(), task.distrust.clone());
+        let notifications = task.notifications.clone();
+        let distrust = task.distrust.clone();
         tokio::spawn(task.run(requests));
         let mut client = Self {
             commands,

@@ -292,8 +292,8 @@ impl Connection {
         let header = ReplyHeader::decode(&mut input).map_err(malformed)?;
         match header.xid {
             xid::NOTIFICATION => {
-                let (kind, _state) =
-                    (input.int().map_err(malformed)?, input.int().map_err(malformed)?);
+                let kind = input.int().map_err(malformed)?;
+                let _state = input.int().map_err(malformed)?;
                 let path = input.str().map_err(malformed)?.to_string();
                 self.events.push(WatchEvent { kind, path });
                 Ok(None)

@@ -40,7 +40,9 @@ mod tests {
             (0, 0, &[0.0]),
         ] {
             let [retry_time, request] = [retry_seconds, request_seconds].map(Duration::from_secs);
-            let (start, mut backoff, mut times) = (Instant::now(), None, vec![0.0]);
+            let start = Instant::now();
+            let mut backoff = None;
+            let mut times = vec![0.0];
             let mut now = start;
             while let Some(next) = Backoff::after(backoff, now + request, retry_time) {
                 (backoff, now) = (Some(next), next.due);

@@ -101,7 +101,8 @@ impl Crawl {
     /// Runs the given number of workers until the whole crawl is finished.
     pub fn run(self, workers: usize) -> Result<Summary, CrawlError> {
         let shared = Rc::new(Shared::new(self));
-        let (crawl, mut runtime) = (&shared.crawl, tokio::runtime::Builder::new_current_thread());
+        let crawl = &shared.crawl;
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
         LocalSet::new().block_on(&runtime.enable_all().build()?, async {
             crawl.in_session(async |frontier| crawl.join(frontier).await).await?;
             loop {
@@ -162,7 +163,8 @@ async fn may_have_lost_urls(
     old: &Terms,
     new: &Terms,
 ) -> Result<bool, Failure> {
-    let (old, new) = (old.limits, new.limits);
+    let old = old.limits;
+    let new = new.limits;
     Ok((old.depth, old.page_bytes) != (new.depth, new.page_bytes)
         || frontier.seen().await? >= old.pages)
 }

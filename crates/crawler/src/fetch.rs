@@ -91,7 +91,8 @@ pub(crate) async fn fetch<B: Send + 'static>(
     url: &Url,
     read: impl FnOnce(&Headers, &mut dyn Read) -> io::Result<B> + Send + 'static,
 ) -> Result<Response<B>, FetchError> {
-    let (socket, url) = (connect(scope, url).await?, url.clone());
+    let socket = connect(scope, url).await?;
+    let url = url.clone();
     let _cancel = ShutDownOnDrop(socket.try_clone().map_err(FetchError::Connect)?);
     let exchange = tokio::task::spawn_blocking(move || {
         let mut response = get(socket, &url)?;
@@ -122,7 +123,8 @@ fn host_of(url: &Url) -> &str {
 /// Resolves the URL's host, checks the address and connects to that exact address. A second DNS
 /// lookup could return a different, unchecked address.
 async fn connect(scope: &Scope, url: &Url) -> Result<TcpStream, FetchError> {
-    let (host, port) = (host_of(url), url.port_or_known_default().unwrap_or(80));
+    let host = host_of(url);
+    let port = url.port_or_known_default().unwrap_or(80);
     let addresses = tokio::net::lookup_host((host, port)).await.map_err(FetchError::Connect)?;
     let mut error =
         FetchError::Forbidden(format!("{host} has a private address; --host allows it"));

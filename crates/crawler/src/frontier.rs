@@ -124,7 +124,8 @@ impl Frontier {
     }
 
     fn with_task(&self, multi: Multi, depth: u16, task: &Task) -> Multi {
-        let (url, queued) = (&task.link.url, format!("{}/{depth}-", self.znodes.folder("queue")));
+        let url = &task.link.url;
+        let queued = format!("{}/{depth}-", self.znodes.folder("queue"));
         let multi = create(multi, &self.seen_path(url), url.as_str().as_bytes());
         multi.create(&queued, &task.encode(), PersistentSequential, Acl::open())
     }
@@ -180,7 +181,8 @@ impl Frontier {
 
     /// Claims a task. Returns `None` if another worker has claimed or finished it.
     pub(crate) async fn claim(&self, place: Place) -> Result<Option<Task>, Failure> {
-        let (queued, claim) = (self.path(place.folder, place), self.path("claims", place));
+        let queued = self.path(place.folder, place);
+        let claim = self.path("claims", place);
         let owner = self.worker.to_be_bytes();
         let multi =
             || Multi::new().check(&queued, -1).create(&claim, &owner, Ephemeral, Acl::open());
@@ -220,7 +222,8 @@ impl Frontier {
     ) -> Result<(), Failure> {
         let folder = format!("deferred/{reason}");
         self.znodes.ensure(&self.znodes.folder(&folder)).await?;
-        let (from, to) = (self.path(place.folder, place), self.path(&folder, place));
+        let from = self.path(place.folder, place);
+        let to = self.path(&folder, place);
         self.unclaim(place, || create(Multi::new().delete(&from, -1), &to, &rest.encode())).await
     }
 

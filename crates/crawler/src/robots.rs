@@ -58,8 +58,10 @@ impl Robots {
     /// Only a rule ends a group's list of crawlers (2.2.4). A delay belongs to the crawlers that
     /// are named since the last rule or delay.
     fn for_agent(fields: &[(String, String)], agent: &str) -> Option<Self> {
-        let (mut robots, mut is_named) = (Self::default(), false);
-        let (mut for_rules, mut for_delay) = (Group::default(), Group::default());
+        let mut robots = Self::default();
+        let mut is_named = false;
+        let mut for_rules = Group::default();
+        let mut for_delay = Group::default();
         for (key, value) in fields {
             match &**key {
                 "user-agent" => {
@@ -154,7 +156,9 @@ fn product_token(value: &str) -> &str {
 /// Decodes a pattern or a path for comparison (2.2.2, 2.2.3). If it `has_query`, then `/` and `?`
 /// equal their escapes after the first `?`.
 fn symbols(text: &str, is_pattern: bool, has_query: bool) -> String {
-    let (mut symbols, mut rest, mut is_in_query) = (String::new(), text.as_bytes(), false);
+    let mut symbols = String::new();
+    let mut rest = text.as_bytes();
+    let mut is_in_query = false;
     while let [first, after @ ..] = rest {
         let digit = |at: usize| after.get(at).and_then(|it| char::from(*it).to_digit(16));
         let escaped = digit(0).zip(digit(1)).filter(|_| *first == b'%').map(|it| it.0 * 16 + it.1);
@@ -301,7 +305,8 @@ mod tests {
                 .collect()
         };
         for _ in 0..20_000 {
-            let (pattern, path) = (word(4), word(3));
+            let pattern = word(4);
+            let path = word(3);
             let expected = slowly(pattern.as_bytes(), path.as_bytes());
             assert_eq!(
                 matches(&symbols(&pattern, true, true), &path),

@@ -60,7 +60,8 @@ pub(crate) fn canonical(mut url: Url) -> Url {
 /// 6.2.2).
 pub(crate) fn normalize_escapes(text: &str) -> String {
     let digit = |at: usize| text.as_bytes().get(at).and_then(|it| char::from(*it).to_digit(16));
-    let (mut normal, mut at) = (String::new(), 0);
+    let mut normal = String::new();
+    let mut at = 0;
     while let Some(&first) = text.as_bytes().get(at) {
         let (byte, is_plain, width) = match (first, digit(at + 1), digit(at + 2)) {
             (b'%', Some(high), Some(low)) => {

@@ -81,7 +81,8 @@ impl Terms {
 
     /// Whether these terms differ from `earlier` ones at most by higher limits.
     pub(crate) fn extend(&self, earlier: &Self) -> bool {
-        let (new, old) = (self.limits, earlier.limits);
+        let new = self.limits;
+        let old = earlier.limits;
         self.fixed == earlier.fixed
             && new.depth >= old.depth
             && new.pages >= old.pages

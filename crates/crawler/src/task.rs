@@ -107,7 +107,8 @@ mod tests {
             url: format!("http://s.test/{path}").parse().unwrap(),
             is_sitemap,
         };
-        let (page, sitemap) = (Task::new(link("", false), 2), Task::new(link("", true), 0));
+        let page = Task::new(link("", false), 2);
+        let sitemap = Task::new(link("", true), 0);
         let record = Some(RecordId { writer: 77, sequence: 5 });
         let links = Work::Queue([link("a", false), link("b", true)].into());
         for (text, task) in [

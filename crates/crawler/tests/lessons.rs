@@ -45,7 +45,8 @@ fn answer(mut client: &TcpStream, requests: &Mutex<Requests>) {
     let lines = BufReader::new(client).lines().map(Result::unwrap);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let numbers: Vec<u64> = head[0].split(['/', ' ']).flat_map(str::parse).collect();
-    let (seed, page) = (numbers[0], numbers[1]);
+    let seed = numbers[0];
+    let page = numbers[1];
     {
         let mut requests = requests.lock().unwrap();
         requests.pages.push(page);
@@ -64,7 +65,8 @@ fn answer(mut client: &TcpStream, requests: &Mutex<Requests>) {
 #[test]
 fn each_lesson_fetches_every_reachable_page_once() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (site, requests) = (listener.local_addr().unwrap(), Arc::new(Mutex::default()));
+    let site = listener.local_addr().unwrap();
+    let requests = Arc::new(Mutex::default());
     let log = requests.clone();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {

@@ -73,7 +73,8 @@ fn raw_rate(directory: &Path, duration: Duration) -> Outcome<f64> {
     let file = OpenOptions::new().write(true).create_new(true).open(directory.join("file"))?;
     file.write_all_at(&vec![0; segment_bytes as usize], 0)?;
     file.sync_all()?;
-    let (start, mut blocks) = (Instant::now(), 0_u32);
+    let start = Instant::now();
+    let mut blocks = 0_u32;
     for offset in (0..segment_bytes).step_by(BLOCK_BYTES).cycle() {
         file.write_all_at(&block, offset)?;
         file.sync_data()?;
@@ -143,7 +144,9 @@ fn log_rate(directory: &Path, waiting: u64, duration: Duration) -> Outcome<f64> 
     let mut writer = Writer::open(directory)?;
     let block = Bytes::from(vec![7; BLOCK_BYTES]);
     let per_segment = StorageOptions::default().segment_bytes / BLOCK_BYTES as u64;
-    let (mut start, mut before, mut durable) = (Instant::now(), 0, 0);
+    let mut start = Instant::now();
+    let mut before = 0;
+    let mut durable = 0;
     while before == 0 || start.elapsed() < duration {
         while writer.index < durable + waiting {
             writer.write(&block, 1);

@@ -58,7 +58,8 @@ mod tests {
     /// RPC-8: refusals are logged, but cannot flood the log.
     #[test]
     fn refusals_are_logged_once_a_minute_per_host_and_reason() {
-        let (mut limit, began) = (LogRateLimit::default(), Instant::now());
+        let mut limit = LogRateLimit::default();
+        let began = Instant::now();
         let peer = |n: u32| IpAddr::from(n.to_be_bytes());
         let at = |seconds| began + Duration::from_secs(seconds);
         assert_eq!(limit.admit(at(0), peer(1), SECRET), Some(0));

@@ -164,7 +164,8 @@ mod tests {
 
     #[test]
     fn requests_keep_their_order_and_their_backlog_is_bounded() {
-        let ((remote, Jobs(mut jobs)), seen) = (Remote::channel(), Rc::new(Numbers::default()));
+        let (remote, Jobs(mut jobs)) = Remote::channel();
+        let seen = Rc::new(Numbers::default());
         flood(remote);
         while let Some(job) = jobs.blocking_recv() {
             std::thread::yield_now();

@@ -71,10 +71,8 @@ impl ViewService {
 
     /// Runs the group on a member.
     pub fn host(self, groups: &mut GroupBuilder<'_>, links: &Links) -> io::Result<()> {
-        let (server, queue) = (
-            ViewServer::new(self.node, LeaseTerms::default(), first_request()?),
-            self.queue.clone(),
-        );
+        let server = ViewServer::new(self.node, LeaseTerms::default(), first_request()?);
+        let queue = self.queue.clone();
         let link = links.open(GROUP, move |event| match event {
             LinkEvent::Message(worker, body) => {
                 let message = Message::from_bytes(&body).into_iter();
@@ -197,7 +195,8 @@ impl ClientAdapter<ViewServer> for Adapter {
     }
 
     fn facts(&self, replica: &Replica<ViewServer>, _: Duration) -> Option<ViewServerInput> {
-        let (mut latest, status) = (self.views.latest.borrow_mut(), replica.status());
+        let mut latest = self.views.latest.borrow_mut();
+        let status = replica.status();
         latest.take(replica.machine().as_of(), replica.machine().all());
         latest.is_current = status.serving && status.leader.is_some();
         None

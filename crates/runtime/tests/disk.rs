@@ -44,7 +44,8 @@ fn written_data_is_read_back() {
     let name = || "000001.log".to_string();
     disk.submit(Ticket(1), Operation::Create { name: name(), bytes: 4_096 });
     completions.recv().expect("the disk answers").result.expect("it can be made");
-    let (offset, data) = (100, "durable".into());
+    let offset = 100;
+    let data = "durable".into();
     disk.submit(Ticket(2), Operation::Write { name: name(), offset, data, sync: true });
     completions.recv().expect("the disk answers").result.expect("it can be written to");
     assert_eq!(disk.read_at(&name(), 103, 4).expect("it reads"), b"able");
@@ -60,7 +61,8 @@ fn written_data_is_read_back() {
 fn removing_a_file_leaves_its_hard_links_intact() {
     let (directory, mut disk, completions) = disk("remove");
     let name = || "000001.log".to_string();
-    let (data, kept) = (vec![7; 5 << 20], directory.join("kept"));
+    let data = vec![7; 5 << 20];
+    let kept = directory.join("kept");
     disk.submit(Ticket(1), Operation::Create { name: name(), bytes: 5 << 20 });
     completions.recv().expect("the disk answers").result.expect("it can be made");
     let write = Operation::Write { name: name(), offset: 0, data: data.clone().into(), sync: true };
@@ -135,7 +137,8 @@ fn torn_writes_and_bit_rot_in_real_files_are_distinguished() {
         let found = good.windows(text.len()).position(|window| window == text.as_bytes());
         found.expect("the entry is in the log")
     };
-    let (second, end) = (position("entry 2") + 7, position("entry 3") + 7);
+    let second = position("entry 2") + 7;
+    let end = position("entry 3") + 7;
     for cut in (second..=end).step_by(7).chain([end]) {
         let mut torn = good.clone();
         torn[cut..].fill(0);

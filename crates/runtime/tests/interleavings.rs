@@ -24,8 +24,10 @@ use permits::Permits;
 #[test]
 fn a_sender_never_exceeds_its_permits_and_is_always_woken() {
     loom::model(|| {
-        let ((sender, batches), queued) = (channel(), Arc::new(AtomicUsize::new(0)));
-        let (permits, sent) = (Permits::new(2), queued.clone());
+        let (sender, batches) = channel();
+        let queued = Arc::new(AtomicUsize::new(0));
+        let permits = Permits::new(2);
+        let sent = queued.clone();
         let connections = spawn(move || {
             for number in 0..4 {
                 let permit = permits.acquire();

@@ -86,7 +86,8 @@ fn a_panic_of_an_essential_thread_restarts_the_node() {
 
 #[test]
 fn a_blocking_thread_continues_with_its_queue_after_a_panic() {
-    let ((sender, numbers), (done, results)) = (mpsc::channel(), mpsc::channel());
+    let (sender, numbers) = mpsc::channel();
+    let (done, results) = mpsc::channel();
     let divide = move || numbers.iter().for_each(|it: u32| done.send(12 / it).unwrap());
     let thread = keep_thread_running("divider", divide).unwrap();
     [3, 0, 4].into_iter().for_each(|it| sender.send(it).unwrap());

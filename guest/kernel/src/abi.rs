@@ -115,7 +115,8 @@ impl Memory<'_> {
         require(count <= VECTORS_MAX, Errno::Invalid)?;
         let mut total = 0;
         for vector in (0..count).map(|index| vectors + index * 8) {
-            let (at, length) = (self.get::<4>(vector)?, self.get::<4>(vector + 4)?);
+            let at = self.get::<4>(vector)?;
+            let length = self.get::<4>(vector + 4)?;
             match self.slice_mut(at, length).and_then(&mut transfer) {
                 Ok(moved) if moved as u64 == length => total += length,
                 Ok(moved) => return Ok(total + moved as u64),

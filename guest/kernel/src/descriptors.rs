@@ -118,7 +118,8 @@ impl WireFormat for Object {
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (tag, id) = (usize::from(input.u8()?), input.u64()?);
+        let tag = usize::from(input.u8()?);
+        let id = input.u64()?;
         let all =
             [Self::Console, Self::Listener, Self::Upstream, Self::Connection(id), Self::Inode(id)];
         all.get(tag).copied().ok_or(Malformed("unknown kind of descriptor"))

@@ -21,7 +21,8 @@ impl Kernel {
     /// Copies everything at and below a path, except what is nested too deeply for a path to name.
     pub fn copy_files(&self, path: &str) -> Option<Tree> {
         let top = self.files.resolve(ROOT, path.as_bytes(), true).ok()?.inode?;
-        let (mut tree, mut pending) = (Tree::default(), vec![(Vec::new(), top)]);
+        let mut tree = Tree::default();
+        let mut pending = vec![(Vec::new(), top)];
         while let Some((path, id)) = pending.pop() {
             let inode = self.files.get(id).ok()?;
             let content = match &inode.kind {
@@ -52,7 +53,8 @@ impl Kernel {
 }
 
 fn add(files: &mut Files, entry: &TreeEntry) -> Result<(), Errno> {
-    let (place, time_ns) = (files.resolve(ROOT, &entry.path, false)?, entry.modified_ns);
+    let place = files.resolve(ROOT, &entry.path, false)?;
+    let time_ns = entry.modified_ns;
     match &entry.content {
         Content::Directory if place.inode.is_some() => Ok(()),
         Content::Directory => files.create(place, true, time_ns).map(drop),

@@ -43,8 +43,11 @@ impl Backup {
         epoch: Epoch,
         stored: &Stored,
     ) -> Result<Box<Self>, Malformed> {
-        let (entries, checkpoint) = (stored.entries()?, &stored.checkpoint);
-        let (origin, turns, time_ns) = (checkpoint.origin, checkpoint.turns, checkpoint.time_ns);
+        let entries = stored.entries()?;
+        let checkpoint = &stored.checkpoint;
+        let origin = checkpoint.origin;
+        let turns = checkpoint.turns;
+        let time_ns = checkpoint.time_ns;
         cx.restore(checkpoint)?;
         let transfer = Transfer {
             epoch,
@@ -188,7 +191,8 @@ impl Backup {
     /// Clients may have seen the output of every acknowledged turn, so the backup must execute them
     /// all before it goes live.
     pub(crate) fn check_caught_up(&self, cx: &Context) {
-        let (executed, received) = (cx.streams.turns, self.ack.received);
+        let executed = cx.streams.turns;
+        let received = self.ack.received;
         assert!(
             executed == received,
             "Whole log: the backup received {received} turns, and executed {executed}"

@@ -85,8 +85,8 @@ impl Stored {
         let mut entries = Vec::new();
         for batch in &self.batches {
             let known = (self.checkpoint.turns + entries.len() as u64).checked_sub(batch.after);
-            let (mut known, mut input) =
-                (known.ok_or(Malformed("the log has a gap"))?, WireReader::new(&batch.entries));
+            let mut known = known.ok_or(Malformed("the log has a gap"))?;
+            let mut input = WireReader::new(&batch.entries);
             while !input.is_empty() {
                 entries.extend(Some(Entry::decode(&mut input)?).filter(|_| known == 0));
                 known = known.saturating_sub(1);

@@ -65,7 +65,8 @@ impl Replica {
             wants_export: false,
             is_stopping: false,
         };
-        let (spare, fresh) = (Spare::default(), cx.origin);
+        let spare = Spare::default();
+        let fresh = cx.origin;
         Self { role: Role::Spare, cx, announced: ReplicaState::Spare, spare, fresh, ending: None }
     }
 
@@ -492,7 +493,8 @@ mod tests {
     const LINK: LinkId = LinkId(1);
 
     fn record(epoch: u64, nodes: &[u64]) -> Record {
-        let (incarnation, role) = (Incarnation(7), quorate_views::Role::Serving);
+        let incarnation = Incarnation(7);
+        let role = quorate_views::Role::Serving;
         let members =
             nodes.iter().map(|node| Member { node: NodeId(*node), incarnation, role }).collect();
         Record {
@@ -511,7 +513,8 @@ mod tests {
     }
 
     fn pause(replica: &mut Replica) {
-        let (outputs, digest) = (&mut Vec::new(), &mut |_| 0);
+        let outputs = &mut Vec::new();
+        let digest = &mut |_| 0;
         let mut pause = Pause {
             call: 0,
             idle_until_ns: u64::MAX,

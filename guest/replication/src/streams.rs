@@ -108,7 +108,8 @@ impl Streams {
         }
         self.dials = self.dials.checked_sub(is_upstream.into())?;
         self.last_id += 1;
-        let (id, sockets) = (self.last_id, self.edges.entry(edge).or_default());
+        let id = self.last_id;
+        let sockets = self.edges.entry(edge).or_default();
         sockets.newest = (socket, id);
         sockets.ids.insert(socket, id);
         let (input, output, end) = Default::default();

@@ -174,7 +174,8 @@ impl<'a> Reader<'a, '_> {
         if kind == Kind::If {
             below.pop();
         }
-        let (id, parent) = (self.body.scopes.len(), self.open.last().copied().unwrap_or(FUNCTION));
+        let id = self.body.scopes.len();
+        let parent = self.open.last().copied().unwrap_or(FUNCTION);
         let sites = self.body.sites.len()..self.body.sites.len();
         self.body.scopes.push(Scope { kind, ty, parent, below, results, has_else: false, sites });
         self.open.push(id);

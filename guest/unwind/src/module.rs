@@ -41,7 +41,8 @@ pub(crate) struct AddedGlobals {
 impl<'a> Module<'a> {
     pub(crate) fn parse(wasm: &'a [u8]) -> Result<(Self, Vec<BodyValidator>), Error> {
         let mut module = Self { wasm, ..Self::default() };
-        let (mut validator, mut validators) = (Validator::new_with_features(FEATURES), Vec::new());
+        let mut validator = Validator::new_with_features(FEATURES);
+        let mut validators = Vec::new();
         for payload in Parser::new(0).parse_all(wasm) {
             let payload = payload?;
             if let ValidPayload::Func(function, body) = validator.payload(&payload)? {

@@ -20,7 +20,8 @@ pub(crate) struct Reach {
 
 impl Reach {
     pub(crate) fn find(module: &Module<'_>, blocks: &dyn Fn(&str) -> bool) -> Result<Self, Error> {
-        let (mut first, nodes) = (BTreeMap::new(), module.functions.len()..);
+        let mut first = BTreeMap::new();
+        let nodes = module.functions.len()..;
         let types = module.types.iter().zip(nodes);
         let is_root = |at: usize| module.imports.get(at).is_some_and(|name| blocks(name));
         let mut reach = Self {

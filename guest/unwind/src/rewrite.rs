@@ -67,7 +67,8 @@ pub(crate) fn rewrite(body: &Body<'_>, globals: AddedGlobals) -> Function {
 
 /// The blocks that begin at the top of each region, in the order in which they end.
 fn regions(body: &Body<'_>) -> Vec<Vec<Label>> {
-    let (mut regions, mut open) = (vec![Vec::new(); body.scopes.len()], vec![FUNCTION]);
+    let mut regions = vec![Vec::new(); body.scopes.len()];
+    let mut open = vec![FUNCTION];
     let entry = |entry| [Label::Resume(entry), Label::Join(entry)];
     for (op, _) in &body.ops {
         let labels = &mut regions[open[open.len() - 1]];
@@ -130,7 +131,8 @@ impl Writer<'_> {
 
     /// Begins the blocks of a region, and jumps towards the saved site when rewinding.
     fn open_region(&mut self, region: ScopeId) {
-        let (labels, scopes) = (std::mem::take(&mut self.regions[region]), &self.body.scopes);
+        let labels = std::mem::take(&mut self.regions[region]);
+        let scopes = &self.body.scopes;
         if labels.is_empty() {
             return;
         }
@@ -188,7 +190,8 @@ impl Writer<'_> {
 
     fn site(&mut self, id: CallSiteId, call: &[u8]) {
         let site = &self.body.sites[id];
-        let (operands, base) = (self.spill_locals(&site.operands), self.base(site.scope));
+        let operands = self.spill_locals(&site.operands);
+        let base = self.base(site.scope);
         let mut saved = operands.clone();
         let ignored: Vec<u32> = saved.drain(site.ignored.clone()).collect();
         saved.extend(self.liveness.after_site[id].iter());

@@ -58,7 +58,8 @@ fn encoded(fields: &[&dyn Encode]) -> Vec<u8> {
 }
 
 fn memory() -> Vec<Vec<u8>> {
-    let (minimum, maximum) = (STACK_PAGES, Some(STACK_PAGES));
+    let minimum = STACK_PAGES;
+    let maximum = Some(STACK_PAGES);
     let ty = MemoryType { minimum, maximum, memory64: false, shared: false, page_size_log2: None };
     vec![encoded(&[&ty])]
 }

@@ -199,7 +199,9 @@ pub fn joined(ranges: impl Iterator<Item = Extent>) -> Vec<Extent> {
 /// Divides ranges among pieces. Cuts are at fixed offsets and large ranges stay alone, so a file that
 /// is uploaded again yields the same pieces.
 fn pack(ranges: Vec<Extent>) -> Vec<Vec<Extent>> {
-    let (mut pieces, mut shared, mut shared_bytes) = (Vec::new(), Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut shared = Vec::new();
+    let mut shared_bytes = 0;
     for mut rest in ranges {
         while rest.length > 0 {
             let range = rest.take(PIECE_BYTES - rest.offset % PIECE_BYTES);

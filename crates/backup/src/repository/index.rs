@@ -77,7 +77,8 @@ mod tests {
                 piece: [it; 32],
                 offset: 100,
             });
-            let (index, wanted) = (Index::from_iter(&all), range());
+            let index = Index::from_iter(&all);
+            let wanted = range();
             let expected = (wanted.offset..wanted.end()).map(|at| {
                 let has =
                     |it: Extent| it.chunk == wanted.chunk && (it.offset..it.end()).contains(&at);

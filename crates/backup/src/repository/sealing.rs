@@ -64,7 +64,8 @@ fn cipher(key: [u8; 32]) -> LessSafeKey {
 }
 
 fn stretch(password: &[u8], salt: &[u8], rounds: u32) -> LessSafeKey {
-    let (mut key, rounds) = ([0; 32], NonZero::new(rounds).unwrap_or(NonZero::<u32>::MIN));
+    let mut key = [0; 32];
+    let rounds = NonZero::new(rounds).unwrap_or(NonZero::<u32>::MIN);
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt, password, &mut key);
     cipher(key)
 }

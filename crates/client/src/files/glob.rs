@@ -56,7 +56,8 @@ enum Token {
 }
 
 fn expand_braces(pattern: &str) -> Result<Vec<String>> {
-    let (mut pending, mut expanded) = (vec![pattern.to_owned()], Vec::new());
+    let mut pending = vec![pattern.to_owned()];
+    let mut expanded = Vec::new();
     while let Some(pattern) = pending.pop() {
         let Some(marks) = first_group(&pattern) else {
             expanded.push(pattern);
@@ -66,7 +67,8 @@ fn expand_braces(pattern: &str) -> Result<Vec<String>> {
             let message = format!("the pattern has more than {ALTERNATIVES_MAX} alternatives");
             return Err(Error::invalid(message));
         }
-        let (before, after) = (&pattern[..marks[0]], &pattern[marks[marks.len() - 1] + 1..]);
+        let before = &pattern[..marks[0]];
+        let after = &pattern[marks[marks.len() - 1] + 1..];
         let choices = marks.windows(2).rev().map(|pair| &pattern[pair[0] + 1..pair[1]]);
         pending.extend(choices.map(|choice| format!("{before}{choice}{after}")));
     }
@@ -75,7 +77,9 @@ fn expand_braces(pattern: &str) -> Result<Vec<String>> {
 
 /// Finds the first `{...}` group, and returns the positions of its braces and top-level commas.
 fn first_group(pattern: &str) -> Option<Vec<usize>> {
-    let (mut marks, mut depth, mut bytes) = (Vec::new(), 0, pattern.bytes().enumerate());
+    let mut marks = Vec::new();
+    let mut depth = 0;
+    let mut bytes = pattern.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
         if matches!((byte, depth), (b'{', 0) | (b',' | b'}', 1)) {
             marks.push(at);
@@ -92,7 +96,8 @@ fn first_group(pattern: &str) -> Option<Vec<usize>> {
 }
 
 fn parse(pattern: &str) -> Name {
-    let (mut tokens, mut rest) = (Vec::new(), pattern.chars());
+    let mut tokens = Vec::new();
+    let mut rest = pattern.chars();
     while let Some(next) = rest.next() {
         tokens.push(match next {
             '*' => Token::Star,
@@ -109,7 +114,8 @@ fn parse(pattern: &str) -> Name {
 
 fn class(members: &[char]) -> Token {
     let is_negated = matches!(members.first(), Some('^' | '!'));
-    let (mut ranges, mut members) = (Vec::new(), &members[usize::from(is_negated)..]);
+    let mut ranges = Vec::new();
+    let mut members = &members[usize::from(is_negated)..];
     loop {
         let (range, rest) = match members {
             [first, '-', last, rest @ ..] => ((*first, *last), rest),
@@ -130,7 +136,9 @@ fn literal(tokens: &[Token]) -> Option<String> {
 /// takes at most O(pattern length * name length) time.
 fn matches(tokens: &[Token], name: &str) -> bool {
     let name: Vec<char> = name.chars().collect();
-    let (mut token, mut at, mut star) = (0, 0, None);
+    let mut token = 0;
+    let mut at = 0;
+    let mut star = None;
     while let Some(next) = name.get(at) {
         let fits = match tokens.get(token) {
             Some(Token::Star) => {

@@ -66,7 +66,8 @@ impl Files {
         totals: bool,
         make: fn(Status, Option<Summary>) -> T,
     ) -> Result<Vec<T>> {
-        let (mut entries, mut after) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut after = None;
         loop {
             let request =
                 Request::new("GET", path, "LISTSTATUS_BATCH").with_some("startAfter", after.take());
@@ -95,7 +96,8 @@ impl Files {
     /// Walks a directory tree in pre-order. If a directory cannot be listed, the iterator yields
     /// the directory and then an error.
     pub fn walk(&self, top: Status) -> impl Iterator<Item = Result<Status>> + '_ {
-        let (mut stack, mut unlisted) = (vec![top], None::<String>);
+        let mut stack = vec![top];
+        let mut unlisted = None::<String>;
         std::iter::from_fn(move || {
             match unlisted.take().map(|directory| self.list(&directory)) {
                 Some(Ok(entries)) => stack.extend(entries.into_iter().rev()),
@@ -124,7 +126,8 @@ impl Files {
         let request = Request::new("GET", path, "GETFILECHECKSUM").with("data", true);
         let mut reply = self.query(request, "/FileChecksum")?;
         let mut field = |pointer| decode(&mut reply, pointer).map_err(Error::Unreachable);
-        let (algorithm, padded): (String, String) = (field("/algorithm")?, field("/bytes")?);
+        let algorithm: String = field("/algorithm")?;
+        let padded: String = field("/bytes")?;
         let length: u16 = decode(&mut reply, "/length").map_err(Error::Unreachable)?;
         Ok((algorithm, padded.chars().take(2 * usize::from(length)).collect()))
     }

@@ -62,7 +62,8 @@ impl Files {
 
 impl Reader {
     fn new(files: &Files, path: &str, range: Range<u64>) -> Self {
-        let (files, path) = (files.clone(), path.to_owned());
+        let files = files.clone();
+        let path = path.to_owned();
         Self { files, path, file_id: None, range, overrun: 0, response: None }
     }
 
@@ -96,7 +97,8 @@ impl Reader {
     /// Requests up to `wanted` bytes from the current offset, and returns the length of the
     /// response.
     fn request(&mut self, wanted: u64) -> Result<u64> {
-        let (files, offset) = (&self.files, self.range.start);
+        let files = &self.files;
+        let offset = self.range.start;
         let is_bounded = i64::try_from(offset.saturating_add(wanted)).is_ok();
         let request = Request::new("GET", &self.path, "OPEN")
             .with("data", true)

@@ -45,7 +45,8 @@ impl Files {
     /// Returns a writer of framed records. Creates the file if necessary.
     pub fn record_writer(&self, path: &str) -> Result<RecordWriter> {
         self.create_if_missing(path)?;
-        let (request, id) = (Request::record_append(path), RequestId::random()?);
+        let request = Request::record_append(path);
+        let id = RequestId::random()?;
         Ok(RecordWriter { files: self.clone(), request, id, number: 0, batch: Vec::new() })
     }
 
@@ -150,8 +151,10 @@ impl<R: Read> RecordReader<R> {
         while let Some(offset) = self.find_frame()? {
             let Some(header) = self.unescape(HEADER_BYTES)? else { continue };
             let mut fields = &header[..];
-            let (sum, length) = (fields.get_u32_le(), fields.get_u32_le() as usize);
-            let (writer, number) = (fields.get_u64_le(), fields.get_u64_le());
+            let sum = fields.get_u32_le();
+            let length = fields.get_u32_le() as usize;
+            let writer = fields.get_u64_le();
+            let number = fields.get_u64_le();
             if length <= RECORD_BYTES_MAX
                 && let Some(data) = self.unescape(length)?
                 && checksum(&header, &data) == sum
@@ -259,7 +262,9 @@ mod tests {
     #[test]
     fn two_splits_yield_each_record_once_wherever_they_meet() {
         for seed in 0..30 {
-            let (mut random, mut file, mut records) = (Random::new(seed), Vec::new(), Vec::new());
+            let mut random = Random::new(seed);
+            let mut file = Vec::new();
+            let mut records = Vec::new();
             for _ in 0..6 {
                 let mut below = |limit| random.below(limit) as usize;
                 let noise: Vec<u8> =

@@ -28,7 +28,8 @@ fn cluster(scripts: &[&[&str]]) -> (Files, Receiver<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let script: Vec<String> = script.iter().map(ToString::to_string).collect();
-        let (seen, mut replies) = (seen.clone(), script.into_iter());
+        let seen = seen.clone();
+        let mut replies = script.into_iter();
         std::thread::spawn(move || {
             for mut socket in listener.incoming().flatten() {
                 let _ = seen.send(read_request(&mut BufReader::new(&socket)));
@@ -84,7 +85,8 @@ fn errors_say_whether_a_change_may_have_happened() {
 /// GFS-5: a batch whose outcome is unknown is sent again unchanged, before any later record.
 #[test]
 fn a_record_writer_retries_an_in_doubt_batch_before_the_next_one() {
-    let (found, done) = (reply(200, r#"{"FileStatus":{}}"#), reply(200, ""));
+    let found = reply(200, r#"{"FileStatus":{}}"#);
+    let done = reply(200, "");
     let full = refusal(403, "IOException", "the disks are full");
     let (files, requests) = cluster(&[&[&found, LOST, &full, &done, &done]]);
     let mut writer = files.record_writer("/log").unwrap();

@@ -144,7 +144,9 @@ impl Files {
         mut attempt: impl FnMut(Connection) -> Attempt<T>,
     ) -> Result<T> {
         self.check_options()?;
-        let (mut is_in_doubt, mut failing_since, mut failures) = (request.is_in_doubt, None, 0);
+        let mut is_in_doubt = request.is_in_doubt;
+        let mut failing_since = None;
+        let mut failures = 0;
         loop {
             let (server, connection) = self.connection();
             let error = match connection.map(&mut attempt) {

@@ -55,7 +55,8 @@ impl Files {
     /// Starts writing a file of unknown size. The file becomes visible when [`Writer::finish`]
     /// succeeds.
     pub fn create(&self, path: &str, how: Create) -> Writer {
-        let (files, request) = (self.clone(), how.request(path));
+        let files = self.clone();
+        let request = how.request(path);
         Writer { files, request, buffer: Vec::new(), length: 0, state: State::Buffering }
     }
 
@@ -125,7 +126,8 @@ impl Files {
             self.retry(&request, |mut connection| {
                 source.seek(SeekFrom::Start(start))?;
                 let head = self.head(&connection, &request).encode_with_body(Some(length));
-                let (mut sent, mut left) = (connection.send(&head), length);
+                let mut sent = connection.send(&head);
+                let mut left = length;
                 while sent.is_ok() && left > 0 {
                     let piece = &mut buffer[..left.min(PIECE_BYTES) as usize];
                     source.read_exact(piece)?;
@@ -171,7 +173,8 @@ impl Writer {
             return self.files.change(self.request, &self.buffer).map(|_| self.length);
         }
         let mut connection = self.send_buffer()?;
-        let (server, sent) = (connection.server, connection.send_chunk(&[]));
+        let server = connection.server;
+        let sent = connection.send_chunk(&[]);
         match self.files.reply(connection.receive(sent))? {
             Ok(_) => Ok(self.length),
             Err(error) => Err(Error::Unknown(self.files.fail_over(server, error))),
@@ -187,7 +190,8 @@ impl Writer {
             State::Failed => return Err(io::Error::other("an earlier write failed").into()),
         };
         if let Err(error) = connection.send_chunk(&self.buffer) {
-            let (server, kind) = (connection.server, error.kind());
+            let server = connection.server;
+            let kind = error.kind();
             let error = self.files.reply(connection.receive(Err(error)))?.err();
             return Err(Error::Unreachable(
                 self.files.fail_over(server, error.unwrap_or(kind.into())),
@@ -200,7 +204,8 @@ impl Writer {
     /// Opens a new connection with the full timeout. A streamed body cannot be resent, so this
     /// first checks that the node responds.
     fn connect(&self) -> Result<Connection> {
-        let (files, probe) = (&self.files, Request::new("GET", "/", "GETFILESTATUS"));
+        let files = &self.files;
+        let probe = Request::new("GET", "/", "GETFILESTATUS");
         files.retry(&probe, |probed| {
             let server = probed.server;
             Ok(files.reply(files.exchange(probed, &probe, &[]))?.and_then(|_| {

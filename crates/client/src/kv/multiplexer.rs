@@ -56,7 +56,8 @@ struct Multiplexer {
 
 /// Starts the task. It ends with the connection, or once all handles and calls are gone.
 pub(super) fn spawn(connection: Connection) -> Handle {
-    let ((calls, waiting), (sender, feedback)) = (unbounded_channel(), unbounded_channel());
+    let (calls, waiting) = unbounded_channel();
+    let (sender, feedback) = unbounded_channel();
     tokio::spawn(Multiplexer { connection, waiting, feedback, open: BTreeMap::new() }.run());
     Handle { calls, feedback: sender }
 }

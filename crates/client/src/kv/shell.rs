@@ -78,7 +78,8 @@ impl Servers {
 
     /// Returns the server indexes, starting with the server that responded most recently.
     fn in_turn(&self) -> impl Iterator<Item = usize> + use<> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.channels.len());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let count = self.channels.len();
         (first..first + count).map(move |at| at % count)
     }
 
@@ -340,7 +341,8 @@ pub(super) async fn run(
         for output in out.drain(..) {
             match output {
                 Output::Send { to, message, .. } => {
-                    let (servers, answered) = (servers.clone(), answered.clone());
+                    let servers = servers.clone();
+                    let answered = answered.clone();
                     tokio::spawn(async move {
                         let attempted = attempt(&servers, to, message).await;
                         let _ = answered.send(attempted); // the Clerk may have stopped

@@ -30,10 +30,13 @@ fn echo_server() -> (Arc<Channel>, Arc<AtomicUsize>) {
 }
 
 fn echo(mut socket: TcpStream) -> io::Result<()> {
-    let (stream_window_bytes, connection_window_bytes) = (64 << 10, 1 << 20);
+    let stream_window_bytes = 64 << 10;
+    let connection_window_bytes = 1 << 20;
     let limits = Limits { streams: STREAMS_MAX, stream_window_bytes, connection_window_bytes };
-    let (mut http, mut buffer) = (quorate_http2::Connection::server(limits), vec![0; 64 << 10]);
-    let (ok, status) = (Field::new(":status", b"200"), |code| Field::new("grpc-status", code));
+    let mut http = quorate_http2::Connection::server(limits);
+    let mut buffer = vec![0; 64 << 10];
+    let ok = Field::new(":status", b"200");
+    let status = |code| Field::new("grpc-status", code);
     socket.set_nodelay(true)?;
     while let count @ 1.. = socket.read(&mut buffer)? {
         http.receive(&buffer[..count]);
@@ -78,8 +81,8 @@ async fn calls_wait_for_a_free_stream_and_for_flow_control() {
     assert_eq!(call(&channel, "/echo", b"").await.unwrap(), "");
     let mut calls = JoinSet::new();
     for number in 0..20 {
-        let (channel, message) =
-            (channel.clone(), vec![number; if number < 2 { 5 << 20 } else { 9 }]);
+        let channel = channel.clone();
+        let message = vec![number; if number < 2 { 5 << 20 } else { 9 }];
         calls.spawn(async move { call(&channel, "/echo", &message).await.unwrap() == message });
     }
     assert_eq!(calls.join_all().await, [true; 20]);

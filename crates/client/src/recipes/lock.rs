@@ -73,7 +73,8 @@ impl Lock {
     /// Creates the contender's znode. This runs in a separate task so that cancellation cannot leak the znode.
     async fn stand_in_line(&self, sharing: Sharing, data: &[u8]) -> Result<(Place, Zxid), Failure> {
         let (stands, standing) = oneshot::channel();
-        let (lock, data) = (self.clone(), data.to_vec());
+        let lock = self.clone();
+        let data = data.to_vec();
         tokio::spawn(async move {
             let _ = stands.send(lock.make_place(sharing, &data).await); // drop deletes the znode
         });

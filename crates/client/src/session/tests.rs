@@ -253,7 +253,8 @@ fn given_up_after(servers: usize, attempts: &[&[Input]]) -> Option<usize> {
 /// after trying each server once. It keeps retrying servers that are merely down or not ready.
 #[test]
 fn the_first_connect_gives_up_after_a_round_with_rejected_certificates() {
-    let (down, distrusted): (&[Input], &[Input]) = (&[Input::Disconnected], &[Input::Distrusted]);
+    let down: &[Input] = &[Input::Disconnected];
+    let distrusted: &[Input] = &[Input::Distrusted];
     let refused_late: &[Input] = &[Input::Connected, Input::Distrusted];
     let not_serving: &[Input] = &[Input::Connected, Input::Disconnected];
     assert_eq!(given_up_after(1, &[distrusted]), Some(1));

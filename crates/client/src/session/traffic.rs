@@ -93,7 +93,9 @@ impl Session {
         input: &mut JuteReader<'_>,
         out: &mut Vec<Output>,
     ) -> Result<(), BadPacket> {
-        let (kind, _state, path) = (input.int()?, input.int()?, input.str()?.to_owned());
+        let kind = input.int()?;
+        let _state = input.int()?;
+        let path = input.str()?.to_owned();
         let Some(kind) = EventKind::from_i32(kind) else { return Ok(()) };
         let event = Event { kind, path };
         out.extend(

@@ -51,7 +51,8 @@ fn value_of(key: &str, text: &str) -> Option<&'static Encoding> {
 
 /// Guesses the encoding from the bytes. UTF-8 with a few damaged characters is still UTF-8.
 pub(super) fn guess(body: &[u8]) -> &'static Encoding {
-    let (mut valid, mut invalid) = (0, 0);
+    let mut valid = 0;
+    let mut invalid = 0;
     for chunk in body.utf8_chunks() {
         valid += chunk.valid().chars().filter(|it| !it.is_ascii()).count();
         invalid += usize::from(!chunk.invalid().is_empty());

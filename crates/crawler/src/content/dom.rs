@@ -79,8 +79,8 @@ impl Dom {
         let scripting_enabled = syntax == Syntax::Html;
         let options = TreeBuilderOpts { scripting_enabled, ..Default::default() };
         let builder = Builder { tree: TreeBuilder::new(sink, options), syntax };
-        let (tokenizer, input) =
-            (Tokenizer::new(builder, Default::default()), BufferQueue::default());
+        let tokenizer = Tokenizer::new(builder, Default::default());
+        let input = BufferQueue::default();
         input.push_back(source.into());
         while !matches!(tokenizer.feed(&input), TokenizerResult::Done) {}
         tokenizer.end();

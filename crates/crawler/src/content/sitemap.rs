@@ -89,7 +89,9 @@ fn read_xml(source: &str, path: &[&str], add: &mut dyn FnMut(&str)) -> Result<()
     let config = reader.config_mut();
     (config.expand_empty_elements, config.allow_dangling_amp) = (true, true);
     // `matched` counts the open elements that follow `path`.
-    let (mut depth, mut matched, mut text) = (0, 0, String::new());
+    let mut depth = 0;
+    let mut matched = 0;
+    let mut text = String::new();
     loop {
         let is_in_url = depth == path.len() && matched == depth;
         match reader.read_event().map_err(|error| error.to_string())? {

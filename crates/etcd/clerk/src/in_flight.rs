@@ -45,7 +45,8 @@ pub(crate) enum Verdict {
 
 impl InFlight {
     pub(crate) fn new(ask: Option<AskId>, request: Request, until: Time) -> Self {
-        let (to, retry_at) = (NodeId(0), until);
+        let to = NodeId(0);
+        let retry_at = until;
         Self { ask, request, number: None, until, to, retry_at, attempts: 0 }
     }
 

@@ -176,7 +176,8 @@ fn written(ops: &[pb::RequestOp]) -> Result<Written<'_>, Refusal> {
     }
     for op in ops {
         if let Some(Request::RequestTxn(nested)) = &op.request {
-            let (success, failure) = (written(&nested.success)?, written(&nested.failure)?);
+            let success = written(&nested.success)?;
+            let failure = written(&nested.failure)?;
             let either: BTreeSet<&[u8]> = success.puts.union(&failure.puts).copied().collect();
             either.into_iter().try_for_each(|key| all.put(key))?;
             all.deletes.add_all(success.deletes);

@@ -161,7 +161,8 @@ impl Unframer {
             let text = "grpc: Decompressor is not installed for grpc-encoding";
             return Err(Status::new(Code::Unimplemented, text));
         }
-        let (length, max) = (u32::from_be_bytes(length) as usize, self.message_bytes_max);
+        let length = u32::from_be_bytes(length) as usize;
+        let max = self.message_bytes_max;
         if length > max {
             let text = format!("grpc: received message larger than max ({length} vs. {max})");
             return Err(Status::new(Code::ResourceExhausted, text));

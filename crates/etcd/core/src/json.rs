@@ -125,7 +125,8 @@ mod tests {
 
     /// Feeds `text` in chunks of the given size, and returns the values and the remainder.
     fn values(text: &str, piece_bytes: usize) -> (Vec<String>, Option<String>) {
-        let (mut values, mut found) = (Values::new(100), Vec::new());
+        let mut values = Values::new(100);
+        let mut found = Vec::new();
         let string = |bytes: Bytes| String::from_utf8_lossy(&bytes).into_owned();
         for piece in text.as_bytes().chunks(piece_bytes) {
             values.push(piece);

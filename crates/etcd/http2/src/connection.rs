@@ -356,7 +356,8 @@ impl Connection {
             put(kind::WINDOW_UPDATE, 0, CONNECTION, &more.to_be_bytes(), &mut self.output);
         }
         let data = unpadded(head, payload)?;
-        let (stream, end) = (head.stream, head.has(flag::END_STREAM));
+        let stream = head.stream;
+        let end = head.has(flag::END_STREAM);
         let Some(state) = self.streams.get_mut(&stream) else {
             return self.unexpected(stream);
         };
@@ -372,7 +373,8 @@ impl Connection {
         if end {
             state.theirs = PeerState::Ended;
         }
-        let (padding, data) = (payload.len() - data.len(), Bytes::copy_from_slice(data));
+        let padding = payload.len() - data.len();
+        let data = Bytes::copy_from_slice(data);
         self.taken(stream, padding);
         // Drop empty frames that do not end the stream. They bypass flow control and could accumulate without limit.
         if end || !data.is_empty() {
@@ -389,14 +391,16 @@ impl Connection {
         if self.is_client {
             self.existing(head.stream)?;
         }
-        let (mut packed, mut depends_on_itself) = (unpadded(head, payload)?, false);
+        let mut packed = unpadded(head, payload)?;
+        let mut depends_on_itself = false;
         if head.has(flag::PRIORITY) {
             let cut = packed.split_first_chunk::<5>();
             let (priority, rest) = cut.ok_or(protocol("headers without their priority"))?;
             depends_on_itself = depends_on(priority, head.stream);
             packed = rest;
         }
-        let (stream, end) = (head.stream, head.has(flag::END_STREAM));
+        let stream = head.stream;
+        let end = head.has(flag::END_STREAM);
         if head.has(flag::END_HEADERS) {
             return self.block(stream, end, depends_on_itself, packed);
         }
@@ -732,7 +736,8 @@ impl Connection {
     /// point, the peer is sent `RST_STREAM`.
     pub(crate) fn close_if_done(&mut self, stream: StreamId) {
         let Some(state) = self.streams.get(&stream) else { return };
-        let (ours, theirs) = (state.ours_ended, state.theirs == PeerState::Ended);
+        let ours = state.ours_ended;
+        let theirs = state.theirs == PeerState::Ended;
         let answered = if self.is_client { theirs } else { ours };
         if answered {
             if let Some(state) = self.streams.remove(&stream) {

@@ -43,7 +43,9 @@ impl Fields {
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut from = 0;
         self.ends.iter().map(move |(name, value)| {
-            let (name_at, name, value) = (from, *name as usize, *value as usize);
+            let name_at = from;
+            let name = *name as usize;
+            let value = *value as usize;
             from = value;
             (&self.bytes[name_at..name], &self.bytes[name..value])
         })

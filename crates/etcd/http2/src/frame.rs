@@ -108,7 +108,8 @@ pub(crate) fn put(kind: u8, flags: u8, stream: StreamId, payload: &[u8], out: &m
 /// Everything that a server sends on a connection that it has no room for: its settings, and a
 /// GOAWAY with the reason.
 pub fn refusal(reason: &str) -> Vec<u8> {
-    let (mut out, connection) = (Vec::new(), StreamId(0));
+    let mut out = Vec::new();
+    let connection = StreamId(0);
     let payload = [&[0; 4], &ErrorCode::ENHANCE_YOUR_CALM.0.to_be_bytes(), reason.as_bytes()];
     put(kind::SETTINGS, 0, connection, &[], &mut out);
     put(kind::GOAWAY, 0, connection, &payload.concat(), &mut out);

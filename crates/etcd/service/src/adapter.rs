@@ -201,7 +201,8 @@ impl Movable<Server> for EtcdAdapter {
         Box::new(move || {
             let calls =
                 calls.into_iter().map(|(call, asked, task)| (call, (asked, Caller::Task(task))));
-            let (calls, new) = (calls.collect(), Self::new(parts, None));
+            let calls = calls.collect();
+            let new = Self::new(parts, None);
             let adapter = Self { is_open, calls, next_call, answers, draining, outage, ..new };
             waiting.into_iter().for_each(|it| it.listen(&adapter.queue, adapter.serving.clone()));
             adapter.accept_if_ready();
@@ -222,7 +223,8 @@ impl ClientAdapter<Server> for EtcdAdapter {
     }
 
     fn requests(&mut self, requests: &mut Vec<ClientRequest>) {
-        let (now, mut arrivals) = (Instant::now(), self.queue.take());
+        let now = Instant::now();
+        let mut arrivals = self.queue.take();
         let from_node = self.parts.from_node.take().into_iter();
         requests.extend(from_node.filter_map(|message| self.admit(now, message.into())));
         requests
@@ -317,7 +319,8 @@ fn why_writes_fail(store: &Store, service: &Server) -> Option<String> {
 
 impl Inspect<Server> for EtcdAdapter {
     fn report(&self, replica: &Replica<Server>, status: &mut NodeStatus) {
-        let (store, service) = (replica.machine(), replica.service());
+        let store = replica.machine();
+        let service = replica.service();
         self.parts.meters.update(store, service);
         status.services.set(Status {
             clients: ClientsStatus {
@@ -347,7 +350,8 @@ impl Inspect<Server> for EtcdAdapter {
         if self.outage.is_some() {
             return;
         }
-        let (store, service) = (replica.machine(), replica.service());
+        let store = replica.machine();
+        let service = replica.service();
         let collected = match &mut pending.query {
             Query::Clients => return self.collect_clients(pending),
             Query::Own(own) => own.downcast_mut::<Vec<CallerView>>(),

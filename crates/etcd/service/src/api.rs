@@ -177,7 +177,8 @@ impl NodeInfo {
     }
 
     pub(super) fn header(&self, term: u64, revision: i64) -> Option<pb::ResponseHeader> {
-        let (cluster_id, member_id) = (self.cluster_id, self.node.0);
+        let cluster_id = self.cluster_id;
+        let member_id = self.node.0;
         Some(pb::ResponseHeader { cluster_id, member_id, revision, raft_term: term })
     }
 }

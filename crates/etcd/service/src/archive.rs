@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn pages_read_the_same_from_disk_in_any_order() {
-        let (mut writer, mut random) = (Writer::new(std::env::temp_dir(), 0), Random::new(1));
+        let mut writer = Writer::new(std::env::temp_dir(), 0);
+        let mut random = Random::new(1);
         let data: Vec<u8> = (0..100_000).map(|_| random.next_u64() as u8).collect();
         let pages: Vec<_> = data.chunks(50_000).map(|data| (page(data), data)).collect();
         for (page, data) in &pages {

@@ -49,8 +49,8 @@ impl Budget {
             config.quota_bytes.unwrap_or(Limits::default().quota_bytes.min(own_bytes).min(on_disk));
         let keys_max = (own_bytes.max(data_memory_bytes) / 56)
             .clamp(200_000, Limits::default().request_keys_max);
-        let (descriptors, files) =
-            (share.descriptors as u64, SNAPSHOT_FILES + history_bytes / HISTORY_FILE_BYTES);
+        let descriptors = share.descriptors as u64;
+        let files = SNAPSHOT_FILES + history_bytes / HISTORY_FILE_BYTES;
         let connections = descriptors - files.min(descriptors / 2);
         let connections = connections.min(share.memory_bytes / CONNECTION_BYTES).max(4);
         Self {

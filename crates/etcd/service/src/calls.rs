@@ -197,7 +197,8 @@ impl Calls {
         let Ok(place) = self.api.room.try_acquire_many(kib) else { return false };
         place.forget();
         self.client.record_credentials(&known.context);
-        let (room, wire) = (self.api.room.clone(), self.wire.clone());
+        let room = self.api.room.clone();
+        let wire = self.wire.clone();
         let counted = CallInFlight::begin(Some(known.method.clone())).attach_to(&self.client);
         let caller = Caller::DirectReply(DirectReply::new(room, kib, wire, stream, counted));
         self.api.group_handle.submit(known.context.clone(), request, caller);
@@ -207,7 +208,8 @@ impl Calls {
     /// Parses the headers if they belong to a valid KV call.
     fn parse_kv_headers(&self, fields: &Arc<Fields>) -> Option<CachedHead> {
         let path = fields.text(":path").filter(|path| path.starts_with(KEYS) && is_grpc(fields))?;
-        let (method, context) = (self.api.counts.method(path)?, self.identify_caller(fields).ok()?);
+        let method = self.api.counts.method(path)?;
+        let context = self.identify_caller(fields).ok()?;
         Some(CachedHead { fields: Arc::downgrade(fields), method, context, bytes: size(fields) })
     }
 
@@ -227,16 +229,19 @@ impl Calls {
         let Some(held) = memory.try_hold(STREAM_BYTES + 2 * size(&fields)) else {
             return self.refuse(stream, &fields, Refusal::RequestsFull);
         };
-        let (wire, arriving) = (self.wire.clone(), self.arriving.clone());
+        let wire = self.wire.clone();
+        let arriving = self.arriving.clone();
         let body = RequestBody::new(wire, stream, arriving, ended, memory.hold(0));
         if is_grpc(&fields) {
             let method = fields.text(":path").unwrap_or_default();
             let counted = self.api.counts.begin(method).attach_to(&self.client);
             let out = Outgoing::new(self.wire.clone(), stream, counted);
-            let (context, api) = (self.identify_caller(&fields), self.api.clone());
+            let context = self.identify_caller(&fields);
+            let api = self.api.clone();
             spawn_local(grpc::answer(api, context, fields, body, out, held));
         } else {
-            let (api, client) = (self.api.clone(), self.client.clone());
+            let api = self.api.clone();
+            let client = self.client.clone();
             let page = serve_page(api, client, self.wire.clone(), stream, fields, body);
             let under_way = self.client.begin_call("HTTP", false);
             spawn_local(async move {
@@ -355,8 +360,8 @@ mod tests {
     #[test]
     fn cancelled_calls_still_count_toward_the_in_flight_limit() {
         let (api, queue) = api();
-        let (wire, connected) =
-            (ConnectionState::new(Duration::MAX, Default::default()), Rc::<Connections>::default());
+        let wire = ConnectionState::new(Duration::MAX, Default::default());
+        let connected = Rc::<Connections>::default();
         let connection = connected.register("10.0.0.7:4711".parse().unwrap());
         let mut calls = Calls::new(api, wire.clone(), None, connection.client());
         let limits =

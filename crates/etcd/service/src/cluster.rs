@@ -249,7 +249,8 @@ impl Api {
         let roster = self.change_members(context, &requested).await?;
         let member = roster.members.iter().find(|(_, member)| member.address == address);
         let member = member.map(|(id, member)| self.info.schemes.member(*id, member));
-        let (header, members) = (self.cluster_header().await?, self.info.schemes.members(&roster));
+        let header = self.cluster_header().await?;
+        let members = self.info.schemes.members(&roster);
         Ok(pb::MemberAddResponse { header, member, members })
     }
 
@@ -371,7 +372,8 @@ mod tests {
     /// has not started.
     fn members(text: &str) -> List {
         let member = |(i, word): (usize, &str)| {
-            let (id, address) = (NodeId(i as u64 + 1), format!("h{}:1", i + 1));
+            let id = NodeId(i as u64 + 1);
+            let address = format!("h{}:1", i + 1);
             let mut member = Member { votes: word.starts_with('v'), address, ..Member::default() };
             if !word.ends_with('-') {
                 member.published.insert(PUBLISHED.to_string(), format!("c{}:2", id.0));
@@ -382,12 +384,14 @@ mod tests {
     }
 
     fn validate(text: &str, alive: &[u64], requested: &MemberChange) -> Result<Edit, Refusal> {
-        let (mut members, mut table) = (members(text), Table::default());
+        let mut members = members(text);
+        let mut table = Table::default();
         for (id, _) in (1..).zip(text.split_whitespace()).filter(|(_, word)| *word == "w") {
             members.remove(&NodeId(id));
             table.nodes.entry(NodeId(id)).or_default();
         }
-        let (members, table) = (&members, &table);
+        let members = &members;
+        let table = &table;
         let alive = alive.iter().copied().map(NodeId).collect();
         ClusterState { members, table, alive, learners_max: 1, catalog: Catalog(&[]) }
             .validate(requested)

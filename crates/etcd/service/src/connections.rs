@@ -197,11 +197,13 @@ mod tests {
     fn a_client_is_listed_with_its_open_calls_until_it_disconnects() {
         let connected = Rc::new(Connections::default());
         let peer: SocketAddr = "10.0.0.7:4711".parse().unwrap();
-        let (first, other) = (connected.register(peer), connected.register(peer));
+        let first = connected.register(peer);
+        let other = connected.register(peer);
         let client = first.client();
         let token = Some(Token::Secret("t".to_string()));
         client.record_credentials(&Context { token: token.clone(), ..Context::default() });
-        let (put, watch) = (client.begin_call("Put", false), client.begin_call("Watch", true));
+        let put = client.begin_call("Put", false);
+        let watch = client.begin_call("Watch", true);
         let view = connected.view(1).remove(0);
         assert_eq!((view.peer, view.asked, view.last), (peer, 2, "Watch"));
         assert_eq!((view.outstanding, view.streams), (1, 1));

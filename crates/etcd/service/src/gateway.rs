@@ -69,7 +69,8 @@ pub(super) async fn answer(
     method: &'static str,
     request: Request<Upload>,
 ) -> Response<Body> {
-    let ((head, body), _open) = (request.into_parts(), api.stopping.open_response());
+    let (head, body) = request.into_parts();
+    let _open = api.stopping.open_response();
     match call(api, method, &head, body).await {
         Ok(response) => response,
         Err(status) => refused(&status),

@@ -72,7 +72,8 @@ impl GroupHandle {
         out: Outgoing,
     ) -> (StreamHandle, Rc<Watcher>) {
         let handle = self.allocate_stream();
-        let (stream, queue) = (handle.stream, self.queue.clone());
+        let stream = handle.stream;
+        let queue = self.queue.clone();
         let report = move |bytes| {
             queue.push(GroupMessage::Asked(ClientRequest::WatchSent { stream, bytes }))
         };
@@ -131,7 +132,8 @@ impl Stream {
 
     /// Sends a keep-alive request.
     pub(crate) fn keep_alive(&self, context: &Context, request: pb::LeaseKeepAliveRequest) {
-        let (stream, context) = (self.handle.stream, context.clone());
+        let stream = self.handle.stream;
+        let context = context.clone();
         self.handle.ask(ClientRequest::KeepAlive { stream, context, request });
     }
 

@@ -75,7 +75,10 @@ async fn open_client(api: &Api, fields: &Fields, context: Context) -> Result<Rep
 pub(super) fn context<'a>(
     metadata: impl Iterator<Item = (&'a [u8], &'a [u8])>,
 ) -> Result<Context, Refusal> {
-    let (mut own_token, mut authorization, mut client, mut sequence) = (None, None, None, None);
+    let mut own_token = None;
+    let mut authorization = None;
+    let mut client = None;
+    let mut sequence = None;
     let mut requires_leader = false;
     for (name, value) in metadata {
         let first = match name {

@@ -40,8 +40,8 @@ pub(super) async fn serve<S>(api: Rc<Api>, client: Rc<Client>, first: Bytes, str
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let (answering, upgrade) =
-        (Rc::<ResponseTracker>::default(), RefCell::<Option<Upgrade>>::default());
+    let answering = Rc::<ResponseTracker>::default();
+    let upgrade = RefCell::<Option<Upgrade>>::default();
     let input =
         Input { client: client.clone(), held: api.memory.requests.hold(0), max: HEAD_BYTES_MAX };
     let socket = Socket { first, stream, answering: answering.clone(), has_ended: false, input };
@@ -80,7 +80,8 @@ async fn answer(
 ) -> Response<Answer> {
     client.record_activity();
     let _call = client.begin_call("HTTP", false);
-    let ((head, body), open) = (request.into_parts(), api.stopping.open_response());
+    let (head, body) = request.into_parts();
+    let open = api.stopping.open_response();
     let upload = match &answered {
         // The gateway reads a stranger's request, and only if it is a short login.
         Some(answered) if !client.is_stranger() => answered.whole(Upload::Http1(body), api).await,

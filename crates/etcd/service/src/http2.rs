@@ -46,7 +46,8 @@ pub(super) async fn serve<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let (unread, liveness) = (replies.hold(0), Liveness::new());
+    let unread = replies.hold(0);
+    let liveness = Liveness::new();
     let wire = ConnectionState::new(READ_TIMEOUT, replies);
     let mut socket = Socket { stream, wire: wire.clone(), calls: calls(wire), liveness, unread };
     socket.take(first);
@@ -222,7 +223,8 @@ mod tests {
         let (mut client, socket) = duplex(socket_bytes);
         let calls = |wire| Calls::new(api, wire, None, connection.client());
         let mut served = pin!(serve(BufWriter::new(socket), PREFACE, Buffers::default(), calls));
-        let (mut context, mut bytes) = (Context::from_waker(Waker::noop()), [0; 256]);
+        let mut context = Context::from_waker(Waker::noop());
+        let mut bytes = [0; 256];
         let mut received = ReadBuf::new(&mut bytes);
         loop {
             assert!(served.as_mut().poll(&mut context).is_pending());

@@ -128,7 +128,8 @@ mod tests {
     /// arrived.
     #[test]
     fn an_abandoned_body_is_discarded() {
-        let (memory, bodies) = (Buffers::default(), Rc::<Bodies>::default());
+        let memory = Buffers::default();
+        let bodies = Rc::<Bodies>::default();
         let wire = ConnectionState::new(Duration::MAX, Buffers::default());
         let body = RequestBody::new(wire, StreamId(1), bodies.clone(), false, memory.hold(0));
         bodies.borrow()[&StreamId(1)].push(Bytes::from_static(b"more"));

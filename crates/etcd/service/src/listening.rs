@@ -39,7 +39,8 @@ impl Waiting {
         self.watcher.abort();
         let mut apis = Vec::new();
         for (api, jobs) in self.apis {
-            let (info, shared) = (self.info.clone(), self.shared.clone());
+            let info = self.info.clone();
+            let shared = self.shared.clone();
             if self.has_connection_threads {
                 let relay = Relay::new(adapter.clone());
                 let create = || Api::new(GroupHandle::new(relay.attach()), info, shared);

@@ -72,11 +72,13 @@ fn syncs(counted: &[(u64, u64)], sum_us: u64) -> String {
         counted.iter().filter(|(end_us, _)| *end_us <= limit_us).map(|(_, count)| count).sum()
     };
     let bucket = |limit_us: u64| {
-        let (seconds, count) = (limit_us as f64 / 1e6, within(limit_us));
+        let seconds = limit_us as f64 / 1e6;
+        let count = within(limit_us);
         format!("{name}_bucket{{le=\"{seconds}\"}} {count}\n")
     };
     let buckets: String = (0..14).map(|doubled| bucket(1_000 << doubled)).collect();
-    let (all, sum) = (within(u64::MAX), sum_us as f64 / 1e6);
+    let all = within(u64::MAX);
+    let sum = sum_us as f64 / 1e6;
     format!(
         "# TYPE {name} histogram\n{buckets}{name}_bucket{{le=\"+Inf\"}} {all}\n\
          {name}_sum {sum}\n{name}_count {all}\n"

@@ -28,7 +28,8 @@ pub(super) async fn answer(api: Rc<Api>, request: Request<Upload>) -> Response<B
 /// Handles requests that are answered before routing: cross-site requests, OPTIONS requests and
 /// requests with non-canonical paths.
 pub(super) fn early(api: &Api, request: &Request<Upload>) -> Option<Response<Body>> {
-    let (headers, uri) = (request.headers(), request.uri());
+    let headers = request.headers();
+    let uri = request.uri();
     if let Some(cause) = quorate_runtime::net::http::cross_origin_error(headers, &api.info.names)
         && !websocket::is_from_program(headers)
     {

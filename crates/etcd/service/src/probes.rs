@@ -121,7 +121,8 @@ pub(super) fn is_probe(path: &str) -> bool {
 
 /// Runs the checks that a path selects.
 pub(super) async fn run_checks(api: &Api, path: &str, query: &str) -> Response<Body> {
-    let (mut lines, mut failed) = (String::new(), false);
+    let mut lines = String::new();
+    let mut failed = false;
     for check in checks(path).unwrap_or_default() {
         let name = check.name();
         if asked(query, "exclude").any(|excluded| excluded == name) {

@@ -215,7 +215,8 @@ fn head(bytes: u64, first: &[u8]) -> Result<Bytes, Status> {
 }
 
 async fn measure(api: &Api, context: &Context, rest: &UnreadRange) -> Result<u64, Status> {
-    let (mut rest, mut bytes) = (rest.clone(), 0);
+    let mut rest = rest.clone();
+    let mut bytes = 0;
     loop {
         let request = Request::RangeBytes(rest.request(), KEYS_PER_STEP);
         let Response::RangeBytes(more, keys, next) =

@@ -236,7 +236,8 @@ pub(super) mod tests {
         let (api, queue) = api();
         let (_client, wire, stream) = asked(Duration::MAX);
         let out = Outgoing::new(wire, stream, api.counts.begin(""));
-        let (context, message) = (Context::default(), all().encode_to_vec().into());
+        let context = Context::default();
+        let message = all().encode_to_vec().into();
         let mut call = pin!(ranges::answer(&api, &context, message, out));
         let piece = || Response::RangePiece(pb::RangeResponse::default(), Some(Bytes::from("b")));
         let places = &api.large.0;
@@ -256,7 +257,8 @@ pub(super) mod tests {
     #[tokio::test]
     async fn a_stalled_reader_loses_its_permit() {
         let (api, queue) = api();
-        let (places, send_timeout) = (&api.large.0, Duration::from_millis(200));
+        let places = &api.large.0;
+        let send_timeout = Duration::from_millis(200);
         let (_client, wire, stream) = asked(send_timeout);
         let out = Outgoing::new(wire.clone(), stream, api.counts.begin(""));
         let reply = Reply { place: api.large.take_now(), ..vec![0_u8; 1 << 20].into() };

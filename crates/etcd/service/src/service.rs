@@ -165,7 +165,8 @@ fn start(
     let shared = Shared::new(memory, budget.conversions_max);
     let threads = connection_threads(node.config.connection_threads);
     let (apis, jobs): (Vec<_>, Vec<_>) = (0..threads.max(1)).map(|_| Remote::channel()).unzip();
-    let (inbox, membership) = (node.inbox.clone(), node.membership.clone());
+    let inbox = node.inbox.clone();
+    let membership = node.membership.clone();
     let control = Remote::new(Rc::new(Control { inbox, membership, apis: apis.clone() }));
     let parts = Parts {
         group_waker: group_waker.clone(),
@@ -176,8 +177,8 @@ fn start(
         meters,
         refusals: node.users.refusals().clone(),
     };
-    let (watcher, (open, closed)) =
-        (group_waker.start_thread_for_client(&port), oneshot::channel());
+    let watcher = group_waker.start_thread_for_client(&port);
+    let (open, closed) = oneshot::channel();
     let waiting = Waiting {
         port,
         info: NodeInfo::new(node, config, budget, control),
@@ -199,7 +200,8 @@ fn start(
     let group_handle = GroupHandle::new(RequestQueue::with_handler(move |calls| {
         calls.into_iter().filter_map(GroupMessage::of_node).for_each(|call| for_calls.push(call));
     }));
-    let (budgets, open) = (node.budgets.clone(), Cell::new(Some(open)));
+    let budgets = node.budgets.clone();
+    let open = Cell::new(Some(open));
     Ok(Box::new(RunningEtcd {
         group_waker,
         apis,

@@ -108,7 +108,8 @@ fn members(members: &[pb::Member]) -> Vec<(u64, Vec<u8>)> {
         client_urls: &'a [String],
     }
     let kept = |member: &pb::Member| {
-        let (peer_urls, client_urls) = (&member.peer_ur_ls, &member.client_ur_ls);
+        let peer_urls = &member.peer_ur_ls;
+        let client_urls = &member.client_ur_ls;
         let kept = StoredMember { id: member.id, peer_urls, name: &member.name, client_urls };
         (member.id, serde_json::to_vec(&kept).unwrap_or_default())
     };

@@ -99,7 +99,8 @@ async fn watch_direct(api: &Api, context: &Context, mut requests: Requests, out:
 
 /// Relays watch requests and responses for the gateway. Watches continue after the request body ends.
 async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
-    let (mut is_sending, mut passed) = (true, 0);
+    let mut is_sending = true;
+    let mut passed = 0;
     loop {
         let next = tokio::select! {
             biased;
@@ -133,7 +134,9 @@ async fn watch(mut stream: Stream, mut requests: Requests, out: Sender) {
 /// Answers each keep-alive request. Once the client has finished sending, delivers the outstanding
 /// responses and ends the stream.
 async fn keep_alive(mut stream: Stream, context: &Context, mut requests: Requests, out: Sender) {
-    let (mut is_sending, mut outstanding, mut failed) = (true, 0, None);
+    let mut is_sending = true;
+    let mut outstanding = 0;
+    let mut failed = None;
     while is_sending || outstanding > 0 {
         let next = tokio::select! {
             biased;

@@ -66,7 +66,8 @@ impl Upload {
         if let Self::WebSocket(messages) = &mut self {
             return Ok(messages.recv().await.unwrap_or_default());
         }
-        let (mut whole, mut held) = (Vec::new(), memory.hold(0));
+        let mut whole = Vec::new();
+        let mut held = memory.hold(0);
         while let Some(piece) = self.next().await {
             whole.extend_from_slice(&piece?);
             if whole.len() > bytes_max {

@@ -75,7 +75,8 @@ impl Api {
         if !has_grant(rights) {
             users.refusals().record(&rights.user, GRANT.name, action, grant_for(has_grant).into());
         }
-        let (user, action) = (rights.user.clone(), format!("etcd {action}"));
+        let user = rights.user.clone();
+        let action = format!("etcd {action}");
         let entry =
             |outcome: &str| AuditEntry { user, from: None, action, outcome: outcome.into() };
         if !has_grant(rights) {

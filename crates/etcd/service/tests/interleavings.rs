@@ -23,7 +23,8 @@ fn a_page_reads_the_same_while_it_moves_and_its_neighbour_is_dropped() {
         let [old, new] = ["old page", "new page"].map(|text| FilePage::new(text.into()));
         let queue = [&old, &new].map(|page| Arc::downgrade(&page.0));
         let archive = spawn(move || {
-            let (mut segments, mut end) = (vec![Segment::new(unnamed_file())], 0);
+            let mut segments = vec![Segment::new(unnamed_file())];
+            let mut end = 0;
             for place in queue.iter().filter_map(|place| place.upgrade()) {
                 end = place.move_to(&segments[0], end).unwrap();
             }

@@ -116,7 +116,8 @@ impl Service for Registrar {
 
     /// The node chooses the request ids, and it keeps running.
     fn restarted(&self, _: u64) -> Option<Self> {
-        let (hosts, feeds) = (self.hosts.restarted(), self.feeds.restarted());
+        let hosts = self.hosts.restarted();
+        let feeds = self.feeds.restarted();
         Some(Self { hosts, feeds, ..Self::new(self.node) })
     }
 

@@ -171,7 +171,8 @@ fn set_target(record: &mut Record, to: Option<NodeId>) {
 }
 
 fn change(record: &mut Record, from: Epoch, members: Vec<Member>) -> Result<(), Rejection> {
-    let (primary, backup) = (record.primary(), record.backup());
+    let primary = record.primary();
+    let backup = record.backup();
     record.view = record.view.compare_and_set(from, members).map_err(|_| Rejection::Outdated)?;
     if record.primary() == backup {
         record.failovers += 1;
@@ -193,7 +194,8 @@ fn recover(record: &mut Record, from: Epoch, member: Member) -> Result<(), Rejec
 }
 
 fn observe(record: &mut Record, new: Observation) -> Result<(), Rejection> {
-    let (supervision, condition) = (&mut record.supervision, &new.condition);
+    let supervision = &mut record.supervision;
+    let condition = &new.condition;
     let is_overtaken = supervision.observed.as_ref().is_some_and(|old| old.at >= new.at);
     if new.at.0 != record.view.epoch || is_overtaken {
         return Err(Rejection::Outdated);
@@ -245,10 +247,12 @@ impl StateMachine for Registry {
     }
 
     fn restore_slice(&mut self, from: &mut dyn Read, _: usize) -> Result<Progress, BadSnapshot> {
-        let (mut version, mut bytes) = ([0], Vec::new());
+        let mut version = [0];
+        let mut bytes = Vec::new();
         from.read_exact(&mut version)?;
         if version != [SNAPSHOT_VERSION] {
-            let (found, known) = (version[0].into(), SNAPSHOT_VERSION.into());
+            let found = version[0].into();
+            let known = SNAPSHOT_VERSION.into();
             return Err(BadSnapshot::Version { found, known });
         }
         from.read_to_end(&mut bytes)?;

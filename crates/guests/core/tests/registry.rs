@@ -8,7 +8,8 @@ use quorate_guests::{
 use quorate_views::{Epoch, Member, Role};
 
 fn spec(id: u64) -> Spec {
-    let (arguments, upstream) = (vec!["-v".into()], vec!["db:6379".into()]);
+    let arguments = vec!["-v".into()];
+    let upstream = vec!["db:6379".into()];
     Spec {
         id,
         port: 7000,
@@ -55,7 +56,8 @@ fn script() -> Script {
 }
 
 fn observe(at: (u64, u64), phase: Phase, upgraded: Option<u64>) -> Action {
-    let (module, upgraded) = ([upgraded.unwrap_or(0) as u8; 32], upgraded.map(|id| (id, None)));
+    let module = [upgraded.unwrap_or(0) as u8; 32];
+    let upgraded = upgraded.map(|id| (id, None));
     let last_exit = Some("it trapped".into());
     let condition = Condition { module, phase, last_exit, crashes: 0, interrupts: 1, upgraded };
     Action::Observe(Observation { at: (Epoch(at.0), at.1), is_durable: true, condition }.into())
@@ -63,7 +65,8 @@ fn observe(at: (u64, u64), phase: Phase, upgraded: Option<u64>) -> Action {
 
 /// Like `script`, for a guest in format 2.
 fn supervised_script() -> Script {
-    let (image, tls) = (Some(([1; 32], 2)), Some("node".into()));
+    let image = Some(([1; 32], 2));
+    let tls = Some("node".into());
     let options = Options { durability: Durability::Always, image, tls, ..Options::default() };
     let member = Member { node: NodeId(1), incarnation: Incarnation(10), role: Role::Serving };
     let steps = [
@@ -133,7 +136,8 @@ fn all_formats_stay_readable() {
 
 fn check_fixtures(format: u8, script: Script) {
     let commands: Vec<Command> = script.iter().map(|(command, _)| command.clone()).collect();
-    let (mut registry, mut snapshot) = (play(script), Vec::new());
+    let mut registry = play(script);
+    let mut snapshot = Vec::new();
     registry.begin_snapshot();
     registry.snapshot_slice(usize::MAX, &mut snapshot);
     let fixture =
@@ -149,7 +153,8 @@ fn check_fixtures(format: u8, script: Script) {
 
 #[test]
 fn a_damaged_record_is_refused_or_decodes_consistently() {
-    let (good, mut random) = (play(script()).records()["chat"].encoded(), Random::new(1));
+    let good = play(script()).records()["chat"].encoded();
+    let mut random = Random::new(1);
     assert!((0..good.len()).all(|length| Record::from_slice(&good[..length]).is_err()));
     for _ in 0..5_000 {
         let mut bytes = good.clone();

@@ -126,7 +126,8 @@ async fn upload(node: &AdminHandle, body: Body) -> Result<(Bytes, Taken), Value>
         }
         meter.try_take(2 * length).ok_or_else(|| {
             meter.count_refusal();
-            let (needed, free) = (2 * length, meter.limit().saturating_sub(meter.used()));
+            let needed = 2 * length;
+            let free = meter.limit().saturating_sub(meter.used());
             let cause = format!(
                 "the upload needs {needed} bytes of memory, and `module_memory_bytes` of `[guests]` leaves {free}"
             );
@@ -173,15 +174,18 @@ async fn parse(
             "without `[admin_access]`, only the node's own machine may manage guests",
         ));
     }
-    let (method, path) = (head.method.as_str(), head.uri.path());
+    let method = head.method.as_str();
+    let path = head.uri.path();
     if (method, path) == ("GET", "/backup/guests") {
         return Ok((String::new(), Call::Names));
     }
     let mut segments = path.trim_start_matches("/backup").split('/').skip(2);
     let name = segments.next().unwrap_or_default();
     check_name(name).map_err(|rule| refusal(400, rule))?;
-    let (verb, number) = (segments.next(), segments.next().map(str::parse::<u64>));
-    let (transfer, bad) = (|what| Call::Transfer(what, response), |rule| refusal(400, rule));
+    let verb = segments.next();
+    let number = segments.next().map(str::parse::<u64>);
+    let transfer = |what| Call::Transfer(what, response);
+    let bad = |rule| refusal(400, rule);
     let call = match (method, verb, number) {
         _ if path.starts_with("/backup") => transfer(parse_backup(node, method, body).await?),
         ("PUT", None, None) => transfer(parse_run(upload(node, body).await?).map_err(bad)?),
@@ -218,7 +222,8 @@ fn parse_run((body, taken): (Bytes, Taken)) -> Result<Transfer, &'static str> {
     let mut input = WireReader::new(&body);
     let spec = Spec::decode(&mut input).map_err(|_| "the settings are malformed")?;
     spec.check()?;
-    let (mut module, mut files) = (body.slice_ref(input.rest()), Vec::new());
+    let mut module = body.slice_ref(input.rest());
+    let mut files = Vec::new();
     if let Some((hash, bytes)) = spec.image() {
         let start = module.len().checked_sub(bytes as usize).ok_or("the files are missing")?;
         files.push((hash, module.split_off(start)));

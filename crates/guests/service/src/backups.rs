@@ -40,10 +40,9 @@ pub(super) async fn save(
     let unavailable = |error: io::Error| refusal(503, &error.to_string());
     let module = modules::obtain(local_guests, &guest, record.spec.module).await;
     let mut parts = vec![module.and_then(|path| modules::open(&path)).map_err(unavailable)?];
-    let (mut image_bytes, mut omitted) = (
-        0,
-        Some("the guest has ended without state, so only its settings and its module are saved"),
-    );
+    let mut image_bytes = 0;
+    let mut omitted =
+        Some("the guest has ended without state, so only its settings and its module are saved");
     if record.has_replicas() {
         let (mut image, bytes) =
             exports::request(local_guests, shared, name, &record, Export::State).await?;
@@ -75,7 +74,8 @@ pub(super) async fn restore(
     let received = receive(local_guests, shared, name, &mut source).await;
     // A client may read a refusal only after it has sent everything.
     while source.read(64 << 10).await.is_ok() {}
-    let (spec, deadline) = (received?, Instant::now() + START_TIMEOUT);
+    let spec = received?;
+    let deadline = Instant::now() + START_TIMEOUT;
     let outages = shared.outage_count.get();
     // The same settings make a retry harmless, whereas the client's retry would find the name taken.
     loop {
@@ -97,7 +97,8 @@ pub(super) async fn restore(
 
 /// Returns the settings, and the lengths of the module and the image.
 async fn read_head(source: &mut Source) -> io::Result<(Spec, u64, u64)> {
-    let (magic, lengths) = (source.array().await?, source.array::<24>().await?);
+    let magic = source.array().await?;
+    let lengths = source.array::<24>().await?;
     let [spec, module, image] = [0, 1, 2].map(|at| u64::from_be_bytes(lengths.as_chunks().0[at]));
     if magic != MAGIC
         || spec > CONTROL_BYTES_MAX as u64

@@ -60,7 +60,8 @@ impl Budget {
 
     /// Checks that one more process fits, and takes the descriptors for it.
     pub(super) fn admit(&self) -> Result<Taken, String> {
-        let (used, limit) = (self.memory.used(), self.memory.limit());
+        let used = self.memory.used();
+        let limit = self.memory.limit();
         if used + START_BYTES > limit {
             self.memory.count_refusal();
             return Err(format!(
@@ -180,7 +181,8 @@ mod tests {
     #[test]
     fn the_largest_process_is_stopped_and_others_wait_until_it_has_gone() {
         let budget = budget(100 * MIB);
-        let (large, small) = (budget.watch(1), budget.watch(2));
+        let large = budget.watch(1);
+        let small = budget.watch(2);
         assert_eq!((large.record(70 * MIB), small.record(40 * MIB)), (Ok(()), Ok(())));
         let named = "`process_memory_bytes` of `[guests]` allows 100 MiB";
         assert!(large.record(70 * MIB).unwrap_err().ends_with(named));

@@ -79,7 +79,8 @@ pub(super) async fn serve(
     local_guests: Rc<LocalGuests>,
     mut events: mpsc::UnboundedReceiver<RegistryEvent>,
 ) {
-    let (supervisors, shared) = (Supervisors::new(local_guests.clone()), Rc::default());
+    let supervisors = Supervisors::new(local_guests.clone());
+    let shared = Rc::default();
     let mut member = Member { local_guests, is_open: false, supervisors, shared };
     while let Some(events) = events.recv().await {
         member.handle(events);
@@ -127,7 +128,8 @@ impl Member {
         if earlier.is_empty() {
             return;
         }
-        let (local_guests, shared) = (self.local_guests.clone(), self.shared.clone());
+        let local_guests = self.local_guests.clone();
+        let shared = self.shared.clone();
         spawn_local(async move {
             if shared.catch_up(&local_guests).await.is_ok() {
                 shared.waiting.borrow_mut().retain(|id, _| !earlier.contains(id));
@@ -152,7 +154,8 @@ impl Member {
                 self.local_guests.config.listen.map(|_| rejected(&Rejection::Unavailable)),
             );
         }
-        let (local_guests, shared) = (self.local_guests.clone(), self.shared.clone());
+        let local_guests = self.local_guests.clone();
+        let shared = self.shared.clone();
         spawn_local(async move {
             let (Ok(value) | Err(value)) = execute(&local_guests, &shared, &name, call).await;
             pending.answer(Some(value));
@@ -184,8 +187,9 @@ async fn execute(
             return Ok(json!({}));
         }
         Call::Transfer(what, answer) => {
-            let (local_guests, shared, name) =
-                (local_guests.clone(), shared.clone(), name.to_owned());
+            let local_guests = local_guests.clone();
+            let shared = shared.clone();
+            let name = name.to_owned();
             spawn_local(async move {
                 _ = answer.send(
                     transfer(&local_guests, &shared, &name, what).await.unwrap_or_else(respond),

@@ -57,8 +57,8 @@ async fn connect(
         near.set_nonblocking(true)?;
         Source::Process(near.try_into()?)
     } else {
-        let (channel, what) =
-            (local_guests.dial(to, &Greeting::Export(name.into())).await?, what.encoded());
+        let channel = local_guests.dial(to, &Greeting::Export(name.into())).await?;
+        let what = what.encoded();
         channel.write_all(&[&(what.len() as u16).to_be_bytes(), &what[..]].concat()).await?;
         Source::Member(channel.into())
     };
@@ -84,8 +84,8 @@ pub(super) async fn accept(
 /// Sends the given number of bytes from each source. An error cuts the response short. The admin
 /// port closes the connection of a client that stops reading.
 pub(super) fn respond(parts: Vec<(Source, u64)>) -> Response {
-    let (length, (sender, mut pieces)) =
-        (parts.iter().map(|it| it.1).sum::<u64>(), mpsc::channel(2));
+    let length = parts.iter().map(|it| it.1).sum::<u64>();
+    let (sender, mut pieces) = mpsc::channel(2);
     spawn_local(async move {
         for (mut source, mut left) in parts {
             while let Some(piece) = source.piece(&mut left).await.ok()? {

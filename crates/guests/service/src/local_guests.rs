@@ -148,15 +148,18 @@ impl Guest {
     pub(super) fn logs(&self, offset: usize) -> Value {
         let (start, console) = &*self.console.borrow();
         let bytes: Vec<u8> = console.iter().skip(offset.saturating_sub(*start)).copied().collect();
-        let (text, next) = (String::from_utf8_lossy(&bytes), start + console.len());
+        let text = String::from_utf8_lossy(&bytes);
+        let next = start + console.len();
         json!({ "text": text, "next": next, "ended": self.record.borrow().ended })
     }
 
     pub(super) fn status(&self) -> GuestStatus {
-        let (record, stats) = (self.record.borrow(), self.stats.borrow());
+        let record = self.record.borrow();
+        let stats = self.stats.borrow();
         let [primary, backup] = [record.primary(), record.backup()]
             .map(|member| member.filter(|_| record.ended.is_none()).map(|it| it.node.0));
-        let (condition, wanted) = (record.condition(), record.spec.durability());
+        let condition = record.condition();
+        let wanted = record.spec.durability();
         let is_uncapturable =
             condition.is_some() && !record.is_durable() && wanted != Durability::Memory;
         let upgraded = condition.and_then(|it| it.upgraded.clone());

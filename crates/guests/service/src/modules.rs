@@ -104,8 +104,9 @@ pub(super) async fn check_room(local_guests: &LocalGuests, bytes: u64) -> io::Re
 }
 
 fn hash_file(path: &Path) -> io::Result<Hash> {
-    let (mut file, mut hasher, mut piece) =
-        (File::open(path)?, Context::new(&SHA256), vec![0; 64 << 10]);
+    let mut file = File::open(path)?;
+    let mut hasher = Context::new(&SHA256);
+    let mut piece = vec![0; 64 << 10];
     while let length @ 1.. = file.read(&mut piece)? {
         hasher.update(&piece[..length]);
     }
@@ -119,7 +120,8 @@ pub(super) async fn obtain(
     guest: &Guest,
     hash: Hash,
 ) -> io::Result<PathBuf> {
-    let (path, to_check) = (guest.path_of(hash), guest.path_of(hash));
+    let path = guest.path_of(hash);
+    let to_check = guest.path_of(hash);
     if spawn_blocking(move || hash_file(&to_check)).await?.is_ok_and(|found| found == hash) {
         return Ok(path);
     }
@@ -189,10 +191,8 @@ pub(super) async fn follow(local_guests: &LocalGuests, guest: &Guest) {
             continue;
         }
         if std::mem::replace(&mut present, wanted) != present {
-            let (directory, used) = (
-                guest.directory.clone(),
-                present.iter().map(|it| guest.path_of(*it)).collect::<Vec<_>>(),
-            );
+            let directory = guest.directory.clone();
+            let used = present.iter().map(|it| guest.path_of(*it)).collect::<Vec<_>>();
             spawn_blocking(move || {
                 // The time of a module is that of its last use.
                 used.iter().for_each(|it| {

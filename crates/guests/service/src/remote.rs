@@ -37,8 +37,8 @@ async fn follow(
     events: RequestQueue<LinkEvent>,
     waker: Rc<Notify>,
 ) {
-    let (mut follower, mut supervisors) =
-        (Follower::default(), Supervisors::new(local_guests.clone()));
+    let mut follower = Follower::default();
+    let mut supervisors = Supervisors::new(local_guests.clone());
     loop {
         waker.notified().await;
         for event in events.take() {

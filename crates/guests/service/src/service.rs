@@ -133,7 +133,8 @@ fn start(
     }
     let accept = |port| links::accept_edges(local_guests.clone(), port);
     let edges = listener.map(|port| spawn_essential("guests port", accept(port)));
-    let (budgets, inbox) = (node.budgets.clone(), node.inbox.clone());
+    let budgets = node.budgets.clone();
+    let inbox = node.inbox.clone();
     let running = RunningGuests { edges, inbox, budgets, local_guests: local_guests.clone() };
     node.open_lane(LANE, move |member, channel| {
         if let Ok(channel) = channel.attach() {

@@ -156,17 +156,20 @@ impl Supervisor<'_> {
         let budget = &self.local_guests.budget;
         let shortage = |cause| io::Error::new(io::ErrorKind::OutOfMemory, cause);
         let _descriptors = budget.admit().map_err(shortage)?;
-        let (command, mut record) = (self.command().await?, self.guest.record.subscribe());
+        let command = self.command().await?;
+        let mut record = self.guest.record.subscribe();
         let (process, child) = Process::start(command, &self.update())
             .map_err(|error| io::Error::other(format!("cannot start quorate-guest: {error}")))?;
         let Supervised(_, child) = &mut Supervised(self, child);
-        let (process, mut buffer, mut has_explained) =
-            (Rc::new(process), vec![0; CONTROL_BYTES_MAX], false);
+        let process = Rc::new(process);
+        let mut buffer = vec![0; CONTROL_BYTES_MAX];
+        let mut has_explained = false;
         if self.kind == Kind::Replica {
             self.guest.replica.replace(Some(process.clone()));
         }
         let memory = budget.watch(process.id.unwrap_or_default());
-        let (mut measure_at, mut fits) = (Instant::now() + budget.interval(), Ok(()));
+        let mut measure_at = Instant::now() + budget.interval();
+        let mut fits = Ok(());
         while fits.is_ok() {
             tokio::select! {
                 () = sleep_until(measure_at) => {

@@ -35,7 +35,8 @@ impl Supervisors {
             let guest = guests.entry(name.clone()).or_insert_with(|| {
                 let directory = self.local_guests.directory_of(name, &record.spec);
                 let guest = Guest::new(name.clone(), directory, record.clone());
-                let (local_guests, own) = (self.local_guests.clone(), guest.clone());
+                let local_guests = self.local_guests.clone();
+                let own = guest.clone();
                 let start = move || supervise(local_guests.clone(), own.clone());
                 let supervisor = keep_running("a guest's supervisor", start);
                 self.tasks.insert(name.clone(), supervisor);

@@ -77,7 +77,8 @@ pub(crate) fn add_counters(sum: &mut Counters, more: &Counters) {
     let mut count: usize = sum.values().map(|group| group.len()).sum();
     for (group, counters) in more {
         for (name, value) in counters {
-            let (group, name) = (start_of(group, NAME_BYTES_MAX), start_of(name, NAME_BYTES_MAX));
+            let group = start_of(group, NAME_BYTES_MAX);
+            let name = start_of(name, NAME_BYTES_MAX);
             if let Some(total) = sum.get_mut(group).and_then(|group| group.get_mut(name)) {
                 *total = total.saturating_add(*value);
             } else if count < COUNTERS_MAX {

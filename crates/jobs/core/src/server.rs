@@ -353,7 +353,9 @@ mod tests {
 
     /// A job with one attempt on this node and one on a linked node.
     fn running() -> (Server, Jobs) {
-        let (user, output, splits) = ("ada".into(), "/out".into(), vec![Split::default(); 2]);
+        let user = "ada".into();
+        let output = "/out".into();
+        let splits = vec![Split::default(); 2];
         let spec = JobSpec { token: "t".into(), user, output, splits, ..JobSpec::default() };
         let start = |task, worker| Start { id: map(task), worker, is_rack_local: false };
         let starts = Command::Start(vec![start(0, OWN), start(1, LINKED)]);
@@ -372,7 +374,9 @@ mod tests {
         jobs: &Jobs,
         input: ServiceInput<'_, Server>,
     ) -> (Vec<Action>, Vec<Command>) {
-        let (mut out, mut actions, mut commands) = (Vec::new(), Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut actions = Vec::new();
+        let mut commands = Vec::new();
         server.step(Time::ZERO, input, jobs, &mut out);
         for output in out {
             match output {

@@ -95,7 +95,8 @@ impl Shuffle {
     }
 
     fn begin(&mut self, node: u64, jobs: &impl Agenda) -> Option<Action> {
-        let (reduce, source) = (self.reduce, self.sources.get_mut(&node)?);
+        let reduce = self.reduce;
+        let source = self.sources.get_mut(&node)?;
         for task in std::mem::take(&mut source.queued) {
             match jobs.output(reduce.job, task).filter(|(_, holder)| *holder == node) {
                 Some((map, _)) if source.in_flight.len() < FETCH_MAPS_MAX => {

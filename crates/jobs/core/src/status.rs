@@ -60,7 +60,8 @@ impl View<'_> {
     }
 
     fn counts(&self, job: &Job, kind: Kind) -> TaskCounts {
-        let (total, done) = (job.phase(kind).total(), job.phase(kind).won);
+        let total = job.phase(kind).total();
+        let done = job.phase(kind).won;
         // Report all tasks as done once the job is committing, even if some map output was lost
         // after the shuffle.
         if total == 0 || matches!(job.state, JobState::Committing | JobState::Succeeded) {
@@ -100,7 +101,8 @@ fn counters(job: &Job) -> Counters {
 }
 
 fn describe(job: &Job, id: AttemptId) -> Option<AttemptStatus> {
-    let (split, attempt) = (&job.task(id)?.split, job.attempt(id)?);
+    let split = &job.task(id)?.split;
+    let attempt = job.attempt(id)?;
     Some(AttemptStatus {
         id,
         node: attempt.worker.node,

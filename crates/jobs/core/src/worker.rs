@@ -100,7 +100,8 @@ impl Worker {
 
     pub(crate) fn heartbeat(&self, now: Time, applied: u64) -> Heartbeat {
         let paces = self.attempts.iter().filter_map(|(id, stage)| Some((*id, stage.pace(now)?)));
-        let (worker, slots) = (self.id, self.slots);
+        let worker = self.id;
+        let slots = self.slots;
         Heartbeat { worker, slots, applied, attempts: paces.collect() }
     }
 

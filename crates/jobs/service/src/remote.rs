@@ -32,7 +32,8 @@ pub(super) fn start(
     slots: Option<u32>,
 ) -> Arc<WorkerThread> {
     let waker = Arc::new(Notify::new());
-    let (events, link_events) = (Mailbox::new(waker.clone()), Queue::new(waker.clone()));
+    let events = Mailbox::new(waker.clone());
+    let link_events = Queue::new(waker.clone());
     let for_worker = events.clone();
     let worker = Arc::new(WorkerThread::new(setup, move |event| for_worker.push(event)));
     let for_link = link_events.clone();
@@ -41,7 +42,8 @@ pub(super) fn start(
             for_link.push(event);
         }
     });
-    let (busy_slots, placement) = (Rc::new(Cell::new(0)), node.placement.clone());
+    let busy_slots = Rc::new(Cell::new(0));
+    let placement = node.placement.clone();
     let remote =
         RemoteJobs { slots, busy_slots: busy_slots.clone(), link: link.clone(), placement };
     node.groups.add_remote(GROUP, remote);
@@ -102,7 +104,8 @@ struct RemoteJobs {
 
 impl RemoteGroup for RemoteJobs {
     fn report(&self, status: &mut NodeStatus) {
-        let (slots, busy_slots) = (self.slots, self.busy_slots.get());
+        let slots = self.slots;
+        let busy_slots = self.busy_slots.get();
         status.services.set(Status { slots, busy_slots, ..Status::default() });
     }
 

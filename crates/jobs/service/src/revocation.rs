@@ -34,7 +34,8 @@ pub(super) struct Revocations {
 
 impl Revocations {
     pub(super) async fn enforce(self) {
-        let (mut checked, mut is_settled) = (self.users.current(), true);
+        let mut checked = self.users.current();
+        let mut is_settled = true;
         loop {
             if is_settled {
                 tokio::select! {

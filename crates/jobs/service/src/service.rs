@@ -111,7 +111,8 @@ fn start(node: &mut StartContext<'_>, config: &Config) -> Result<Box<dyn Running
         node_memory_bytes: may_borrow.then_some(plan.resources.memory_bytes),
     };
     let limits = allowance.limits(config);
-    let (slots, meters) = (limits.slots, Meters::new(node.budgets, DESCRIPTOR.name, &limits));
+    let slots = limits.slots;
+    let meters = Meters::new(node.budgets, DESCRIPTOR.name, &limits);
     if config.slots > Some(slots) {
         tracing::warn!(
             slots,
@@ -147,7 +148,9 @@ fn host(
 ) -> Result<Arc<WorkerThread>, ServeError> {
     let group_waker = node.groups.group_waker(GROUP);
     let queue = group_waker.queue();
-    let (level, requests, limit) = (node.level.clone(), queue.clone(), meters.state.limit());
+    let level = node.level.clone();
+    let requests = queue.clone();
+    let limit = meters.state.limit();
     spawn_essential("jobs memory limit", async move {
         level.reached(BOUNDED_WORK).await;
         requests.push(Request::LimitMemory(limit));

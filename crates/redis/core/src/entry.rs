@@ -158,7 +158,9 @@ impl Stamp {
         let version @ (PROPOSED | EXECUTED) = input.u8()? else {
             return Err(Malformed("a newer build wrote this entry"));
         };
-        let (now_ms, seed, evicts) = (input.u64()?.cast_signed(), input.u64()?, input.bool()?);
+        let now_ms = input.u64()?.cast_signed();
+        let seed = input.u64()?;
+        let evicts = input.bool()?;
         let mut size = || input.u64().map(|it| usize::try_from(it).unwrap_or(usize::MAX));
         let bounds = match version {
             EXECUTED => Some(Bounds { reply_bytes: size()?, memory_bytes: size()? }),

@@ -183,7 +183,8 @@ impl WireFormat for Peer {
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let mut address =
             || input.str()?.parse::<SocketAddr>().map_err(|_| Malformed("not an address"));
-        let (remote, local) = (address()?, address()?);
+        let remote = address()?;
+        let local = address()?;
         Ok(Self { remote, local, port: input.get()?, has_certificate: input.bool()? })
     }
 }
@@ -219,7 +220,8 @@ impl Frames {
     /// arrives, and returned as `None`.
     pub(crate) fn next(&mut self, bytes_max: usize) -> Option<(u64, Option<Bytes>)> {
         let mut header = self.buffer.get(..HEADER_BYTES)?;
-        let (length, client) = (header.get_u32() as usize, header.get_u64());
+        let length = header.get_u32() as usize;
+        let client = header.get_u64();
         let missing = (HEADER_BYTES + length).saturating_sub(self.buffer.len());
         if missing > 0 && length <= bytes_max {
             return None;
@@ -243,7 +245,8 @@ mod tests {
 
     #[test]
     fn frames_keep_their_encoding() {
-        let (mut out, received) = (Vec::new(), Received { outputs: 1, answered: 2 });
+        let mut out = Vec::new();
+        let received = Received { outputs: 1, answered: 2 };
         push_frame(7, &ToReplica::Input { received, bytes: "a".into() }, &mut out);
         assert_eq!(hex(&out), format!("00000016{:016x}03{:016x}{:016x}0000000161", 7, 1, 2));
         out.clear();
@@ -261,7 +264,8 @@ mod tests {
         push_frame(1, &[1; 100], &mut all);
         push_frame(2, &[2; 3], &mut all);
         for piece_bytes in 1..=all.len() {
-            let (mut frames, mut found) = (Frames::default(), Vec::new());
+            let mut frames = Frames::default();
+            let mut found = Vec::new();
             for piece in all.chunks(piece_bytes) {
                 frames.push(piece);
                 found.extend(std::iter::from_fn(|| frames.next(50)));

@@ -351,7 +351,8 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
 /// Splits a line into words, using shell-style quoting. Returns `None` if a quote is not closed, or
 /// if text directly follows a closing quote.
 fn split_words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (mut rest, mut words) = (line.trim_ascii(), Vec::new());
+    let mut rest = line.trim_ascii();
+    let mut words = Vec::new();
     while !rest.is_empty() {
         let ends_plain_text = |byte: &u8| byte.is_ascii_whitespace() || b"\"'".contains(byte);
         let plain = rest.iter().position(ends_plain_text).unwrap_or(rest.len());
@@ -408,7 +409,8 @@ mod tests {
     /// Parses `bytes` and formats each request as `arg|arg`. A parse error, if any, is appended to
     /// the list.
     fn parse(bytes: &[u8], piece_bytes: usize) -> Vec<String> {
-        let (mut requests, mut found) = (Requests::default(), Vec::new());
+        let mut requests = Requests::default();
+        let mut found = Vec::new();
         for piece in bytes.chunks(piece_bytes) {
             requests.push(piece);
             loop {

@@ -61,7 +61,8 @@ pub fn skip_operations(entry: &[u8], only: Option<usize>) -> Result<Vec<u8>, Not
     if !(1..=spans.len()).contains(&only.unwrap_or(1)) {
         return Err(NotSkipped::NoSuchOperation(spans.len()));
     }
-    let (mut changed, mut copied) = (Vec::new(), 0);
+    let mut changed = Vec::new();
+    let mut copied = 0;
     for (_, span) in (1..).zip(spans).filter(|(number, _)| only.is_none_or(|it| it == *number)) {
         changed.extend_from_slice(&entry[copied..span.bytes.start]);
         Operation::Watch.encode(&[], &mut changed);
@@ -75,7 +76,8 @@ fn spans(entry: &[u8]) -> Result<Vec<Span>, Malformed> {
     let (_, Entry::Batch(batch)) = Entry::decode(entry)? else { return Ok(Vec::new()) };
     let mut input = WireReader::from_slice(batch.operations);
     let position = |input: &WireReader<'_>| entry.len() - input.clone().rest().len();
-    let (mut spans, mut strings) = (Vec::new(), Vec::new());
+    let mut spans = Vec::new();
+    let mut strings = Vec::new();
     while !input.is_empty() {
         let start = position(&input);
         let text = match Operation::decode(&mut input, &mut strings)? {
@@ -96,7 +98,8 @@ fn spans(entry: &[u8]) -> Result<Vec<Span>, Malformed> {
 }
 
 fn describe_transaction(input: &mut WireReader<'_>) -> Result<String, Malformed> {
-    let (mut text, mut strings) = (String::from("MULTI; "), Vec::new());
+    let mut text = String::from("MULTI; ");
+    let mut strings = Vec::new();
     while Operation::decode(input, &mut strings)? != Operation::Exec {
         text += &format!("{}; ", printable(&strings));
     }
@@ -135,7 +138,9 @@ mod tests {
     }
 
     fn open() -> Vec<u8> {
-        let (node, session, replaces) = (NodeId(2), SessionId(7), SessionId(0));
+        let node = NodeId(2);
+        let session = SessionId(7);
+        let replaces = SessionId(0);
         encode(&Entry::Open { node, session, replaces, addresses: Addresses::default() })
     }
 
@@ -149,7 +154,10 @@ mod tests {
         Operation::Command.encode(&[b"INCRBY", b"n", b"100"], operations);
         Operation::Exec.encode(&[], operations);
         Operation::Command.encode(&[b"INCRBY", b"n", b"1000"], operations);
-        let (node, session, touches_any, key_hashes) = (NodeId(2), SessionId(7), true, &[][..]);
+        let node = NodeId(2);
+        let session = SessionId(7);
+        let touches_any = true;
+        let key_hashes = &[][..];
         encode(&Entry::Batch(Batch { node, session, number, touches_any, key_hashes, operations }))
     }
 

@@ -81,7 +81,8 @@ impl Tags {
     pub(crate) fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let mut tags = Self::default();
         for _ in 0..input.u32()? {
-            let (client, sequence) = (input.bytes()?, input.u64()?.cast_signed());
+            let client = input.bytes()?;
+            let sequence = input.u64()?.cast_signed();
             tags.remember(client, sequence, input.u64()?.cast_signed(), input.bytes()?);
         }
         Ok(tags)

@@ -37,7 +37,9 @@ pub(crate) fn integer(arg: &[u8]) -> Result<i64> {
 }
 
 pub(crate) fn integer_in(arg: &[u8], range: RangeInclusive<i64>) -> Result<i64> {
-    let (value, min, max) = (integer(arg)?, range.start(), range.end());
+    let value = integer(arg)?;
+    let min = range.start();
+    let max = range.end();
     if !range.contains(&value) {
         return Err(format!("ERR value is out of range, value must between {min} and {max}").into());
     }
@@ -77,7 +79,8 @@ pub(crate) fn timeout(arg: &[u8], now_ms: i64) -> Result<Option<u64>> {
 pub(crate) fn index_range(start: i64, stop: i64, length: usize) -> Range<usize> {
     let length = length as i64;
     let resolve = |index: i64| if index < 0 { index + length } else { index };
-    let (start, stop) = (resolve(start).max(0), resolve(stop).min(length - 1));
+    let start = resolve(start).max(0);
+    let stop = resolve(stop).min(length - 1);
     if start > stop { 0..0 } else { start as usize..stop as usize + 1 }
 }
 
@@ -89,7 +92,8 @@ pub(crate) fn multi_pop<'a, S>(
 ) -> Result<(Args<'a>, S, usize)> {
     let mut options = Options::new(args);
     let keys = at_least(options.value()?, 1, "ERR numkeys should be greater than 0")?;
-    let (keys, side) = (options.values(keys)?, side(options.value()?)?);
+    let keys = options.values(keys)?;
+    let side = side(options.value()?)?;
     let mut count = 1;
     if options.accept("count") {
         count = at_least(options.value()?, 1, "ERR count should be greater than 0")?;

@@ -218,7 +218,8 @@ pub(crate) const fn control(name: &'static str, arity: i32, handler: WriteHandle
 
 /// Defines a command that the connection layer implements.
 pub(crate) const fn connection(name: &'static str, arity: i32) -> Command {
-    let (route, handler) = (Route::Connection, Handler::None);
+    let route = Route::Connection;
+    let handler = Handler::None;
     Command { name, route, arity, flags: 0, categories: 0, key_specs: [None; 3], handler, index: 0 }
 }
 

@@ -118,7 +118,8 @@ struct Candidate {
 impl View<'_> {
     /// The next key to evict.
     fn choose_victim(self) -> Option<Candidate> {
-        let (policy, now_ms) = (&self.keyspace.settings.policy, self.caller.now_ms);
+        let policy = &self.keyspace.settings.policy;
+        let now_ms = self.caller.now_ms;
         let usage = |key: &Candidate| self.keyspace.databases[key.db].at(key.position).usage;
         let recency = |key: &Candidate| Reverse(usage(key).idle_seconds(now_ms));
         let mut samples =

@@ -210,7 +210,8 @@ impl Keyspace {
     ) -> Outcome {
         let Handler::Read(handler) = command.handler else { return Outcome::NeedsLog };
         let Counters { hits, misses, .. } = &self.counters;
-        let (hits_before, misses_before) = (hits.get(), misses.get());
+        let hits_before = hits.get();
+        let misses_before = misses.get();
         let start = reply.begin_command(self.bounds.reply_bytes, self.dialect);
         let view = View { keyspace: self, caller, random: &self.local_random, counts: true };
         let result = view.check_repeats(command, args).and_then(|()| handler(view, args, reply));
@@ -425,7 +426,8 @@ impl Context<'_> {
         if !self.keyspace.dialect.has(command) {
             return Err(Dialect::refusal(command).into());
         }
-        let (database, now_ms) = (self.view().database(), self.caller.now_ms);
+        let database = self.view().database();
+        let now_ms = self.caller.now_ms;
         if database.has_expired_keys(now_ms) || database.has_expired_fields(now_ms) {
             command.for_each_key(args, |key| self.delete_if_expired(key));
         }

@@ -98,7 +98,8 @@ fn parse_fixed(text: &str) -> Option<i128> {
 }
 
 fn format_fixed(value: i128) -> String {
-    let (size, one) = (value.unsigned_abs(), 10_u128.pow(PLACES as u32));
+    let size = value.unsigned_abs();
+    let one = 10_u128.pow(PLACES as u32);
     let sign = if value < 0 { "-" } else { "" };
     trim_zeros(&format!("{sign}{}.{:0PLACES$}", size / one, size % one)).to_owned()
 }

@@ -307,8 +307,11 @@ impl Keyspace {
     /// A call also covers twice the bytes that were written since the last one. That slows heavy
     /// writers down, and the old values that the digest holds stay below a third of the data.
     pub fn begin_digest(&self) -> PendingDigest {
-        let (mut snapshot, mut hash, mut slice) = (Snapshot::of(self), Sha1::new(), Vec::new());
-        let (written, mut seen) = (self.command_bytes.clone(), self.command_bytes.get());
+        let mut snapshot = Snapshot::of(self);
+        let mut hash = Sha1::new();
+        let mut slice = Vec::new();
+        let written = self.command_bytes.clone();
+        let mut seen = self.command_bytes.get();
         Box::new(move || {
             let owed = 2 * (written.get() - std::mem::replace(&mut seen, written.get()));
             let is_done = (0..=owed / FRAME_BYTES).any(|_| {
@@ -342,7 +345,8 @@ impl Keyspace {
     /// the same users, so that clients must still authenticate.
     #[must_use]
     pub fn blank(&self) -> Self {
-        let (mut blank, users) = (Self::default(), WireFormat::from_bytes(&self.users.to_bytes()));
+        let mut blank = Self::default();
+        let users = WireFormat::from_bytes(&self.users.to_bytes());
         blank.users = users.expect("the users have just been encoded");
         blank
     }

@@ -42,7 +42,8 @@ impl Keyspace {
     ///
     /// A pass leaves out what a snapshot shares, and ends if a script is recording changes.
     pub fn defragment(&mut self, pass: &mut Defragmentation) -> bool {
-        let (mut old, mut cost) = (Vec::new(), 0);
+        let mut old = Vec::new();
+        let mut cost = 0;
         while cost < STEP_BYTES {
             let Some(database) = self.databases.get_mut(pass.db).filter(|_| self.undo.is_none())
             else {

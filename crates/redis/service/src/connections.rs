@@ -26,7 +26,8 @@ impl Connections {
         output_bytes: usize,
         waker: Arc<Notify>,
     ) -> Self {
-        let (sockets, output) = (Sockets::new(waker), Rc::new(OutputBudget::new(output_bytes)));
+        let sockets = Sockets::new(waker);
+        let output = Rc::new(OutputBudget::new(output_bytes));
         let ports = ports.into_iter().map(|(kind, port)| (kind, Rc::new(port))).collect();
         Self { sockets, output, ports, acceptors: Vec::new(), unflushed: Vec::new() }
     }
@@ -55,7 +56,8 @@ impl Connections {
     pub(super) fn apply(&mut self, response: Response) -> Option<()> {
         match response {
             Response::Send(id, bytes) => {
-                let (socket, length) = (self.socket(id)?, bytes.len());
+                let socket = self.socket(id)?;
+                let length = bytes.len();
                 socket.outbox.push_owned(bytes);
                 self.unflushed.push(socket);
                 self.output.add(length, &self.sockets);
@@ -63,7 +65,8 @@ impl Connections {
             Response::Close(id) => self.socket(id)?.close(),
             Response::Throttle(id, is_throttled) => self.socket(id)?.throttle(is_throttled),
             Response::AwaitWritable(id) => {
-                let (socket, sockets) = (self.socket(id)?, self.sockets.clone());
+                let socket = self.socket(id)?;
+                let sockets = self.sockets.clone();
                 let resume = move || sockets.push(Request::Writable(id));
                 match self.output.must_pause(socket.outbox.backlog()) {
                     true => socket.outbox.on_sent(resume),

@@ -87,7 +87,9 @@ impl GatewayThread {
             let _is_running = is_running;
             let mut thread = RestartableThread::new("redis gateway");
             loop {
-                let (node, served, own) = (node.clone(), served.clone(), own.clone());
+                let node = node.clone();
+                let served = served.clone();
+                let own = own.clone();
                 let main = async || {
                     if let Some(driver) = Driver::new(node, served, own) {
                         driver.run().await;
@@ -268,7 +270,8 @@ impl Driver {
     }
 
     fn round(&mut self) {
-        let (now, mut actions) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut actions = Vec::new();
         let resumed = self.relay.resumed();
         self.handle
             .arrivals
@@ -328,7 +331,8 @@ impl Driver {
 
     fn dial(&mut self, id: ConnectionId, replica: NodeId) {
         let chain = self.chains[id.shard().unwrap_or_default()].clone();
-        let (dialler, sockets) = (self.node.dialler.clone(), self.connections.sockets.clone());
+        let dialler = self.node.dialler.clone();
+        let sockets = self.connections.sockets.clone();
         let link = spawn_local(async move {
             match dialler.dial(chain.as_deref(), replica).await {
                 Ok(channel) => sockets.serve_link(id, channel).await,

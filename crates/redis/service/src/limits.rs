@@ -55,7 +55,8 @@ impl ProcessLimits {
     }
 
     fn within(config: &Config, share: Share, open_files_max: u64) -> Self {
-        let (memory, defaults) = (share.memory_bytes, Limits::default());
+        let memory = share.memory_bytes;
+        let defaults = Limits::default();
         let data_bytes = config.maxmemory.unwrap_or(SIZING.data_bytes(share));
         let reply_bytes =
             config.max_reply_bytes.unwrap_or((memory / 10).min(defaults.reply_bytes as u64));

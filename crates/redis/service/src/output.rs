@@ -123,7 +123,8 @@ impl OutputBudget {
         if self.is_report_due.replace(true) {
             return;
         }
-        let (budget, sockets) = (self.clone(), sockets.clone());
+        let budget = self.clone();
+        let sockets = sockets.clone();
         spawn_essential("output reports", async move {
             tokio::time::sleep(REPORT_EVERY).await;
             budget.is_report_due.set(false);

@@ -10,8 +10,8 @@ use quorate_redis::ProcessUsage;
 const TICK: Duration = Duration::from_millis(10);
 
 pub(super) fn usage() -> Option<ProcessUsage> {
-    let (stat, status) =
-        (read_to_string("/proc/self/stat").ok()?, read_to_string("/proc/self/status").ok()?);
+    let stat = read_to_string("/proc/self/stat").ok()?;
+    let status = read_to_string("/proc/self/status").ok()?;
     // The program's name can contain spaces. It is the second field, and the times are the 14th and 15th.
     let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let mut time = || Some(TICK * times.next()?.parse::<u32>().ok()?);

@@ -148,7 +148,8 @@ impl NodeService for Config {
             };
             let chain = Chain::start(node, setup, observer)?;
             if !node.is_worker() {
-                let (placement, demand) = (node.placement.clone(), node.budgets.demand(CHAIN.name));
+                let placement = node.placement.clone();
+                let demand = node.budgets.demand(CHAIN.name);
                 spawn_essential(
                     "Redis' floor",
                     report_while_unused(node.node(), placement, demand),

@@ -156,8 +156,10 @@ impl Report {
         unsent_bytes: u64,
         disconnected: u64,
     ) -> Self {
-        let (chain, keyspace) = (replica.status(), replica.machine().keyspace());
-        let (stats, counters) = (keyspace.stats(), replica.service().counters());
+        let chain = replica.status();
+        let keyspace = replica.machine().keyspace();
+        let stats = keyspace.stats();
+        let counters = replica.service().counters();
         let status = Status {
             state: match chain.serving {
                 true if now < chain.lease_until => State::Serving,
@@ -269,7 +271,8 @@ impl Observer {
     }
 
     fn feed_meters(&self, status: &Status) {
-        let ([clients, output], details) = (self.earlier_refusals.get(), &status.details);
+        let [clients, output] = self.earlier_refusals.get();
+        let details = &status.details;
         self.data.set(status.memory_bytes);
         self.demand.set_lowered(details.lowered_bytes);
         self.demand.set(Some(status.memory_bytes).filter(|bytes| *bytes > 0), details.leads);

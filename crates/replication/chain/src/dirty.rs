@@ -61,7 +61,8 @@ mod tests {
     /// CR-6: an object is dirty while it has any uncommitted write.
     #[test]
     fn an_object_is_clean_once_all_its_writes_have_committed() {
-        let (a, b) = (Some(Object(1)), Some(Object(2)));
+        let a = Some(Object(1));
+        let b = Some(Object(2));
         let mut dirty = Dirty::default();
         dirty.add(a);
         dirty.add(a);

@@ -51,7 +51,8 @@ impl<S: Service> Replica<S> {
     }
 
     fn comparison(&mut self) -> (&mut Comparison, &S::Machine, Chain<'_>) {
-        let (view, head) = (&self.leased_view.view, self.place.head);
+        let view = &self.leased_view.view;
+        let head = self.place.head;
         let chain = Chain { view, head, last: self.log.last().index, commit: self.commit };
         (&mut self.digests, &self.machine, chain)
     }

@@ -75,7 +75,8 @@ impl<S: Service> LeasedReplica<S> {
         self.holder.receive(update);
         match self.holder.views().get(&self.name).cloned() {
             Some(view) => {
-                let (silent, lease_until) = (self.holder.silent().clone(), self.holder.until());
+                let silent = self.holder.silent().clone();
+                let lease_until = self.holder.until();
                 let leased_view = LeasedView { view, silent, lease_until };
                 self.drive(now, Input::Requested(ChainRequest::ViewChanged(leased_view)), out);
             }

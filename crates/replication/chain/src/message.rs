@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn messages_keep_their_encoding() {
-        let (last, bytes) = (LogIndex(9), Bytes::from_static(b"piece"));
+        let last = LogIndex(9);
+        let bytes = Bytes::from_static(b"piece");
         let encoded = [
             append(4, &[5, 6]),
             append(4, &[]),

@@ -37,7 +37,8 @@ impl<S: Service> Replica<S> {
     }
 
     fn next_members(&self, now: Time) -> Option<Plan> {
-        let (view, node) = (&self.leased_view.view, self.config.node);
+        let view = &self.leased_view.view;
+        let node = self.config.node;
         if self.must_leave() {
             return (!self.has_diverged()).then(|| self.left(Reason::Contradicted));
         }
@@ -94,7 +95,8 @@ impl<S: Service> Replica<S> {
     /// already joining. Any stale record of this replica is removed either way, because that record
     /// may be stalling the chain.
     fn joined(&self, now: Time, join_at: Time) -> Option<Plan> {
-        let (view, node) = (&self.leased_view.view, self.config.node);
+        let view = &self.leased_view.view;
+        let node = self.config.node;
         let mut members = without(view, |member| member == node);
         let is_listed = members.len() < view.members.len();
         let is_free = members.iter().all(|member| member.role == Role::Serving);

@@ -57,7 +57,8 @@ impl<S: Service> Replica<S> {
         }
         let mut log = self.log.outline().clone();
         log.begin_after(self.applied);
-        let (executed, offline) = (self.executed.index, self.log.written_offline());
+        let executed = self.executed.index;
+        let offline = self.log.written_offline();
         Some(Body::WantEntries { log, executed, offline })
     }
 
@@ -148,7 +149,8 @@ impl<S: Service> Replica<S> {
     /// Reads the entries after `last` that are only on the disk, unless a read is pending.
     pub(crate) fn read_after(&mut self, last: LogIndex, out: &mut Vec<Output<Self>>) {
         if !std::mem::replace(&mut self.joins.is_reading, true) {
-            let (from, to) = (last.next(), self.log.base().index);
+            let from = last.next();
+            let to = self.log.base().index;
             out.push(Output::ReadLog { from, to, bytes_max: self.config.append_bytes });
         }
     }
@@ -159,13 +161,15 @@ impl<S: Service> Replica<S> {
         entries.retain(|entry| self.log.outline().holds(entry.id));
         let Some(before) = entries.first().and_then(|entry| entry.id.index.prev()) else { return };
         let Some(prev) = self.log.outline().id_at(before) else { return };
-        let (synced, commit) = (self.synced(), self.commit);
+        let synced = self.synced();
+        let commit = self.commit;
         if let Some(link) = &mut self.successor
             && link.takes_more()
             && link.sent == before
         {
             link.sent = entries.last().map_or(before, |entry| entry.id.index);
-            let (to, entries) = (link.to, entries.clone());
+            let to = link.to;
+            let entries = entries.clone();
             self.send(to, Body::Append { prev, entries, synced, commit }, out);
         }
         if prev == self.applied {
@@ -176,7 +180,8 @@ impl<S: Service> Replica<S> {
     /// Evicts applied entries from memory. All full members have them, and a newcomer gets them from
     /// the disk. If the log is not stored, they stay until the newcomer has them.
     pub(crate) fn release_entries(&mut self) {
-        let (applied, kept_bytes) = (self.applied.index, self.config.kept_bytes);
+        let applied = self.applied.index;
+        let kept_bytes = self.config.kept_bytes;
         match self.successor.as_ref().filter(|link| link.joins) {
             None => self.log.release(applied, kept_bytes),
             // A newcomer that gets only what has been evicted would never reach the end of the log.

@@ -432,7 +432,8 @@ impl<S: Service> Replica<S> {
         if !self.files.is_usable() {
             return;
         }
-        let (leader, term) = (self.place.head, self.epoch().as_term());
+        let leader = self.place.head;
+        let term = self.epoch().as_term();
         self.serve(now, ServiceInput::Leader { leader, term });
         let members = |role| {
             let members = self.leased_view.view.members.iter().filter(move |m| m.role == role);

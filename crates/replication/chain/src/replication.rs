@@ -104,7 +104,8 @@ impl<S: Service> Replica<S> {
     /// Reports progress to the predecessor.
     pub(crate) fn acknowledge(&self, resend: bool, out: &mut Vec<Output<Self>>) {
         if let (Some(to), true) = (self.place.predecessor, self.accepts_entries()) {
-            let (last, synced) = (self.log.last().index, self.log.durable());
+            let last = self.log.last().index;
+            let synced = self.log.durable();
             self.send(to, Body::Ack { last, synced, commit: self.commit, resend }, out);
         }
     }
@@ -119,7 +120,8 @@ impl<S: Service> Replica<S> {
         resend: bool,
         out: &mut Vec<Output<Self>>,
     ) {
-        let (own, base) = (self.log.last().index, self.first_sendable());
+        let own = self.log.last().index;
+        let base = self.first_sendable();
         let Some(link) = self.successor.as_mut().filter(|link| link.to == from) else { return };
         link.acknowledged_at = now;
         if link.joins && last < base {
@@ -215,7 +217,8 @@ impl<S: Service> Replica<S> {
 
     /// Probes the successor if an acknowledgement is overdue.
     pub(crate) fn probe(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
-        let (owes, again) = (self.commit < self.log.last().index, self.config.retry_interval);
+        let owes = self.commit < self.log.last().index;
+        let again = self.config.retry_interval;
         let Some(link) = &mut self.successor else { return };
         if (owes || link.joins || link.acked.is_none()) && link.is_quiet(now, again) {
             link.probed(now);

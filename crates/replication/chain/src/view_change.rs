@@ -244,7 +244,8 @@ mod tests {
     fn only_the_first_joining_replica_is_linked_after_the_tail() {
         use Role::{Joining, Serving};
         let view = view(1, &[(4, Serving), (1, Joining), (2, Serving), (3, Joining)]);
-        let (head, tail) = (Some(NodeId(4)), Some(NodeId(2)));
+        let head = Some(NodeId(4));
+        let tail = Some(NodeId(2));
         let place = |predecessor, successor| Place { head, tail, predecessor, successor };
         let expected = [
             place(tail, None),

@@ -360,7 +360,8 @@ mod tests {
 
     #[test]
     fn a_false_count_is_refused_without_a_large_allocation() {
-        let (huge, refused) = ([0xff; 12], Malformed("more items announced than bytes left"));
+        let huge = [0xff; 12];
+        let refused = Malformed("more items announced than bytes left");
         assert_eq!(Vec::<u8>::from_slice(&huge), Err(refused));
         assert_eq!(Vec::<NodeId>::from_slice(&huge), Err(refused));
         assert_eq!(BTreeMap::<NodeId, String>::from_slice(&huge), Err(refused));

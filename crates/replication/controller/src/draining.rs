@@ -60,7 +60,8 @@ impl DrainProgress {
     /// Combines the voters' answers. Often only a group's leader knows a count, and a follower's
     /// may be out of date, so the highest one wins.
     pub fn new(placement: &Placement, node: NodeId, role: Role, answers: Vec<Holdings>) -> Self {
-        let (up, draining) = (answers.iter().any(|it| it.is_up), placement.is_draining(node));
+        let up = answers.iter().any(|it| it.is_up);
+        let draining = placement.is_draining(node);
         let is_quorum = answers.len() > placement.roster.voters().len() / 2;
         let is_settled = is_quorum && answers.iter().all(|it| it.is_draining);
         let mut holdings = Counts::new();

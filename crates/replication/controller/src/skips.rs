@@ -80,7 +80,8 @@ pub fn propose(
     entry: EntryId,
     give_up: &BTreeSet<NodeId>,
 ) -> Result<Change, Refusal> {
-    let (view, key) = (survey.view, key(survey.view, group, entry));
+    let view = survey.view;
+    let key = key(survey.view, group, entry);
     if view.level < LEVEL {
         return Err(Refused(format!("the cluster has level {}, and needs {LEVEL}", view.level)));
     }

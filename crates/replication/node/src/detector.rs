@@ -98,7 +98,8 @@ mod tests {
     /// Simulates keepalives that arrive at these intervals and then stop. Returns how many
     /// milliseconds it takes to detect the failure.
     fn detection_ms(gaps_ms: &[u32], round_trip_ms: u32) -> u128 {
-        let (mut detector, mut now) = (Detector::new(Time::ZERO, 100 * MS), Time::ZERO);
+        let mut detector = Detector::new(Time::ZERO, 100 * MS);
+        let mut now = Time::ZERO;
         for gap in gaps_ms {
             now += *gap * MS;
             detector.record_arrival(now);

@@ -80,8 +80,10 @@ impl<S: Service, F, P> Group<S, F, P> {
     /// Exchanges the client adapter, for example to move the group to another thread.
     pub fn map_front<G>(self, map: impl FnOnce(F) -> G) -> Group<S, G, P> {
         let Self { id, replica, front, probe, requests, is_open, outage, .. } = self;
-        let (is_handing_over, is_draining) = (self.is_handing_over, self.is_draining);
-        let (front, shutdown_steps) = (map(front), self.shutdown_steps);
+        let is_handing_over = self.is_handing_over;
+        let is_draining = self.is_draining;
+        let front = map(front);
+        let shutdown_steps = self.shutdown_steps;
         Group {
             id,
             replica,
@@ -107,7 +109,8 @@ impl<S: Service, F, P> Group<S, F, P> {
         F: ClientAdapter<S>,
         P: Probe<S, E>,
     {
-        let (front, replica) = (&mut self.front, self.replica.process());
+        let front = &mut self.front;
+        let replica = self.replica.process();
         let fail = match catch_unwind(AssertUnwindSafe(|| read(front, replica))) {
             Ok(value) => return Some(value),
             Err(panic) => ReplicaRequest::Fail(panic_message(&*panic).to_owned()),
@@ -148,7 +151,8 @@ impl<S: Service, F, P> Group<S, F, P> {
     where
         F: ClientAdapter<S>,
     {
-        let (raft, before) = (self.replica().raft(), std::mem::take(&mut summary.members));
+        let raft = self.replica().raft();
+        let before = std::mem::take(&mut summary.members);
         let Membership { voters, learners, .. } = raft.membership();
         let mut new = Summary {
             members: GroupMembers::default(),
@@ -459,7 +463,8 @@ where
             return;
         }
         let group_members = self.group_members();
-        let (leader, asleep) = (raft.node(), raft.is_hibernating());
+        let leader = raft.node();
+        let asleep = raft.is_hibernating();
         let view = View { leader, now: &group_members, wanted, may_part, asleep };
         let request = match next_act(view, |node| raft.has_caught_up(now, node)) {
             None => return,

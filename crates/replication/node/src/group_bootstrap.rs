@@ -33,7 +33,8 @@ impl<G: ?Sized> Node<G> {
             self.groups().filter(|group| group.is_waiting()).map(Hosted::id).collect();
         self.announce_at = (!waiting.is_empty()).then_some(now + ANNOUNCE);
         let roster = self.tracker().roster();
-        let (from, own) = (Some(roster.version), self.tracker().node());
+        let from = Some(roster.version);
+        let own = self.tracker().node();
         let others: Vec<NodeId> = roster.members.keys().copied().filter(|id| *id != own).collect();
         let first = self.group(GroupId::SYSTEM).and_then(|system| system.leads_all_of(roster));
         for group in &waiting {

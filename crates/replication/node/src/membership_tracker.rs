@@ -66,7 +66,8 @@ impl MembershipTracker {
             RosterVersion(0) => (Convergence::Complete, None),
             _ => (Convergence::Unsettled, Some(Time::ZERO)),
         };
-        let (taken_at, announced) = (Time::ZERO, RosterVersion(0));
+        let taken_at = Time::ZERO;
+        let announced = RosterVersion(0);
         Self { node, roster, taken_at, convergence, announced, look_at }
     }
 
@@ -139,7 +140,8 @@ impl MembershipTracker {
     }
 
     fn check(&self) {
-        let (announced, version) = (self.announced, self.roster.version);
+        let announced = self.announced;
+        let version = self.roster.version;
         assert!(
             announced <= version,
             "Newest roster: {version:?} must not be older than the announced {announced:?}"

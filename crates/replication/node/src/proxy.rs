@@ -92,7 +92,8 @@ impl<P: DeliveryQueue> Proxy<P> {
     /// Takes the place of a group on `node`. `may_report` says whether the group has been given
     /// [`Event::ReportFailures`].
     pub fn new(id: GroupId, node: NodeId, summary: Summary, may_report: bool, post: P) -> Self {
-        let (shutdown_steps, watch) = (summary.shutdown_steps, None);
+        let shutdown_steps = summary.shutdown_steps;
+        let watch = None;
         Self {
             id,
             node,

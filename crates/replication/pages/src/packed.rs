@@ -105,7 +105,8 @@ impl PackedRows {
 
     /// Resizes a row to `bytes` bytes by shifting the rows after it, and returns the resized row.
     fn resize(&mut self, index: usize, bytes: usize) -> &mut [u8] {
-        let (old, total) = (self.span(index), self.bytes.len());
+        let old = self.span(index);
+        let total = self.bytes.len();
         if old.len() != bytes {
             let new_total = total - old.len() + bytes;
             if new_total > self.bytes.capacity() {

@@ -41,7 +41,8 @@ fn report(name: &str, tenths: &Tenths) {
     let entries: usize = tenths.iter().map(|(entries, _)| entries).sum();
     let all: Duration = tenths.iter().map(|(_, took)| *took).sum();
     let ns = |(entries, took): &(usize, Duration)| took.as_nanos() as usize / (*entries).max(1);
-    let (first, last) = (ns(&tenths[0]), ns(&tenths[tenths.len() - 1]));
+    let first = ns(&tenths[0]);
+    let last = ns(&tenths[tenths.len() - 1]);
     let per_second = entries as f64 / all.as_secs_f64();
     println!("{name:34} {per_second:12.0} {:9}   {first} and {last} ns", ns(&(entries, all)));
 }

@@ -178,7 +178,8 @@ impl Leader {
     }
 
     fn has_caught_up(&self, config: &Config, last: LogIndex, now: Time, node: NodeId) -> bool {
-        let (lag, timeout) = (config.limits.promotion_lag, config.timing.election_min);
+        let lag = config.limits.promotion_lag;
+        let timeout = config.timing.election_min;
         self.progress.get(&node).is_some_and(|progress| {
             // Require at least one acknowledgement. Otherwise, with a short log, even a server that
             // has never responded would appear to have caught up.
@@ -199,7 +200,8 @@ impl Leader {
 
     /// Appends a membership entry. The new membership takes effect immediately (section 6).
     fn append_membership(&mut self, cx: &mut Context<'_>, now: Time, membership: Membership) {
-        let (last, node) = (cx.log.last().index, cx.config.node);
+        let last = cx.log.last().index;
+        let node = cx.config.node;
         let stays_until = now + cx.config.timing.election_max;
         let everyone = membership.everyone();
         self.append_own(cx, EntryKind::Membership, membership.to_bytes());

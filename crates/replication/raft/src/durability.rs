@@ -74,7 +74,8 @@ impl Durability {
     pub(crate) fn record_ack(&mut self, asked: AckedRound, matched: LogIndex) -> bool {
         let sent = self.sent_acks.filter(|sent| sent.asked == asked);
         let (least, most) = sent.map_or((matched, matched), |sent| (sent.least, sent.most));
-        let (least, most) = (least.min(matched), most.max(matched));
+        let least = least.min(matched);
+        let most = most.max(matched);
         self.sent_acks = Some(SentAcks { asked, least, most });
         sent.is_none_or(|sent| (sent.least, sent.most) != (least, most))
     }

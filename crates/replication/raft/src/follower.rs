@@ -286,7 +286,8 @@ impl Raft {
         }
         incoming.stage = Stage::Idle;
         incoming.write_next(out);
-        let (to, last) = (incoming.from, incoming.meta.last);
+        let to = incoming.from;
+        let last = incoming.meta.last;
         let when = self.gate_on_term(out);
         self.send(out, when, to, Body::SnapshotProgress { last, next_offset: end });
     }
@@ -409,13 +410,15 @@ mod tests {
             Entry::new(id, EntryKind::Noop, Bytes::new())
         };
         let meta = SnapshotMeta { last: noop(2).id, membership: Bytes::new() };
-        let (offset, bytes) = (0, Bytes::from_static(b"piece"));
+        let offset = 0;
+        let bytes = Bytes::from_static(b"piece");
         let first = Body::InstallSnapshot { meta, offset, bytes, done: false, round: 1 };
         receive(&mut raft, servers[0], 1, first);
         let written = Input::Snapshot(SnapshotInput::Written { end: 5 });
         raft.step(Time::ZERO, written, &mut Vec::new());
         let append = |commit| {
-            let (prev, entries) = (EntryId::ZERO, vec![noop(1), noop(2)]);
+            let prev = EntryId::ZERO;
+            let entries = vec![noop(1), noop(2)];
             Body::AppendEntries { prev, entries, commit: LogIndex(commit), round: 1 }
         };
         receive(&mut raft, servers[2], 2, append(1));
@@ -432,7 +435,8 @@ mod tests {
         let servers = [1, 2, 3].map(NodeId);
         let mut raft = Raft::new(Config::new(servers[1], servers), Recovered::default(), 1);
         for leader in [servers[0], servers[2]] {
-            let (prev, commit) = (EntryId::ZERO, LogIndex::ZERO);
+            let prev = EntryId::ZERO;
+            let commit = LogIndex::ZERO;
             let body = Body::AppendEntries { prev, entries: Vec::new(), commit, round: 1 };
             receive(&mut raft, leader, 1, body);
         }

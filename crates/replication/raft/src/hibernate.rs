@@ -153,7 +153,8 @@ impl Leader {
     }
 
     fn may_sleep(&self, cx: &Context<'_>, now: Time) -> bool {
-        let (last, away_after) = (cx.log.last(), cx.config.timing.election_max);
+        let last = cx.log.last();
+        let away_after = cx.config.timing.election_max;
         *cx.commit == last.index
             && cx.durability.index() == last.index
             && !cx.membership().is_joint()
@@ -330,7 +331,8 @@ mod tests {
     /// leaderless until another server wakes the group.
     #[test]
     fn a_learner_sends_awake_when_it_loses_its_hibernating_leader() {
-        let (leader, learner) = (NodeId(1), NodeId(2));
+        let leader = NodeId(1);
+        let learner = NodeId(2);
         let config = Config { learners: vec![learner], ..Config::new(learner, [leader]) };
         let mut raft = Raft::new(config, Recovered::default(), 1);
         let body = Body::Hibernate { last: EntryId::ZERO, round: 1 };
@@ -351,7 +353,8 @@ mod tests {
     /// timer.
     #[test]
     fn a_starting_learner_keeps_sending_awake_while_unanswered() {
-        let (leader, learner) = (NodeId(1), NodeId(2));
+        let leader = NodeId(1);
+        let learner = NodeId(2);
         let mut config = Config { learners: vec![learner], ..Config::new(learner, [leader]) };
         config.timing.hibernate_after = Some(Duration::from_secs(1));
         let mut raft = Raft::new(config, Recovered::default(), 1);

@@ -221,7 +221,8 @@ impl Leader {
     /// election timeout. If no majority responded, this leader has probably been replaced, and it
     /// must step down so that clients are not kept waiting.
     fn check_quorum(&mut self, cx: &Context<'_>, now: Time) -> bool {
-        let (node, timeout) = (cx.config.node, cx.config.timing.election_max);
+        let node = cx.config.node;
+        let timeout = cx.config.timing.election_max;
         let heard = |n: NodeId| match self.progress.get(&n) {
             Some(progress) => progress.heard,
             None if n == node => now,
@@ -238,7 +239,8 @@ impl Leader {
         if *cx.commit == cx.log.last().index {
             return;
         }
-        let (node, own) = (cx.config.node, cx.durability.index());
+        let node = cx.config.node;
+        let own = cx.durability.index();
         let reached = |n: NodeId| match self.progress.get(&n) {
             Some(progress) => progress.matched,
             None if n == node => own,

@@ -104,7 +104,8 @@ struct LogAndModel {
 
 impl LogAndModel {
     fn execute(&mut self, operation: &Operation) {
-        let (base, last) = (self.naive.base.index.0, self.naive.last().index.0);
+        let base = self.naive.base.index.0;
+        let last = self.naive.last().index.0;
         match *operation {
             Operation::Append { term_step, count } => {
                 self.term += term_step;
@@ -168,7 +169,8 @@ impl LogAndModel {
     }
 
     fn compare(&self) {
-        let (real, naive) = (&self.real, &self.naive);
+        let real = &self.real;
+        let naive = &self.naive;
         assert_eq!((real.base(), real.last()), (naive.base, naive.last()));
         for index in 0..naive.last().index.0 + 3 {
             let term = naive.at(index).map(|id| id.term);
@@ -188,7 +190,8 @@ impl LogAndModel {
 
     /// Checks that the in-memory entries match the naive log.
     fn compare_slice(&self, from: u64) {
-        let (real, naive) = (&self.real, &self.naive);
+        let real = &self.real;
+        let naive = &self.naive;
         let expected: Vec<&Entry> = naive.entries.iter().filter(|e| e.id.index.0 >= from).collect();
         match real.slice(LogIndex(from), real.last().index, usize::MAX) {
             Slice::Compacted => assert!(from <= naive.base.index.0, "{from} of {naive:?}"),

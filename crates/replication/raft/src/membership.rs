@@ -128,7 +128,9 @@ impl WireFormat for Membership {
         let mut set = || -> Result<BTreeSet<NodeId>, Malformed> {
             (0..input.count(8)?).map(|_| input.u64().map(NodeId)).collect()
         };
-        let (voters, outgoing, learners) = (set()?, set()?, set()?);
+        let voters = set()?;
+        let outgoing = set()?;
+        let learners = set()?;
         let count = if version == 1 { 0 } else { input.count(16)? };
         let incarnations =
             (0..count).map(|_| Ok((NodeId(input.u64()?), Incarnation(input.u64()?))));
@@ -281,7 +283,8 @@ mod tests {
 
     #[test]
     fn the_newest_membership_in_the_log_is_in_effect() {
-        let (a, b) = (Membership::of_voters([NodeId(1)]), Membership::of_voters([NodeId(2)]));
+        let a = Membership::of_voters([NodeId(1)]);
+        let b = Membership::of_voters([NodeId(2)]);
         let mut log = Memberships::new(a.clone());
         log.append(LogIndex(5), &b.to_bytes());
         assert_eq!((log.current(), log.at(LogIndex(4)), log.at(LogIndex(5))), (&b, &a, &b));

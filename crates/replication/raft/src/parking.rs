@@ -143,7 +143,8 @@ impl<S: Service> Replica<S> {
         if !self.raft.is_leader() || now < self.parking.hand_over_at {
             return;
         }
-        let (voters, timing) = (&self.raft.membership().voters, self.raft.config.timing);
+        let voters = &self.raft.membership().voters;
+        let timing = self.raft.config.timing;
         let followers = self.raft.followers().into_iter().filter(|it| {
             let is_up = it.feed == "asleep" || now < it.heard + timing.election_min;
             is_up && voters.contains(&it.node) && !self.parking.has_failed(it.node)
@@ -181,7 +182,8 @@ impl<S: Service> Replica<S> {
     /// Writes the entries after the snapshot again, if storage wants their segments back.
     fn release_log(&mut self, out: &mut Vec<Output<Self>>) {
         let Some(Outage::Parked(entry)) = self.outage() else { return self.stop_gathering() };
-        let (base, written) = (self.raft.base(), self.raft.durability.written());
+        let base = self.raft.base();
+        let written = self.raft.durability.written();
         let is_due = self.raft.compaction_requested >= entry.index
             && base.index.next() == entry.index
             && self.raft.is_whole()
@@ -199,7 +201,8 @@ impl<S: Service> Replica<S> {
         self.raft.log.restore_front(self.parking.gathered.take().unwrap_or_default());
         let indexes = (entry.index.0..=written.0).map(LogIndex);
         let entries = indexes.map_while(|index| self.raft.entry(index).cloned()).collect();
-        let (base, truncate_from) = (Some(base), Some(entry.index));
+        let base = Some(base);
+        let truncate_from = Some(entry.index);
         let record = Record { base, truncate_from, entries, ..Record::default() };
         (self.raft.compaction_requested, self.raft.compaction_urgent) = Default::default();
         self.raft.persist(record, &mut self.raft_out);

@@ -283,7 +283,8 @@ impl<S: Service> Replica<S> {
         if !self.digests.is_confirmed(since) && !self.parking.has_failed(from) {
             return self.digests.want();
         }
-        let (digests, out) = (&self.digests, &mut self.raft_out);
+        let digests = &self.digests;
+        let out = &mut self.raft_out;
         let has_turn = self.raft.lead(|leader, cx| {
             let has_turn = leader.grant_rebuild(now, from, at_least, digests);
             if has_turn {

@@ -133,7 +133,8 @@ impl Raft {
     /// Queues a read from a local client.
     pub(crate) fn read(&mut self, now: Time, id: RequestId) {
         if self.reads.count >= self.config.limits.reads {
-            let (ids, reason) = (vec![id], Refusal::Busy);
+            let ids = vec![id];
+            let reason = Refusal::Busy;
             self.answers.push(Reply::ReadRefused { ids, reason });
         } else {
             self.reads.add(now, id);

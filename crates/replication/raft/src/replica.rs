@@ -596,7 +596,8 @@ impl<S: Service> Replica<S> {
         let own = proposal.origin() == self.raft.node();
         let id = own.then(|| proposal.id());
         let mut events = std::mem::take(&mut self.events);
-        let (at, command) = (entry.id, proposal.into_command());
+        let at = entry.id;
+        let command = proposal.into_command();
         let applied = self
             .contain(now, Some(at), |it| it.machine.apply_slice(at.index, &command, &mut events));
         let Some(outcome) = applied else { return };
@@ -729,7 +730,8 @@ impl<S: Service> Replica<S> {
 /// Splits proposals into batches of at most `bytes_max` bytes, preserving their order. An oversized
 /// proposal gets its own batch.
 fn in_parts(proposals: Vec<Bytes>, bytes_max: usize) -> Vec<Vec<Bytes>> {
-    let (mut parts, mut bytes) = (Vec::<Vec<Bytes>>::new(), 0);
+    let mut parts = Vec::<Vec<Bytes>>::new();
+    let mut bytes = 0;
     for data in proposals {
         bytes += data.len();
         match parts.last_mut().filter(|_| bytes <= bytes_max) {

@@ -34,7 +34,8 @@ impl Leader {
         let mut old_bytes = 0;
         loop {
             let Some(progress) = self.progress.get_mut(&to) else { return };
-            let (next, room) = (progress.next, progress.has_room(window));
+            let next = progress.next;
+            let room = progress.has_room(window);
             if !room || next > cx.log.last().index {
                 break;
             }
@@ -65,7 +66,8 @@ impl Leader {
         out: &mut Outputs,
     ) -> usize {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return 0 };
-        let (first, last) = (first.id.index, last.id.index);
+        let first = first.id.index;
+        let last = last.id.index;
         let bytes = entries.iter().map(cost).sum();
         self.send_append(cx, to, LogIndex(first.0 - 1), entries, out);
         if let Some(progress) = self.progress.get_mut(&to) {
@@ -263,7 +265,8 @@ impl Leader {
     /// followers share it.
     fn read_for(&mut self, cx: &Context<'_>, from: LogIndex, out: &mut Outputs) {
         let Limits { append_bytes, feed_bytes, .. } = cx.config.limits;
-        let (to, bytes_max) = (cx.log.last().index, append_bytes.min(feed_bytes));
+        let to = cx.log.last().index;
+        let bytes_max = append_bytes.min(feed_bytes);
         if self.reading.is_none() {
             self.reading = Some(from);
             out.push(Output::ReadLog { from, to, bytes_max });

@@ -155,9 +155,11 @@ impl WireFormat for Command {
         if input.u8()? != 1 {
             return Err(Malformed("unknown membership change version"));
         }
-        let (by, nonce) = (NodeId(input.u64()?), RequestId(input.u64()?));
+        let by = NodeId(input.u64()?);
+        let nonce = RequestId(input.u64()?);
         let base = input.get()?;
-        let (given, version) = (input.bool()?, RosterVersion(input.u64()?));
+        let given = input.bool()?;
+        let version = RosterVersion(input.u64()?);
         let edit = input.get()?;
         Ok(Self { by, nonce, base, change: Change { from: given.then_some(version), edit } })
     }

@@ -46,7 +46,8 @@ pub enum Convergence {
 
 /// Compares a group's current members with the roster.
 pub fn convergence(now: &GroupMembers, wanted: &Roster) -> Convergence {
-    let (voters, observers) = (wanted.voters(), wanted.observers());
+    let voters = wanted.voters();
+    let observers = wanted.observers();
     let late: BTreeSet<NodeId> = voters.difference(&now.voters).copied().collect();
     let parts_are_theirs = now.voters.is_subset(&voters) && now.learners == &observers | &late;
     if !parts_are_theirs {
@@ -109,7 +110,8 @@ fn check_step(View { leader, now, wanted, may_part, .. }: View<'_>, act: &Leader
             "Staying leader: {to} must be a voter that stays"
         ),
         LeaderAction::Change(next) => {
-            let (before, after) = (&now.voters | &now.learners, &next.voters | &next.learners);
+            let before = &now.voters | &now.learners;
+            let after = &next.voters | &next.learners;
             assert!(
                 next.voters.is_subset(&before),
                 "Learners first: {now:?} must not become {next:?}"
@@ -128,7 +130,8 @@ fn check_step(View { leader, now, wanted, may_part, .. }: View<'_>, act: &Leader
 
 fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
     let View { leader, now, wanted, may_part, .. } = view;
-    let (voters, observers) = (wanted.voters(), wanted.observers());
+    let voters = wanted.voters();
+    let observers = wanted.observers();
     let newcomers = &(&voters | &observers) - &(&now.voters | &now.learners);
     if !newcomers.is_empty() {
         let learners = &now.learners | &newcomers;
@@ -186,7 +189,8 @@ mod tests {
 
     fn check(cases: &[Case]) {
         for (name, leader, now, wanted, ready, may_part, expected) in cases {
-            let (leader, may_part) = (NodeId(*leader), *may_part);
+            let leader = NodeId(*leader);
+            let may_part = *may_part;
             let view = View { leader, now, wanted, may_part, asleep: false };
             let act = next_act(view, |node| set(ready).contains(&node));
             assert_eq!(&act, expected, "{name}");

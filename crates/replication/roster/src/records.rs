@@ -171,7 +171,8 @@ impl Records {
     }
 
     fn write(&mut self, RecordEdit { section, key, value, .. }: RecordEdit) {
-        let (version, content) = (self.version, self.sections.entry(section).or_default());
+        let version = self.version;
+        let content = self.sections.entry(section).or_default();
         let content = Arc::make_mut(content);
         content.version = version;
         // A slice of the entry would keep the log's whole buffer in memory.
@@ -242,7 +243,8 @@ impl WireFormat for Records {
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (version, count) = (input.u64()?, input.u32()?);
+        let version = input.u64()?;
+        let count = input.u32()?;
         let sections = (0..count).map(|_| Ok((input.get()?, Arc::new(input.get()?))));
         Ok(Self { version, sections: sections.collect::<Result<_, Malformed>>()? })
     }

@@ -125,7 +125,8 @@ impl Registrar {
     }
 
     fn proposal(&self, id: RequestId, change: &Change) -> ServiceOutput<Self> {
-        let (by, base) = (self.node, self.base.clone());
+        let by = self.node;
+        let base = self.base.clone();
         let command = Command { by, nonce: id, base, change: change.clone() };
         ServiceOutput::Propose(Proposal::encode(by, id, |out| command.encode(out)))
     }
@@ -259,7 +260,8 @@ mod tests {
         ) -> (Vec<Proposal>, Vec<RegistrarReply>) {
             let mut out = Vec::new();
             self.registrar.step(self.now, input, &self.registry, &mut out);
-            let (mut proposals, mut replies) = (Vec::new(), Vec::new());
+            let mut proposals = Vec::new();
+            let mut replies = Vec::new();
             for output in out {
                 match output {
                     ServiceOutput::Propose(proposal) => proposals.push(proposal),
@@ -277,9 +279,11 @@ mod tests {
 
         fn commit(&mut self, proposal: &Proposal) -> Vec<RegistrarReply> {
             self.index += 1;
-            let (index, mut events) = (LogIndex(self.index), Vec::new());
+            let index = LogIndex(self.index);
+            let mut events = Vec::new();
             let outcome = self.registry.apply(index, proposal.command(), &mut events);
-            let (at, id) = (EntryId::new(index, Term(1)), Some(proposal.id()));
+            let at = EntryId::new(index, Term(1));
+            let id = Some(proposal.id());
             self.step(ServiceInput::Applied { at, id, outcome, events: &events }).1
         }
 

@@ -102,7 +102,8 @@ impl Promotion {
         } else if self.replaces == Some(self.candidate) {
             "a node cannot replace itself"
         } else {
-            let (address, published) = (&row.registration.address, &row.registration.published);
+            let address = &row.registration.address;
+            let published = &row.registration.published;
             return Ok(Member {
                 votes: false,
                 address: address.clone(),

@@ -69,8 +69,8 @@ impl GroupsModel {
 
     /// Lets a leader take a step while a random member lags.
     fn step(&mut self, group: usize) {
-        let (holder, Piece { leader, group_members }) =
-            (&self.groups[HOLDER].group_members, self.groups[group].clone());
+        let holder = &self.groups[HOLDER].group_members;
+        let Piece { leader, group_members } = self.groups[group].clone();
         if !holder.voters.contains(&leader) && !holder.learners.contains(&leader) {
             return;
         }

@@ -14,7 +14,8 @@ fn sample() -> Records {
 
 #[test]
 fn a_transaction_with_one_stale_edit_changes_nothing() {
-    let (old, mut records) = (sample(), sample());
+    let old = sample();
+    let mut records = sample();
     records.apply(vec![old.put(Section::USERS, "ann", "new")]).unwrap();
     let before = records.clone();
     for stale in [
@@ -30,7 +31,8 @@ fn a_transaction_with_one_stale_edit_changes_nothing() {
 
 #[test]
 fn a_full_section_refuses_growth_and_leaves_room_for_the_others() {
-    let (mut records, large) = (Records::default(), Bytes::from(vec![0; 64 << 10]));
+    let mut records = Records::default();
+    let large = Bytes::from(vec![0; 64 << 10]);
     let mut put = |section, key: &str, value: Bytes| {
         records.apply(vec![records.put(section, key, value)]).is_ok()
     };
@@ -44,7 +46,8 @@ fn a_full_section_refuses_growth_and_leaves_room_for_the_others() {
 
 #[test]
 fn any_update_that_covers_a_copy_gives_the_newer_shared_records() {
-    let (mut random, mut all) = (Random::new(1), vec![Records::default()]);
+    let mut random = Random::new(1);
+    let mut all = vec![Records::default()];
     for _ in 0..30 {
         let mut next = all[all.len() - 1].clone();
         let section =
@@ -74,7 +77,8 @@ fn values_are_never_printed() {
 
 #[test]
 fn a_snapshot_of_version_4_keeps_its_meaning() {
-    let (stored, registry) = (include_bytes!("formats/snapshot-4"), Registry::of_records(sample()));
+    let stored = include_bytes!("formats/snapshot-4");
+    let registry = Registry::of_records(sample());
     assert_eq!(Registry::restore(&mut &stored[..]).unwrap(), registry);
     assert_eq!(registry.to_bytes(), stored[..]);
     assert_ne!(registry.digest(), Registry::default().digest());

@@ -115,7 +115,9 @@ impl Caller {
         let sequence = member.next;
         member.next = Sequence(sequence.0 + 1);
         let give_up_at = now + timeout;
-        let (send_again_at, sent, outlived) = (now, 0, false);
+        let send_again_at = now;
+        let sent = 0;
+        let outlived = false;
         let waiting = Waiting { body, repeat, give_up_at, send_again_at, sent, outlived };
         member.waiting.insert(sequence, waiting);
         member.send_due(self.id, now, to, out);
@@ -244,7 +246,8 @@ impl Member {
         to: NodeId,
         out: &mut Vec<(NodeId, Message)>,
     ) {
-        let (incarnation, unacknowledged) = (self.incarnation, self.unacknowledged());
+        let incarnation = self.incarnation;
+        let unacknowledged = self.unacknowledged();
         for (sequence, waiting) in &mut self.waiting {
             if waiting.send_again_at > now {
                 continue;

@@ -28,7 +28,8 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let (caller, callee) = (Caller::new(CallerId(7)), Callee::new(Incarnation(70)));
+        let caller = Caller::new(CallerId(7));
+        let callee = Callee::new(Incarnation(70));
         Self { caller, callee, out: Vec::new(), done: Vec::new() }
     }
 
@@ -442,7 +443,8 @@ fn truncated_messages_are_rejected_and_corrupt_ones_never_panic() {
     }
     for _ in 0..10_000 {
         let mut bytes = good.to_vec();
-        let (at, bits) = (random.below(bytes.len() as u64) as usize, random.below(255) as u8 + 1);
+        let at = random.below(bytes.len() as u64) as usize;
+        let bits = random.below(255) as u8 + 1;
         bytes[at] ^= bits;
         let _ = Message::from_bytes(&Bytes::from(bytes));
     }

@@ -110,8 +110,10 @@ impl Header {
         if bytes[end..] != crc32c::crc32c_append(seed, &bytes[..end]).to_be_bytes() {
             return None;
         }
-        let (meta_bytes, data_bytes) = (input.u32().ok()?, input.u64().ok()?);
-        let (number, durable) = (input.u64().ok()?, input.u64().ok()?);
+        let meta_bytes = input.u32().ok()?;
+        let data_bytes = input.u64().ok()?;
+        let number = input.u64().ok()?;
+        let durable = input.u64().ok()?;
         let meta_checksum = WireReader::from_slice(&bytes[end - 4..]).u32().ok()?;
         Some(Self { kind, meta_bytes, data_bytes, number, durable, meta_checksum })
     }
@@ -238,12 +240,14 @@ fn decode_record(
     data: &mut Bytes,
     decoded: &mut Decoded,
 ) -> Result<(), Malformed> {
-    let (group, mark) = (GroupId(input.u64()?), WriteMark(input.u64()?));
+    let group = GroupId(input.u64()?);
+    let mark = WriteMark(input.u64()?);
     let flags = input.u8()?;
     let term = Term(input.u64()?);
     let voted_for = Some(input.u64()?).filter(|id| *id != 0).map(NodeId);
     let mut id_if = |flag: u8| (flags & flag != 0).then(|| input.entry_id()).transpose();
-    let (base, after) = (id_if(HAS_BASE)?, id_if(HAS_AFTER)?);
+    let base = id_if(HAS_BASE)?;
+    let after = id_if(HAS_AFTER)?;
     let lost = (flags & HAS_LOST != 0).then(|| input.u64()).transpose()?;
     let lost = lost.map(|index| Some(LogIndex(index)).filter(|index| index.0 != 0));
     let mut entries = Vec::new();
@@ -280,7 +284,8 @@ mod tests {
             Entry::new(id, kind, Bytes::from_static(text.as_bytes()))
         };
         let hard_state = HardState { term: Term(3), voted_for: Some(NodeId(2)) };
-        let (group, mark) = (GroupId(1), WriteMark(9));
+        let group = GroupId(1);
+        let mark = WriteMark(9);
         let at = |index, term| Some(EntryId::new(LogIndex(index), Term(term)));
         let entries = vec![
             entry(5, EntryKind::Noop, ""),
@@ -288,7 +293,9 @@ mod tests {
             entry(7, EntryKind::Command, "set y=2"),
             entry(8, EntryKind::Membership, "n1 n2 n3"),
         ];
-        let (base, after, lost) = (at(3, 1), at(4, 1), Some(Some(LogIndex(12))));
+        let base = at(3, 1);
+        let after = at(4, 1);
+        let lost = Some(Some(LogIndex(12)));
         let full = GroupRecord { group, mark, hard_state, base, after, lost, entries };
         let idle = GroupRecord {
             group: GroupId(2),

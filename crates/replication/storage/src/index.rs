@@ -330,10 +330,12 @@ pub(crate) fn select(
     to: LogIndex,
     bytes_max: usize,
 ) -> Vec<Entry> {
-    let (mut bytes, mut next) = (0, from);
+    let mut bytes = 0;
+    let mut next = from;
     let wanted = entries.into_iter().filter(|entry| (from..=to).contains(&entry.id.index));
     let fitting = wanted.take_while(|entry| {
-        let (first, follows) = (bytes == 0, entry.id.index == next);
+        let first = bytes == 0;
+        let follows = entry.id.index == next;
         bytes += entry.data.len() + 1;
         next = next.next();
         follows && (first || bytes <= bytes_max)

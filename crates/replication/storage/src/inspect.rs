@@ -117,7 +117,8 @@ pub struct Problem {
 /// Inspects every file in a data directory.
 pub fn inspect<D: Disk>(disk: &D, identity: &Identity) -> Result<Inspection, OpenError> {
     let files = disk.list()?;
-    let (mut found, mut scan) = (Inspection::default(), Scan::default());
+    let mut found = Inspection::default();
+    let mut scan = Scan::default();
     let walked = walk(disk, identity, &files, &mut |step| {
         found.meet(&step);
         scan.take(step);
@@ -195,7 +196,8 @@ impl Inspection {
         for info in files {
             match snapshot::inspect(disk, identity, &info.name) {
                 Some(Ok((group, meta, bytes))) => {
-                    let (file, last) = (info.name.clone(), meta.last);
+                    let file = info.name.clone();
+                    let last = meta.last;
                     self.snapshots.push(SnapshotReport { file, group, last, bytes });
                 }
                 Some(Err(error)) => self.problems.push(error.into()),

@@ -127,7 +127,8 @@ fn needed<D: Disk>(
     let prepared = segment::numbers(files, segment::prepared_name);
     let leftovers = prepared.iter().map(|number| segment::prepared_name(*number)).collect();
     let reserve_bytes = files.iter().find(|file| file.name == RESERVE).map(|file| file.bytes);
-    let (footprints, unneeded) = (BTreeMap::new(), Vec::new());
+    let footprints = BTreeMap::new();
+    let unneeded = Vec::new();
     let mut extent = Extent {
         oldest: 1,
         newest: 0,
@@ -155,7 +156,8 @@ fn needed<D: Disk>(
     }
     let Some(newest) = numbers.last().copied() else { return Ok((Vec::new(), extent)) };
     let refused = |number, bad: BadHeader| {
-        let (file, what) = (segment::name(number), bad.what());
+        let file = segment::name(number);
+        let what = bad.what();
         OpenError::BadSegment { file, what }
     };
     let header = read_header(disk, identity, newest)?.map_err(|bad| refused(newest, bad))?;
@@ -366,7 +368,8 @@ impl<D: Disk> Walk<'_, D> {
                     self.suspect = Some(Suspect { location, what: None, decoded: None });
                 }
                 decoded => {
-                    let (what, decoded) = (found.what, decoded.map(|(_, decoded)| decoded));
+                    let what = found.what;
+                    let decoded = decoded.map(|(_, decoded)| decoded);
                     self.suspect = Some(Suspect { location, what, decoded });
                 }
             }

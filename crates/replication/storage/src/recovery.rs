@@ -94,7 +94,8 @@ impl<D: Disk> Storage<D> {
         let (snapshots, unneeded) = scan.judge(&disk, &identity, &files)?;
         extent.leftovers.extend(unneeded);
         let mut recovered = BTreeMap::new();
-        let (mut tail_bytes, mut left) = (options.tail_bytes, scan.groups.len());
+        let mut tail_bytes = options.tail_bytes;
+        let mut left = scan.groups.len();
         for (group, index) in &scan.groups {
             let fair = tail_bytes / left;
             let tail = read_tail(&disk, &identity, *group, index, fair)?;
@@ -253,7 +254,8 @@ impl Scan {
     fn refuse_without_others(&self) -> Result<(), OpenError> {
         let Some(Damage { file, byte, what, .. }) = self.damage.first() else { return Ok(()) };
         let what = format!("{what}; there is no other member to send it again");
-        let (file, byte) = (file.clone(), *byte);
+        let file = file.clone();
+        let byte = *byte;
         Err(match file.as_str() {
             missing if missing.ends_with(ANY_SNAPSHOT) => OpenError::MissingSnapshot { file, what },
             damaged if damaged.starts_with("snapshot-") => {
@@ -361,7 +363,8 @@ fn do_without(index: &mut GroupIndex, damaged: &DamagedFile, snapshots: &Snapsho
 
 /// Fails if entries are missing between the log's base and the first entry found.
 fn check_beginning(group: GroupId, index: &GroupIndex) -> Result<(), OpenError> {
-    let (base, anchor) = (index.base, index.anchor());
+    let base = index.base;
+    let anchor = index.anchor();
     if anchor.index > base.index {
         let found = anchor.index.next();
         return Err(OpenError::Gap { group, base: base.index, found });
@@ -403,7 +406,8 @@ fn read_tail<D: Disk>(
     index: &GroupIndex,
     bytes_max: usize,
 ) -> Result<Vec<Entry>, OpenError> {
-    let (mut tail, mut bytes) = (Vec::new(), 0);
+    let mut tail = Vec::new();
+    let mut bytes = 0;
     let mut last = index.last.index;
     'runs: while last > index.base.index
         && let Some((first, location)) = index.run_before(last)
@@ -436,7 +440,8 @@ fn read_run<D: Disk>(
     first: LogIndex,
     location: Location,
 ) -> Result<Vec<Entry>, OpenError> {
-    let (file, byte) = (segment::name(location.segment), location.offset);
+    let file = segment::name(location.segment);
+    let byte = location.offset;
     let bytes = read_at(disk, &file, byte, location.bytes as usize)?;
     let seed = segment::seed(identity, location.segment);
     entries_in(&bytes.into(), seed, group, first).ok_or_else(|| {

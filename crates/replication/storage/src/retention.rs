@@ -88,7 +88,8 @@ impl Held {
     /// Returns the oldest segment that can be kept without the segments before `current` exceeding
     /// `bytes_max` in total. A segment that is smaller than `least` bytes is counted as that size.
     fn oldest_within(&self, current: u64, bytes_max: u64, least: u64) -> u64 {
-        let (mut held, mut oldest) = (0, current);
+        let mut held = 0;
+        let mut oldest = current;
         for (segment, footprint) in self.footprints.iter().rev() {
             held += footprint.bytes.max(least);
             if held > bytes_max {

@@ -162,7 +162,8 @@ impl Snapshots {
         for (group, last) in files.iter().filter_map(|file| parse_finished_name(&file.name)) {
             of_groups.entry(group).or_default().push(last);
         }
-        let (mut snapshots, mut damaged) = (Self::default(), Vec::new());
+        let mut snapshots = Self::default();
+        let mut damaged = Vec::new();
         let mut unneeded: Vec<String> = files.iter().map(|file| file.name.clone()).collect();
         unneeded.retain(|name| name.ends_with(".unfinished"));
         for (group, mut lasts) in of_groups {
@@ -225,7 +226,8 @@ fn scan<D: Disk>(
     if (found, meta.last) != (group, last) {
         return Err(damaged(0, "its header does not match its file name"));
     }
-    let (mut pieces, mut content) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut content = 0;
     loop {
         let frame = read_at(disk, &name, at, END_BYTES as usize)?;
         if frame.len() < PIECE_HEADER_BYTES as usize {
@@ -380,11 +382,13 @@ impl<D: Disk> Storage<D> {
             let result = SnapshotInput::Written { end: offset };
             return out.push(StorageEvent::Snapshot { group, result });
         }
-        let (at, length) = (file.end, bytes.len());
+        let at = file.end;
+        let length = bytes.len();
         file.pieces.push(Piece { start: offset, at, length: length as u32 });
         file.bytes += length as u64;
         file.end += PIECE_HEADER_BYTES + length as u64;
-        let (name, end) = (file.name.clone(), file.bytes);
+        let name = file.name.clone();
+        let end = file.bytes;
         let data = piece_frame(bytes);
         let write = Operation::Write { name: name.clone(), offset: at, data, sync: true };
         self.then(write, Pending::Written { group, name, end, bytes: length as u32 });
@@ -404,7 +408,8 @@ impl<D: Disk> Storage<D> {
     /// with `Begin`.
     fn finish_snapshot(&mut self, group: GroupId) {
         let Some(file) = self.snapshots.unfinished.remove(&group) else { return };
-        let (name, offset) = (file.name.clone(), file.end);
+        let name = file.name.clone();
+        let offset = file.end;
         let data = Bytes::copy_from_slice(&end_frame(file.bytes));
         let write = Operation::Write { name, offset, data, sync: true };
         self.then(write, Pending::Ended { group, file });
@@ -430,7 +435,9 @@ impl<D: Disk> Storage<D> {
         // the new snapshot and restart the transfer.
         let skipped =
             Some(offset - start).filter(|skipped| *skipped < u64::from(length)).unwrap_or(0);
-        let (offset, skipped, total) = (start + skipped, skipped as usize, file.bytes);
+        let offset = start + skipped;
+        let skipped = skipped as usize;
+        let total = file.bytes;
         let part = Part { offset, skipped, bytes_max, total };
         let read = read_of_piece(&file.name, at, length);
         self.then(read, Pending::Piece { group, meta, part, to });

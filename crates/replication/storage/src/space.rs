@@ -155,7 +155,8 @@ impl<D: Disk> Storage<D> {
         if self.space.wants_reserve(&self.options)
             && self.space.reserve_backoff.retry_at <= self.now
         {
-            let (name, bytes) = (RESERVE.to_string(), self.options.reserve_bytes);
+            let name = RESERVE.to_string();
+            let bytes = self.options.reserve_bytes;
             let ticket = self.submit(Operation::Create { name, bytes });
             self.space.reserve = Reserve::Making(ticket);
         }

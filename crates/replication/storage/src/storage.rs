@@ -325,7 +325,8 @@ impl<D: Disk> Storage<D> {
             return;
         };
         let name = segment::name(first.segment);
-        let (offset, length) = (first.offset, (last.offset + last.bytes - first.offset) as usize);
+        let offset = first.offset;
+        let length = (last.offset + last.bytes - first.offset) as usize;
         let ticket = self.submit(Operation::Read { name, offset, length });
         self.reads.insert(ticket, PendingRead { group, from, to, bytes_max, batches });
     }
@@ -591,7 +592,8 @@ impl<D: Disk> Storage<D> {
     fn open_segment(&mut self) {
         self.offset = 0;
         let oldest = self.oldest_needed();
-        let (number, first_batch) = (self.segment, self.next_batch);
+        let number = self.segment;
+        let first_batch = self.next_batch;
         let header = segment::Header { number, first_batch, oldest }.encode(&self.identity);
         let states = self.states();
         self.oldest_segment_needed = oldest;
@@ -652,10 +654,12 @@ impl<D: Disk> Storage<D> {
 
     fn finish_read(&mut self, read: &PendingRead, bytes: &Bytes, out: &mut Vec<StorageEvent>) {
         let PendingRead { group, from, to, bytes_max, batches } = read;
-        let (group, from) = (*group, *from);
+        let group = *group;
+        let from = *from;
         let Some((_, first)) = batches.first() else { return };
         let seed = segment::seed(&self.identity, first.segment);
-        let (mut entries, mut left) = (Vec::new(), *bytes_max);
+        let mut entries = Vec::new();
+        let mut left = *bytes_max;
         for (last, location) in batches {
             let next = LogIndex(from.0 + entries.len() as u64);
             let start = (location.offset - first.offset) as usize;

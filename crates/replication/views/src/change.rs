@@ -224,7 +224,8 @@ mod tests {
     }
 
     fn change(views: &mut Views, at: u64, from: u64, nodes: &[u64]) -> Result<Epoch, NotChanged> {
-        let (name, from) = ("chain".to_owned(), Epoch(from));
+        let name = "chain".to_owned();
+        let from = Epoch(from);
         apply(views, at, &Command::Change(Change { name, from, members: members(nodes) }))
     }
 

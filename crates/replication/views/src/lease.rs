@@ -26,7 +26,8 @@ impl Default for LeaseTerms {
 impl LeaseTerms {
     /// How long the leader waits for a lease to expire, allowing for a slow holder clock and a fast leader clock.
     pub fn wait(self) -> Duration {
-        let (million, drift) = (1_000_000, u128::from(self.drift_ppm.min(900_000)));
+        let million = 1_000_000;
+        let drift = u128::from(self.drift_ppm.min(900_000));
         let nanos = self.length.as_nanos() * (million + drift) / (million - drift);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)) + Duration::from_nanos(1)
     }

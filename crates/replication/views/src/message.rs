@@ -68,8 +68,10 @@ impl WireFormat for ViewUpdate {
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (is_grant, nonce) = (input.bool()?, Nonce(input.u64()?));
-        let (as_of, views) = (LogIndex(input.u64()?), input.get()?);
+        let is_grant = input.bool()?;
+        let nonce = Nonce(input.u64()?);
+        let as_of = LogIndex(input.u64()?);
+        let views = input.get()?;
         Ok(Self { granted: is_grant.then_some(nonce), as_of, views, silent: input.get()? })
     }
 }

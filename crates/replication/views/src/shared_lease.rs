@@ -231,7 +231,9 @@ mod tests {
 
     #[test]
     fn a_change_is_acknowledged_once_each_replica_has_seen_it_has_ended_or_has_no_lease() {
-        let (mut seeing, mut ending, mut stalling) = (node(), node(), node());
+        let mut seeing = node();
+        let mut ending = node();
+        let mut stalling = node();
         assert_eq!(ask(&mut seeing, 5_100, "b", 7), 3);
         assert_eq!(ask(&mut seeing, 5_100, "a", 8), 7);
         ending.ended(Time::from_millis(5_100), "a");
@@ -276,7 +278,8 @@ mod tests {
 
     #[test]
     fn the_node_removes_its_only_replica_when_it_ends_and_acknowledges_that_once() {
-        let (mut lease, now) = (node(), Time::from_millis(5_100));
+        let mut lease = node();
+        let now = Time::from_millis(5_100);
         assert!(matches!(lease.ended(now, "a")[..], [ViewServerRequest::Change(_)]));
         assert_eq!(lease.receive(now, &removal()), [own_ask(7)]);
         assert_eq!(lease.receive(now, &removal()), []);
@@ -284,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_node_that_cannot_remove_its_ended_replica_falls_silent() {
-        let (mut lease, now) = (node(), Time::from_millis(5_100));
+        let mut lease = node();
+        let now = Time::from_millis(5_100);
         lease.receive(now, &update(&[3]));
         assert_eq!(lease.ended(now, "a"), []);
         assert_eq!(lease.receive(now, &ViewUpdate { as_of: LogIndex(7), ..update(&[3]) }), []);

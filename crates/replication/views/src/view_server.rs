@@ -202,7 +202,8 @@ impl ViewServer {
         let Some(leader_state) = &mut self.leader_state else { return };
         leader_state.watch(views);
         leader_state.forget_idle_workers(now);
-        let (left, update) = (leader_state.take_left(now), leader_state.take_update(now, views));
+        let left = leader_state.take_left(now);
+        let update = leader_state.take_update(now, views);
         leader_state.wake_at = leader_state.next_end(now, views);
         let holders: Vec<NodeId> = leader_state.leases.holders().collect();
         for (name, left) in left {
@@ -289,7 +290,8 @@ impl LeaderState {
     }
 
     fn update(&self, now: Time, views: &Views) -> ViewUpdate {
-        let (as_of, silent) = (views.as_of(), self.silent(now, views));
+        let as_of = views.as_of();
+        let silent = self.silent(now, views);
         ViewUpdate { granted: None, as_of, views: views.all().clone(), silent }
     }
 
@@ -362,7 +364,8 @@ mod tests {
 
     #[test]
     fn a_new_leader_gets_the_last_lease_request_at_once() {
-        let (mut fixture, mut out) = (Fixture::new(), Vec::new());
+        let mut fixture = Fixture::new();
+        let mut out = Vec::new();
         let ask = Ask { nonce: Nonce(5), seen: LogIndex(0) };
         fixture.step(ServiceInput::Requested(ViewServerInput::Local(ViewServerRequest::Ask(ask))));
         for leader in [None, Some(NodeId(2))] {
@@ -419,7 +422,8 @@ mod tests {
         fn apply(&mut self, proposal: &Proposal) {
             let index = LogIndex(self.views.as_of().0 + 1);
             let outcome = self.views.apply(index, proposal.command(), &mut Vec::new());
-            let (at, id) = (EntryId::new(index, Term(1)), Some(proposal.id()));
+            let at = EntryId::new(index, Term(1));
+            let id = Some(proposal.id());
             self.step(ServiceInput::Applied { at, id, outcome, events: &[] });
         }
 

@@ -48,7 +48,8 @@ impl Access {
         users: Option<UserWatch>,
         records: ClusterRecords,
     ) -> Result<Arc<Self>, ConfigError> {
-        let (rules, trusts_everyone) = (config.admin_access.clone(), config.admin_trusts_everyone);
+        let rules = config.admin_access.clone();
+        let trusts_everyone = config.admin_trusts_everyone;
         let tokens = rules.as_ref().and_then(|rules| rules.tokens.as_deref());
         let tokens = tokens.map(Tokens::open).transpose()?;
         Ok(Arc::new(Self { rules, tokens, users, trusts_everyone, records }))
@@ -140,7 +141,8 @@ pub(crate) async fn authorize(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     let need = rules::need(&method, &path, web);
     let users = access.users.as_ref();
     if need == Need::Nothing {
@@ -270,7 +272,8 @@ mod tests {
     /// working.
     #[test]
     fn tokens_are_read_again_when_their_file_changes() {
-        let (alice, bob) = ("a".repeat(40), "b".repeat(40));
+        let alice = "a".repeat(40);
+        let bob = "b".repeat(40);
         let lines =
             [token_line(Role::Admin, "alice", &alice), token_line(Role::Viewer, "bob", &bob)];
         let path = file(&lines);

@@ -245,7 +245,8 @@ fn read(mut file: Export, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
     loop {
         let mut piece = Vec::new();
         let read = file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece);
-        let (ended, failed) = (matches!(read, Ok(0)), read.is_err());
+        let ended = matches!(read, Ok(0));
+        let failed = read.is_err();
         if ended || sender.blocking_send(read.map(|_| Bytes::from(piece))).is_err() || failed {
             return ended;
         }

@@ -48,7 +48,8 @@ pub(crate) struct Origin {
 impl Origin {
     /// Whether the client is a process of the node's own Unix user, or of root.
     pub(crate) async fn is_owner(&self) -> bool {
-        let (client, server) = (self.client, self.server);
+        let client = self.client;
+        let server = self.server;
         let search = async || {
             let found = spawn_blocking(move || crate::owner::is_owner(client, server));
             found.await.unwrap_or(false)
@@ -61,14 +62,16 @@ impl Origin {
 pub async fn serve_router(mut port: Port, router: Router) {
     port.options.user_timeout = Some(UNREAD_MAX);
     port.accept(|accepted| {
-        let (activity, router) = (accepted.activity(), router.clone());
+        let activity = accepted.activity();
+        let router = router.clone();
         tokio::spawn(async move { activity.unless_evicted(answer(accepted, router)).await });
     })
     .await;
 }
 
 async fn answer(accepted: Accepted, router: Router) {
-    let (address, activity) = (accepted.peer, accepted.activity());
+    let address = accepted.peer;
+    let activity = accepted.activity();
     let Some((stream, _slot)) = accepted.into_stream().await else { return };
     let peer =
         Peer { address, subject: stream.peer_certificate().and_then(subject).map(Into::into) };
@@ -78,7 +81,8 @@ async fn answer(accepted: Accepted, router: Router) {
         Arc::new(Origin { client: address, server, certificate, is_owner: Default::default() });
     let router = TowerToHyperService::new(router);
     let progress = Progress::of(stream.socket());
-    let (transfer_began, is_transferring) = (Notify::new(), AtomicBool::new(false));
+    let transfer_began = Notify::new();
+    let is_transferring = AtomicBool::new(false);
     let service = service_fn(|mut request: Request<Incoming>| {
         is_transferring.store(is_transfer(&request), Relaxed);
         if is_transferring.load(Relaxed) {
@@ -86,7 +90,8 @@ async fn answer(accepted: Accepted, router: Router) {
         }
         request.extensions_mut().insert(ConnectInfo(peer.clone()));
         request.extensions_mut().insert(origin.clone());
-        let (_busy, response) = (activity.busy(), router.call(request));
+        let _busy = activity.busy();
+        let response = router.call(request);
         async move { response.await.map(|it| it.map(|body| BusyBody { body, _busy })) }
     });
     let options = HttpOptions {

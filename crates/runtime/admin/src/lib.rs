@@ -140,8 +140,8 @@ pub fn open(
         };
         tls.as_ref().map(load).transpose().map_err(ConfigError::from)
     };
-    let (tls, metrics_tls) =
-        (load("admin_tls", &config.admin_tls)?, load("metrics_tls", &config.metrics_tls)?);
+    let tls = load("admin_tls", &config.admin_tls)?;
+    let metrics_tls = load("metrics_tls", &config.metrics_tls)?;
     let access =
         Access::new(&config, config.managed.then(|| node.users.clone()), node.records.clone())?;
     let bind = |address, who| Port::bind_families(address, config.is_dual_stack, who);
@@ -166,7 +166,8 @@ pub fn open(
         ..PortOptions::default()
     };
     Ok(Box::new(move |node| {
-        let (catalog, log) = (node.reporter.client().catalog, node.log.clone());
+        let catalog = node.reporter.client().catalog;
+        let log = node.log.clone();
         let records = node.records.clone();
         let assessor = health::Assessor::new(health);
         let admin =

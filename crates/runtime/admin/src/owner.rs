@@ -28,7 +28,8 @@ fn owner_in(line: &str, client: SocketAddr, server: SocketAddr) -> Option<u32> {
         fields.next().and_then(address) == Some((wanted.ip().to_canonical(), wanted.port()))
     };
     (is_next(client) && is_next(server)).then_some(())?;
-    let (uid, inode) = (fields.nth(4)?, fields.nth(1)?);
+    let uid = fields.nth(4)?;
+    let inode = fields.nth(1)?;
     // A socket that its process has closed has no inode, and is listed as root's.
     uid.parse().ok().filter(|_| inode != "0")
 }

@@ -104,7 +104,8 @@ fn matches(pattern: &str, path: &str) -> bool {
         "{file}" => name.contains('.'),
         _ => wanted == name || wanted.starts_with('{'),
     };
-    let (wanted, names) = (pattern.split('/'), path.split('/'));
+    let wanted = pattern.split('/');
+    let names = path.split('/');
     wanted.clone().count() == names.clone().count() && wanted.zip(names).all(fits)
 }
 

@@ -143,7 +143,8 @@ impl Call {
         &self,
         edit: impl Fn(Option<User>, &Users) -> Result<Option<User>, String>,
     ) -> Result<Option<User>, Error> {
-        let (name, records) = (&self.name, self.admin.records());
+        let name = &self.name;
+        let records = self.admin.records();
         let stored = records.update(|records| {
             let users = read_users(records);
             let old = users.by_name(name).map(|user| User::clone(user));

@@ -98,7 +98,8 @@ mod tests {
     fn a_pinned_file_stays_whole() {
         let path = std::env::temp_dir().join(format!("quorate-pinned-{}", std::process::id()));
         fs::write(&path, "whole").unwrap();
-        let (reader, writer) = (open_pinned(&path), File::options().write(true).open(&path));
+        let reader = open_pinned(&path);
+        let writer = File::options().write(true).open(&path);
         fs::remove_file(path).unwrap();
         free_deleted(writer.unwrap());
         assert_eq!(io::read_to_string(reader.unwrap()).unwrap(), "whole");

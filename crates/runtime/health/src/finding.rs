@@ -152,7 +152,8 @@ impl Findings {
 
     /// Adds a finding, unless it is there.
     pub fn add(&mut self, name: Name, cause: impl Into<String>, next: impl Into<String>) {
-        let (cause, next) = (cause.into(), next.into());
+        let cause = cause.into();
+        let next = next.into();
         let services = self.services.clone();
         match self
             .found

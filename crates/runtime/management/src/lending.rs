@@ -91,7 +91,8 @@ impl Lending {
     /// Keeps the claims of the services that this node leads in line with their demand.
     pub(crate) async fn claim(mut self, level: ClusterLevel) {
         level.reached(MEMORY_POOL).await;
-        let (mut records, mut excess_since) = (self.records.watch(), BTreeMap::new());
+        let mut records = self.records.watch();
+        let mut excess_since = BTreeMap::new();
         loop {
             let plan = |records: &Records| {
                 let claims = self.adapt(records, &mut excess_since);
@@ -116,7 +117,8 @@ impl Lending {
         records: &Records,
         excess_since: &mut BTreeMap<String, Instant>,
     ) -> Option<Claims> {
-        let (own, placement) = (self.budgets.plan(), self.placement.borrow().clone());
+        let own = self.budgets.plan();
+        let placement = self.placement.borrow().clone();
         // A worker's own plan lacks the services that run only on voters.
         if self.is_worker && smallest_voter(&placement).is_none() {
             return None;
@@ -160,7 +162,8 @@ fn pool(own: &Plan, placement: &Placement, reserved: &BTreeMap<NodeId, u64>) -> 
         });
         let rows = holders.flatten().filter_map(|node| placement.table.nodes.get(node));
         let most = rows.map(|row| plan_of(row).most(service)).fold(plan.most(service), u64::min);
-        let (floor, share) = (plan.floor(service), share.memory_bytes);
+        let floor = plan.floor(service);
+        let share = share.memory_bytes;
         (service.to_owned(), Terms { floor, share, most: most.max(share) })
     });
     let mut pool = Pool(terms.collect());

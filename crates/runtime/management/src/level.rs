@@ -60,7 +60,8 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
             found = common_level(&client.cluster().await);
         }
         if found > *level.borrow() {
-            let (file, text) = (file.clone(), format!("{found}\n"));
+            let file = file.clone();
+            let text = format!("{found}\n");
             let write = move || write_atomically(&file, text.as_bytes());
             if let Ok(Err(error)) = spawn_blocking(write).await {
                 tracing::warn!(%error, "cannot store the cluster's level; it is asked for again at the next start");
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn the_level_rises_once_all_members_have_it_or_one_has_seen_that() {
-        let (old, new) = (json!({}), json!({ "build_level": 2, "cluster_level": 1 }));
+        let old = json!({});
+        let new = json!({ "build_level": 2, "cluster_level": 1 });
         let witness = json!({ "build_level": 2, "cluster_level": 2 });
         let newest = json!({ "build_level": BUILD_LEVEL, "cluster_level": 1 });
         for (nodes, unreachable, expected) in [

@@ -52,7 +52,8 @@ pub(crate) async fn keep_recorded(data_dir: Rc<DataDir>, has_log: bool, level: C
     level.reached(SAFEGUARDS).await;
     let log_of = has_log.then(|| log_owner(&data_dir));
     loop {
-        let (path, log) = (data_dir.path().to_path_buf(), data_dir.log());
+        let path = data_dir.path().to_path_buf();
+        let log = data_dir.log();
         let record = move || (!has_log || has_segment(&log)).then(|| record(&path, log_of));
         match spawn_blocking(record).await {
             Ok(None) => tokio::time::sleep(LOOK_EVERY).await,

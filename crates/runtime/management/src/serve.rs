@@ -152,7 +152,8 @@ async fn run(
 ) -> Result<Ended, ServeError> {
     let opened = open_ports(setup, data_dir)?;
     let waker = Arc::new(Notify::new());
-    let (restart, mut restarts) = (opened.restarter.notify.clone(), None);
+    let restart = opened.restarter.notify.clone();
+    let mut restarts = None;
     if setup.config.managed && opened.records.0.current().version() == 0 {
         spawn_essential(
             "first settings",
@@ -164,7 +165,8 @@ async fn run(
             ),
         );
     }
-    let (records, placement) = (opened.records.0.clone(), opened.known.watch());
+    let records = opened.records.0.clone();
+    let placement = opened.known.watch();
     let grants = opened.budgets.watch_grants();
     let (mut host, services, switch) = start(setup, data_dir, opened, &waker)?;
     host.ports = client_ports(setup);
@@ -176,7 +178,8 @@ async fn run(
         host.settings.clone(),
     );
     notify_service_manager("READY=1");
-    let (is_worker, mut new_roster) = (!setup.config.is_worker(), None);
+    let is_worker = !setup.config.is_worker();
+    let mut new_roster = None;
     let stop = async {
         let stop = tokio::select! {
             stop = stop => stop,
@@ -264,7 +267,8 @@ fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, S
     member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
     let known = KnownMembers::default();
     known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
-    let (file, changes) = (data_dir.records(), known.watch_records());
+    let file = data_dir.records();
+    let changes = known.watch_records();
     keep_running("stored records", move || records::keep_stored(file.clone(), changes.clone()));
     let records = ClusterRecords::new(known.watch_records());
     let lending = Lending::start(&budgets, &records.0, known.watch(), own);
@@ -314,14 +318,18 @@ fn start(
     waker: &Arc<Notify>,
 ) -> Result<(Host, Services, Switch), ServeError> {
     let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
-    let (inbox, events) = (Inbox::new(waker.clone()), Queue::new(waker.clone()));
-    let (completions, buffers) = (Mailbox::new(waker.clone()), opened.budgets.buffers());
+    let inbox = Inbox::new(waker.clone());
+    let events = Queue::new(waker.clone());
+    let completions = Mailbox::new(waker.clone());
+    let buffers = opened.budgets.buffers();
     let group_events = Mailbox::new(waker.clone());
     let log = (!config.is_worker())
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
 
-    let (own, known, incarnation) = (NodeId(config.node), opened.known, random_u64()? | 1);
+    let own = NodeId(config.node);
+    let known = opened.known;
+    let incarnation = random_u64()? | 1;
     known.list(&roster);
     let calls = inbox.requests(CALLS);
     let client = MemberClient {
@@ -346,7 +354,8 @@ fn start(
     let connector = Connector::new(data_dir, opened.auth.clone());
     crate::addresses::follow_moves(data_dir.path(), connector.moves().clone(), known.watch())?;
 
-    let (links, (records, requests)) = (Links::default(), opened.records);
+    let links = Links::default();
+    let (records, requests) = opened.records;
     let timekeeping = Timekeeping::start(data_dir, level.clone(), known.clone(), &inbox, &links)?;
     let clock = timekeeping.clock.clone();
     let keeper = RecordsDriver {
@@ -425,8 +434,9 @@ fn start(
     groups.add(timekeeping);
     if config.is_worker() {
         views.connect(&mut groups, &links);
-        let (connector, known, data_dir) =
-            (connector.on_lane(Lane::LINK), known.clone(), data_dir.clone());
+        let connector = connector.on_lane(Lane::LINK);
+        let known = known.clone();
+        let data_dir = data_dir.clone();
         let uplinks = Uplinks { registration, connector, known, links, data_dir, refusals };
         spawn_essential("links to voters", uplinks.run());
     } else {
@@ -439,7 +449,8 @@ fn start(
                 spawn_local(admission.clone().serve(worker, channel));
             }
         });
-        let (rows, placement) = (groups.rows.clone(), known.watch());
+        let rows = groups.rows.clone();
+        let placement = known.watch();
         spawn_essential(
             "registration",
             keep_registered(
@@ -454,7 +465,8 @@ fn start(
         );
     }
 
-    let (silence, traffic) = (silence(config), Traffic::default());
+    let silence = silence(config);
+    let traffic = Traffic::default();
     let members =
         Members::new(connector, silence, is_adaptive(config), random_u64()?, traffic.clone())
             .within(buffers);

@@ -124,7 +124,9 @@ impl Settings {
         services: Services,
         status: watch::Sender<SettingsStatus>,
     ) {
-        let (update, mut records, mut known) = (self.update.clone(), records.watch(), None);
+        let update = self.update.clone();
+        let mut records = records.watch();
+        let mut known = None;
         let mut take_up = move |records: &Records, placement: &Placement, has_new_grants: bool| {
             let voters = placement.roster.members.values().filter(|member| member.votes);
             let facts = Facts::new(records, voters.count() == 1);

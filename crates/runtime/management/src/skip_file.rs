@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn only_newer_records_withdraw_a_proposal_and_none_withdraw_a_decision() {
-        let (proposed, decided) = (Some(Skip::Proposed), Some(Skip::Decided));
+        let proposed = Some(Skip::Proposed);
+        let decided = Some(Skip::Decided);
         let mut stored = StoredSkips::default();
         for (version, in_records, expected) in [
             (10, proposed, proposed),

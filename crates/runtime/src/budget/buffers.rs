@@ -44,7 +44,9 @@ mod tests {
 
     #[test]
     fn the_buffers_fit_a_small_reserve_and_keep_their_defaults_in_a_large_one() {
-        let (mut small, mut large, reserve) = (Limits::default(), Limits::default(), 75_000_000);
+        let mut small = Limits::default();
+        let mut large = Limits::default();
+        let reserve = 75_000_000;
         Buffers(reserve as u64).fit_raft(&mut small);
         assert!(3 * (small.memory_bytes + small.uncommitted_bytes) < reserve * 2 / 3);
         assert!(3 * small.window_bytes < Buffers(reserve as u64).backlog_bytes(usize::MAX) / 2);

@@ -86,7 +86,8 @@ impl Meter {
         limit: u64,
         account: Option<Account>,
     ) -> Self {
-        let (service, limit) = (service.to_owned(), limit.into());
+        let service = service.to_owned();
+        let limit = limit.into();
         let (used, refusals) = Default::default();
         Self(Arc::new(Counts { service, name, unit, used, limit, refusals, account }))
     }

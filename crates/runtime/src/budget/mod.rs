@@ -270,7 +270,8 @@ mod tests {
     #[test]
     fn one_service_may_use_most_of_many_descriptors_but_not_the_others_own() {
         let budgets = budgets(20_000);
-        let (first, second) = (flood(&budgets, "a"), flood(&budgets, "b"));
+        let first = flood(&budgets, "a");
+        let second = flood(&budgets, "b");
         assert!(first.len() > 15_000 && second.len() > 1_000, "{} {}", first.len(), second.len());
         assert!(first.len() + second.len() + budgets.plan().reserve.descriptors <= 20_000);
         let most = first.len();

@@ -102,7 +102,8 @@ impl Plan {
     /// Applies the configuration to what the node has found, and divides the result.
     pub fn new(config: &BudgetConfig, found: Resources, claims: &[Claim]) -> Self {
         let resources = overridden(config, found);
-        let (memory, descriptors) = (resources.memory_bytes, resources.descriptors as u64);
+        let memory = resources.memory_bytes;
+        let descriptors = resources.descriptors as u64;
         let reserve_memory =
             (memory / 100 * RESERVE_MEMORY_PERCENT).max(RESERVE_MEMORY_BYTES_MIN).min(memory / 2);
         let reserve_descriptors = (RESERVE_DESCRIPTORS_MIN + descriptors / 8)
@@ -228,7 +229,8 @@ impl Division<'_> {
         // Each weight is what the service would get if all services were on, in KiB.
         let first = available.min(FIRST_MEMORY_BYTES);
         let sum = |of: fn(Weights) -> u64| self.claims.iter().map(|it| of(it.weights)).sum::<u64>();
-        let (of_first, of_more) = (sum(|it| it.memory), sum(|it| it.more_memory));
+        let of_first = sum(|it| it.memory);
+        let of_more = sum(|it| it.more_memory);
         self.divide(("memory_bytes", |it| it.memory_bytes), available, |weights| {
             let more = part(available - first, weights.more_memory, of_more);
             (part(first, weights.memory, of_first) + more) >> 10

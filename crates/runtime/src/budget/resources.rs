@@ -104,8 +104,10 @@ fn cgroup_limit(
     let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
     let of_mount = |line: &str| {
         let (mount, file_system) = line.split_once(" - ")?;
-        let (mut mount, mut file_system) = (mount.split(' ').skip(3), file_system.split(' '));
-        let (root, point) = (mount.next()?, Path::new(mount.next()?));
+        let mut mount = mount.split(' ').skip(3);
+        let mut file_system = file_system.split(' ');
+        let root = mount.next()?;
+        let point = Path::new(mount.next()?);
         let (is_v2, files): (_, &[&str]) = match (file_system.next()?, file_system.nth(1)?) {
             ("cgroup2", _) => (true, &["memory.max", "memory.high"]),
             ("cgroup", options) if has_memory(options) => (false, &["memory.limit_in_bytes"]),

@@ -66,7 +66,8 @@ impl Supervisor {
     async fn fetch(&self, node: NodeId, connector: &Connector) -> io::Result<File> {
         let address = self.state.borrow().members.get(&node).cloned();
         let channel = connector.connect(node, &address.ok_or(io::ErrorKind::NotFound)?).await?;
-        let (mut is_snapshot, mut length) = ([0], [0; 8]);
+        let mut is_snapshot = [0];
+        let mut length = [0; 8];
         channel.read_exact(&mut is_snapshot).await?;
         channel.read_exact(&mut length).await?;
         let length = u64::from_be_bytes(length);
@@ -76,8 +77,8 @@ impl Supervisor {
         }
         let file = Arc::new(self.directory.create_unnamed()?);
         for offset in (0..length).step_by(PIECE_BYTES as usize) {
-            let (piece, file) =
-                (read(&channel, PIECE_BYTES.min(length - offset)).await?, file.clone());
+            let piece = read(&channel, PIECE_BYTES.min(length - offset)).await?;
+            let file = file.clone();
             spawn_blocking(move || {
                 file.write_all_at(&piece, offset)?;
                 quorate_bulk::sync_behind(&file, offset..offset + piece.len() as u64)
@@ -110,7 +111,8 @@ pub(super) async fn serve(supervisor: Rc<Supervisor>, peer: NodeId, channel: Cha
 }
 
 async fn take_snapshot(supervisor: &Supervisor) -> io::Result<File> {
-    let (name, (answer, file)) = (&supervisor.chain, oneshot::channel());
+    let name = &supervisor.chain;
+    let (answer, file) = oneshot::channel();
     if !supervisor.has_replica() {
         return Err(io::Error::other(format!("this node has no replica of {name}")));
     }
@@ -132,7 +134,8 @@ async fn send(channel: &Channel, snapshot: io::Result<File>) -> io::Result<()> {
     let length = file.metadata()?.len();
     write(channel, &header(1, length)).await?;
     for offset in (0..length).step_by(PIECE_BYTES as usize) {
-        let (mut piece, file) = (vec![0; PIECE_BYTES.min(length - offset) as usize], file.clone());
+        let mut piece = vec![0; PIECE_BYTES.min(length - offset) as usize];
+        let file = file.clone();
         let read = spawn_blocking(move || file.read_exact_at(&mut piece, offset).map(|()| piece));
         write(channel, &read.await??).await?;
     }

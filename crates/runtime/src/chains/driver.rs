@@ -257,7 +257,8 @@ impl Commands {
     /// replica gracefully, and the other signals are left to the node.
     fn handle_signals(&self) -> io::Result<()> {
         drop((signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?));
-        let (mut terminate, commands) = (signal(SignalKind::terminate())?, self.clone());
+        let mut terminate = signal(SignalKind::terminate())?;
+        let commands = self.clone();
         spawn_essential("signals", async move {
             terminate.recv().await;
             commands.send(Command::NodeMessage(NodeMessage::Stop, Vec::new()));
@@ -362,7 +363,8 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
                 self.driver.env_mut().adapter.set_users(&super::users::read(fds.pop()))
             }
             NodeMessage::Limits(start) => {
-                let (env, replicas_min) = (self.driver.env_mut(), start.replicas_min as usize);
+                let env = self.driver.env_mut();
+                let replicas_min = start.replicas_min as usize;
                 env.memory.get_mut().set_share(start.memory_bytes);
                 env.adapter.set_limits(replicas_min, &start.service);
                 self.driver.set_writes_min(replicas_min);
@@ -417,7 +419,8 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
     fn listen(&mut self, member: NodeId, fds: Vec<OwnedFd>) {
         let inbound = Rc::new(Inbound::new(member));
         self.inbounds.insert(member, inbound.clone());
-        let (tls, inbox) = (self.member_tls.clone(), self.inbox.clone());
+        let tls = self.member_tls.clone();
+        let inbox = self.inbox.clone();
         spawn_essential("connection from a replica", async move {
             match connections::receive(fds, tls).await {
                 Ok((channel, _lifeline)) => listen_on_lane(channel, inbound, inbox, SILENCE).await,
@@ -431,9 +434,12 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
     }
 
     fn back_up(&mut self, number: u64) {
-        let (env, (answer, caught_up)) = (self.driver.env_mut(), oneshot::channel());
+        let env = self.driver.env_mut();
+        let (answer, caught_up) = oneshot::channel();
         env.adapter.catch_up(answer);
-        let (commands, node, name) = (self.commands.clone(), env.node.clone(), env.name.name);
+        let commands = self.commands.clone();
+        let node = env.node.clone();
+        let name = env.name.name;
         spawn_local(async move {
             let (error, fds) = match commands.back_up(name, caught_up).await {
                 Ok(file) => (None, vec![Rc::new(file.into())]),

@@ -45,9 +45,11 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
     type Backup = oneshot::Sender<io::Result<File>>;
 
     fn open_directory(&mut self) -> io::Result<LogDirectory<RealDisk>> {
-        let (path, identity) = (self.directory.log(), self.directory.open(self.identity)?);
+        let path = self.directory.log();
+        let identity = self.directory.open(self.identity)?;
         self.completions = Mailbox::new(self.waker.clone());
-        let (delay, completions) = (self.start.disk_delay_file(), self.completions.clone());
+        let delay = self.start.disk_delay_file();
+        let completions = self.completions.clone();
         let disk = RealDisk::delayed(&path, delay, move |it| completions.push(it))?;
         Ok(LogDirectory { disk, identity, path: path.display().to_string() })
     }

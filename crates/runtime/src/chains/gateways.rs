@@ -97,7 +97,8 @@ impl Chain {
 
     /// Tells the process when it must begin or cease to accept clients.
     pub(super) fn follow_route(&self) {
-        let (supervisor, mut route) = (self.supervisor.clone(), self.route());
+        let supervisor = self.supervisor.clone();
+        let mut route = self.route();
         spawn_essential("chain route", async move {
             while route.changed().await.is_ok() {
                 supervisor.send(&NodeMessage::Accept(supervisor.accepts()));

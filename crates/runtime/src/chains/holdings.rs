@@ -33,8 +33,10 @@ impl Chain {
     /// Refuses to remove running members that hold all serving replicas of a chain, if another node
     /// could take the data.
     pub(super) fn guard_removals(&self, node: &StartContext<'_>) {
-        let (chain, placement) = (self.clone(), node.placement.clone());
-        let (membership, own) = (node.membership.clone(), node.node());
+        let chain = self.clone();
+        let placement = node.placement.clone();
+        let membership = node.membership.clone();
+        let own = node.node();
         node.membership.add_guard(Box::new(move |removed| {
             let placement = placement.borrow();
             // A member that may work stays in the cluster as a worker, with its replica.

@@ -64,10 +64,14 @@ impl Chain {
 
     /// Keeps the node's row and the replica's process in line with the limits and the cluster's size.
     pub(super) fn follow_limits(&self, node: &StartContext<'_>) {
-        let (supervisor, is_managed) = (self.supervisor.clone(), node.config.managed);
-        let (mut limits, mut route) = (supervisor.limits.subscribe(), self.route());
-        let (mut placement, published) = (node.placement.clone(), node.published.clone());
-        let (key, stored) = (supervisor.name.key(), supervisor.directory.stored());
+        let supervisor = self.supervisor.clone();
+        let is_managed = node.config.managed;
+        let mut limits = supervisor.limits.subscribe();
+        let mut route = self.route();
+        let mut placement = node.placement.clone();
+        let published = node.published.clone();
+        let key = supervisor.name.key();
+        let stored = supervisor.directory.stored();
         let row = move |limits: &ChainLimits| {
             let length_min = limits.replicas_needed(true) as u32;
             key.publish(Published { length: limits.length, length_min, stored })
@@ -77,7 +81,8 @@ impl Chain {
         spawn_essential("chain limits", async move {
             let mut growth = Growth::default();
             loop {
-                let (new, cluster) = (limits.borrow().clone(), placement.borrow().clone());
+                let new = limits.borrow().clone();
+                let cluster = placement.borrow().clone();
                 publish(&published, &mut own, row(&new));
                 let serving = supervisor.view().map_or(0, |view| view.serving().count());
                 let may_need_two =

@@ -42,7 +42,8 @@ impl Marker {
         if !is_sealed || file.metadata()?.len() < BYTES as u64 {
             return Err(io::Error::other("the node's shared memory is too small or not sealed"));
         }
-        let (access, fd) = (libc::PROT_READ | libc::PROT_WRITE, file.as_raw_fd());
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let fd = file.as_raw_fd();
         // SAFETY: the kernel chooses the address, so the mapping overlaps nothing and is aligned to
         // a page. It is never unmapped, and its file has `BYTES` bytes and cannot shrink. Any bytes
         // are valid atomics, and this process reaches them only as such.

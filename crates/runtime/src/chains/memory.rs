@@ -87,7 +87,8 @@ impl Memory {
     /// Returns free pages to the system if that is due. If much is still wasted then, the service
     /// must defragment its data. Returns whether it must do so at present.
     pub(super) fn compact(&mut self, now: Time, data_bytes: u64) -> bool {
-        let (least, is_tight) = (WASTE_BYTES_MIN.max(data_bytes / 4), self.is_tight());
+        let least = WASTE_BYTES_MIN.max(data_bytes / 4);
+        let is_tight = self.is_tight();
         if self.limit.is_some()
             && self.defragmenting.is_none()
             && self.pacing.is_due(now, self.waste(data_bytes), least, is_tight)
@@ -132,7 +133,8 @@ impl Memory {
     fn wanted(&self, data_bytes: u64) -> u64 {
         let allowed = self.share.max(2 * data_bytes).saturating_add(EMPTY_BYTES);
         let room = allowed.saturating_sub(self.used.anonymous).max(self.share / 4 + EMPTY_BYTES);
-        let (least, step) = (self.used.mapped.saturating_add(room), self.share / 16);
+        let least = self.used.mapped.saturating_add(room);
+        let step = self.share / 16;
         let is_near = |limit: &u64| limit.checked_sub(least).is_some_and(|more| more <= 2 * step);
         self.limit.filter(is_near).unwrap_or(least.saturating_add(step))
     }

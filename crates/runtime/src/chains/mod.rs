@@ -225,8 +225,8 @@ pub struct ChainSetup {
 
 impl ChainSetup {
     fn start_order(&self, node: &StartContext<'_>) -> Start {
-        let (storage, bytes) =
-            (node.config.storage(), |path: &Path| path.as_os_str().as_bytes().to_vec());
+        let storage = node.config.storage();
+        let bytes = |path: &Path| path.as_os_str().as_bytes().to_vec();
         let has_two_members = limits::has_two_members(node.roster, node.config.managed);
         Start {
             node_pid: std::process::id(),
@@ -265,7 +265,8 @@ impl Chain {
         setup: ChainSetup,
         observer: impl ChainObserver + 'static,
     ) -> io::Result<Self> {
-        let (name, log_arguments) = (setup.name, node.config.log_arguments.iter().cloned());
+        let name = setup.name;
+        let log_arguments = node.config.log_arguments.iter().cloned();
         let directory = Directory::new(node.data_dir.path(), name);
         let placer = Placer::new(PlacerConfig {
             chain: name.key(),
@@ -340,10 +341,12 @@ impl Chain {
         let chain = self.clone();
         node.views.listen(move |update| chain.for_each(|it| it.pass_update(update)));
         if node.users.is_enforced() {
-            let (watch, chain) = (node.users.clone(), self.clone());
+            let watch = node.users.clone();
+            let chain = self.clone();
             keep_running("chain users", move || users::share(watch.clone(), chain.clone()));
         }
-        let (chain, level) = (self.clone(), node.level.clone());
+        let chain = self.clone();
+        let level = node.level.clone();
         chain.supervisor.set_level(level.get());
         spawn_essential("chain level", async move {
             loop {
@@ -358,7 +361,8 @@ impl Chain {
     /// Passes the table's changes and the workers' notices to the node's event loop.
     fn add_proxy(&self, node: &mut StartContext<'_>) {
         let supervisor = self.supervisor.clone();
-        let (tasks, mut placement) = (supervisor.tasks.clone(), node.placement.clone());
+        let tasks = supervisor.tasks.clone();
+        let mut placement = node.placement.clone();
         spawn_essential("chain placement", async move {
             while placement.changed().await.is_ok() {
                 tasks.push(Task::Refresh);

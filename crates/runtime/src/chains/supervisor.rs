@@ -344,7 +344,8 @@ impl Supervisor {
 
     /// Adds the service's status, and the process's use of resources to that of the node.
     pub(super) fn report(&self, status: &mut NodeStatus) {
-        let (view, mut state) = (self.view(), self.state.borrow_mut());
+        let view = self.view();
+        let mut state = self.state.borrow_mut();
         if let Some(pid) = state.process.pid {
             state.cpu_ms.1 = state.cpu_ms.1.max(cpu_ms_of(pid));
             state.process.resident_bytes = MemoryUse::of(pid).anonymous;
@@ -448,8 +449,10 @@ impl Supervisor {
 
     /// Runs one process, and returns when it has been reaped.
     async fn run_process(&self) -> io::Result<Ended> {
-        let ((own, theirs), marker) = (socket_pair()?, MarkerFile::create()?);
-        let (link, memory) = (Rc::new(Link::new(own)?), Rc::new(marker.share()?));
+        let (own, theirs) = socket_pair()?;
+        let marker = MarkerFile::create()?;
+        let link = Rc::new(Link::new(own)?);
+        let memory = Rc::new(marker.share()?);
         // This path works even after an upgrade has replaced the program's file.
         let mut command = Command::new("/proc/self/exe");
         let mut child =
@@ -457,7 +460,8 @@ impl Supervisor {
         // The command holds the child's end of the socket.
         drop(command);
         self.introduce(link.clone(), memory, child.0.id());
-        let (mut reason, mut has_retired) = (None, false);
+        let mut reason = None;
+        let mut has_retired = false;
         while let Some((report, mut fds)) = link.receive().await {
             has_retired |= matches!(report, Report::Retired);
             if let Some(failure) = self.handle(report, fds.pop()) {
@@ -548,7 +552,8 @@ impl Supervisor {
     }
 
     fn explain(&self, status: ExitStatus) -> String {
-        let (name, limit) = (self.name.name, self.state.borrow().process.memory_limit_bytes);
+        let name = self.name.name;
+        let limit = self.state.borrow().process.memory_limit_bytes;
         match (status.signal().and_then(Signal::from_named_raw), limit) {
             _ if status.success() => "it was asked to stop".into(),
             (Some(Signal::KILL), _) => {
@@ -566,8 +571,10 @@ impl Supervisor {
     }
 
     fn record_end(&self, Ended { reason, exit, operation }: Ended, delay: Duration) {
-        let (service, mut state) = (&self.chain, self.state.borrow_mut());
-        let (pid, delay_ms) = (state.process.pid, delay.as_millis());
+        let service = &self.chain;
+        let mut state = self.state.borrow_mut();
+        let pid = state.process.pid;
+        let delay_ms = delay.as_millis();
         if !self.lifecycle.borrow().is_stopping() {
             tracing::error!(
                 service,

@@ -43,7 +43,8 @@ impl Upkeep {
     }
 
     fn measure<F: ChainAdapter>(&mut self, now: Time, driver: &mut Driver<Environment<F>>) {
-        let (status, data_bytes) = (driver.replica().status(), F::data_bytes(driver.replica()));
+        let status = driver.replica().status();
+        let data_bytes = F::data_bytes(driver.replica());
         let has_garbage = F::reclaim(driver.replica());
         let env = driver.env_mut();
         let memory = env.memory.get_mut();

@@ -25,7 +25,8 @@ pub(super) struct Watchdog(Arc<AtomicU64>);
 impl Watchdog {
     /// Starts watching the calling thread.
     pub(super) fn start(node: OwnedFd) -> io::Result<Self> {
-        let (round, stat) = (Arc::new(AtomicU64::new(0)), File::open("/proc/thread-self/stat")?);
+        let round = Arc::new(AtomicU64::new(0));
+        let stat = File::open("/proc/thread-self/stat")?;
         let watched = round.clone();
         spawn_small_essential_thread("watchdog", 128 << 10, move || watch(&watched, &stat, &node))?;
         Ok(Self(round))
@@ -43,7 +44,9 @@ impl Watchdog {
 fn watch(round: &AtomicU64, stat: &File, node: &OwnedFd) {
     let tick = Duration::from_millis(TICK_MS);
     // Ticks measure the round, so that the time for which the process was stopped does not count.
-    let (mut watched, mut millis, mut last) = (0, 0, Activity::default());
+    let mut watched = 0;
+    let mut millis = 0;
+    let mut last = Activity::default();
     loop {
         std::thread::sleep(tick);
         let began = round.load(Relaxed);
@@ -97,7 +100,8 @@ mod tests {
     #[tokio::test]
     async fn a_round_that_sleeps_is_reported_as_not_working() {
         let (node, child) = socket_pair().unwrap();
-        let (node, watchdog) = (Link::new(node).unwrap(), Watchdog::start(child).unwrap());
+        let node = Link::new(node).unwrap();
+        let watchdog = Watchdog::start(child).unwrap();
         watchdog.begin_round();
         for expected in (1..).map(|ticks| ticks * TICK_MS) {
             let Some((Report::LongRound { millis, is_working }, _)) = node.receive().await else {

@@ -119,7 +119,8 @@ impl Link {
     /// once the other process has exited. Descriptors are missing if this process has too many.
     pub(crate) async fn receive<M: WireFormat>(&self) -> Option<(M, Vec<OwnedFd>)> {
         let read = || {
-            let (socket, mut buffer) = (&self.socket, self.buffer.borrow_mut());
+            let socket = &self.socket;
+            let mut buffer = self.buffer.borrow_mut();
             let (length, fds) = match try_receive(socket, &mut buffer) {
                 // A process that exits with unread packets causes one error. Its own packets follow.
                 Err(error) if has_exited(&error) => try_receive(socket, &mut buffer)?,

@@ -41,7 +41,8 @@ pub(crate) fn into_channel(socket: OwnedFd) -> io::Result<Channel> {
 }
 
 async fn relay(channel: Detached, local: UnixStream) -> io::Result<()> {
-    let (channel, mut local) = (channel.attach()?, tokio::net::UnixStream::from_std(local)?);
+    let channel = channel.attach()?;
+    let mut local = tokio::net::UnixStream::from_std(local)?;
     let (mut reader, mut writer) = local.split();
     let outward = async {
         let mut buffer = vec![0; RELAY_BYTES];

@@ -50,7 +50,8 @@ impl Unit {
     pub fn parse(self, text: &str) -> Result<u64, String> {
         let is_numeric = |it: char| it.is_ascii_digit() || it == '.';
         let suffix = text.trim().trim_start_matches(is_numeric);
-        let (number, suffix) = (text.trim().trim_end_matches(suffix), suffix.trim());
+        let number = text.trim().trim_end_matches(suffix);
+        let suffix = suffix.trim();
         let wrong = |cause: &str| format!("{text:?} {cause}; expected {}", self.example());
         let (digits, divisor) = decimal(number).ok_or_else(|| wrong("is not valid"))?;
         let (factor, per) = self.factor(suffix).map_err(wrong)?;

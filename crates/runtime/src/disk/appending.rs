@@ -58,7 +58,8 @@ impl Appender {
     }
 
     fn write_blocks(&mut self, file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
-        let (start, data_end) = (block_start(offset), offset + data.len() as u64);
+        let start = block_start(offset);
+        let data_end = offset + data.len() as u64;
         let mut end = data_end.next_multiple_of(BLOCK_BYTES as u64);
         if data.len() <= ZEROING_BYTES_MAX && end > self.zeroed_end {
             self.zeroed_end = self.direct_end.min(end + ZEROS_BYTES);
@@ -128,9 +129,12 @@ mod tests {
             }
             let direct_end = block_start(FILE_BYTES as u64);
             let open = || Appender { direct_end, ..Appender::new("segment", &file).unwrap() };
-            let (mut appender, mut random, mut expected) = (open(), Random::new(seed), Vec::new());
+            let mut appender = open();
+            let mut random = Random::new(seed);
+            let mut expected = Vec::new();
             for step in 1_usize.. {
-                let (start, length) = (expected.len(), LENGTHS[random.below(8) as usize]);
+                let start = expected.len();
+                let length = LENGTHS[random.below(8) as usize];
                 let length = if step == 20 { DIRECT_BYTES_MAX + 1 } else { length };
                 expected.extend(vec![step as u8; length.min(FILE_BYTES - start)]);
                 appender.append(&file, start as u64, &expected[start..]).unwrap();

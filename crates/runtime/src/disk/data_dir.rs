@@ -178,7 +178,9 @@ impl DataDir {
         member_state: MemberState,
     ) -> Result<(), DataDirError> {
         let Identity { cluster, node, incarnation } = identity;
-        let (cluster, node, incarnation) = (cluster.0, node.0, incarnation.0);
+        let cluster = cluster.0;
+        let node = node.0;
+        let incarnation = incarnation.0;
         let identity =
             IdentityFile { format: FORMAT, cluster, node, incarnation, home, member_state };
         let text = serde_json::to_vec_pretty(&identity).unwrap_or_default();
@@ -189,7 +191,8 @@ impl DataDir {
     /// Resolves `data_dir` against the configuration file's directory. Falls back to the working
     /// directory if the data directory exists only there.
     pub fn locate(file_directory: &Path, given: &Path) -> PathBuf {
-        let (beside, here) = (file_directory.join(given), std::path::absolute(given));
+        let beside = file_directory.join(given);
+        let here = std::path::absolute(given);
         match here {
             Ok(here) if !Self::is_formatted(&beside) && Self::is_formatted(&here) => {
                 tracing::warn!(data_dir = %here.display(), "`data_dir` is relative to the working directory: write its whole path");
@@ -223,7 +226,8 @@ impl DataDir {
         let lock = Self::lock(path)?;
         let (identity, home, member_state) = Self::read_identity(path)?;
         if identity.node != node {
-            let (found, wanted) = (identity.node.to_string(), node.to_string());
+            let found = identity.node.to_string();
+            let wanted = node.to_string();
             return Err(DataDirError::Foreign { path: path.to_path_buf(), found, wanted });
         }
         Ok(Self { path: path.to_path_buf(), home, identity, member_state, lock })
@@ -579,7 +583,8 @@ mod tests {
             data_dir.discard_former_log().unwrap();
             data_dir
         };
-        let (identity, segment) = (start().identity(), path.join("log/000001.log"));
+        let identity = start().identity();
+        let segment = path.join("log/000001.log");
         let mut known = vec![Incarnation::FOUNDER];
         for _ in 0..2 {
             fs::write(&segment, b"votes").unwrap();

@@ -205,8 +205,8 @@ mod tests {
     fn pending_notifications_coalesce_and_a_later_one_wakes_again() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
-            let (waker, never) =
-                (Arc::new(Notify::new()), Instant::now() + Duration::from_secs(600));
+            let waker = Arc::new(Notify::new());
+            let never = Instant::now() + Duration::from_secs(600);
             let mut event_loop = EventLoop::new(waker.clone());
             let wake_twice = async { (0..2).for_each(|_| waker.notify_one()) };
             tokio::join!(biased; event_loop.wait(never, false), wake_twice);

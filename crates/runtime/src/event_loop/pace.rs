@@ -31,7 +31,8 @@ impl Pace {
 
     /// Pauses after a step.
     pub(crate) fn pause(&mut self) {
-        let (now, (began, had)) = (Instant::now(), self.began);
+        let now = Instant::now();
+        let (began, had) = self.began;
         let pause = self.length(now, now - began, processor_time().saturating_sub(had));
         std::thread::sleep(pause);
         self.began = (Instant::now(), processor_time());

@@ -49,8 +49,10 @@ impl RestartableThread {
         &mut self,
         main: impl FnOnce() -> F + Send + 'static,
     ) -> Result<(), FailedRun> {
-        let (name, began) = (self.name, Instant::now());
-        let ((report, reported), (exit, exited)) = (oneshot::channel(), oneshot::channel());
+        let name = self.name;
+        let began = Instant::now();
+        let (report, reported) = oneshot::channel();
+        let (exit, exited) = oneshot::channel();
         let thread = spawn_essential_thread(name, move || {
             let _exit = exit;
             run_until_failure(name, main, report);

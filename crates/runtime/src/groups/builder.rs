@@ -61,8 +61,8 @@ impl<'c> GroupBuilder<'c> {
             }
             None => None,
         };
-        let (mut raft, cluster_id) =
-            (config.raft(data_dir.incarnation()), data_dir.identity().cluster.0);
+        let mut raft = config.raft(data_dir.incarnation());
+        let cluster_id = data_dir.identity().cluster.0;
         buffers.fit_raft(&mut raft.limits);
         raft.contains_panics = true;
         let (hosted, group_wakers, skips, service, rows) = Default::default();

@@ -40,7 +40,8 @@ pub struct Shared {
 impl Shared {
     /// A worker has no `storage`.
     pub fn new(storage: Option<Storage<RealDisk>>, members: members::Members) -> Self {
-        let (storage_events, uptime) = (Vec::new(), Uptime::start());
+        let storage_events = Vec::new();
+        let uptime = Uptime::start();
         Self { storage, members, storage_events, uptime, has_time_stepped: false }
     }
 }
@@ -196,7 +197,8 @@ impl GroupMonitor {
         let known = self.leaders.count;
         self.leaders.note(now, raft);
         let was_leader = std::mem::replace(&mut self.was_leader, raft.is_leader());
-        let (group, term) = (self.id, raft.term().0);
+        let group = self.id;
+        let term = raft.term().0;
         // Skip idle groups, because a benchmark creates thousands of them and they would flood the
         // log.
         if group.0 >= idle::FIRST_GROUP {
@@ -216,7 +218,8 @@ impl GroupMonitor {
     /// repair becomes possible.
     fn log_stranded<S: Service>(&mut self, replica: &Replica<S>) {
         self.stranded = !self.stranded;
-        let (group, missing) = (self.id, replica.raft().missing());
+        let group = self.id;
+        let missing = replica.raft().missing();
         match missing.filter(|_| self.stranded) {
             Some(missing) => tracing::error!(%group, %missing, "{STRANDED}"),
             None => {
@@ -324,7 +327,8 @@ pub(super) fn add_details<S: Service, F>(
     own: usize,
     status: &mut NodeStatus,
 ) {
-    let (replica, monitor) = (group.replica(), group.probe());
+    let replica = group.replica();
+    let monitor = group.probe();
     // An adapter hides a group that looks unused, as a discarded state does.
     if status.groups.len() == own && replica.outage().is_some() {
         status.groups.push(GroupStatus::new(monitor.service, &replica.status()));

@@ -88,7 +88,9 @@ impl Driver for Host {
 
     fn round(&mut self) -> Next<String> {
         let Inputs { inbox, events, completions, group_events } = &self.inputs;
-        let (arrived, received, completed) = (inbox.take(), events.take(), completions.take());
+        let arrived = inbox.take();
+        let received = events.take();
+        let completed = completions.take();
         let group_events = group_events.take();
         self.now = self.shared.uptime.read();
         let replies = group_events
@@ -258,7 +260,8 @@ impl Host {
         match group_events {
             GroupEvent::Woken(group) => self.step(group, Event::Requests),
             GroupEvent::Round(batch) => {
-                let (group, replies) = (batch.group, batch.replies);
+                let group = batch.group;
+                let replies = batch.replies;
                 let feedback = batch.execute(&mut self.shared);
                 if let Some(group) = self.node.group_mut(group) {
                     group.handle_feedback(feedback, &self.shared);
@@ -412,8 +415,12 @@ impl Host {
 }
 
 fn report_log(storage: &Storage<RealDisk>, status: &mut NodeStatus) {
-    let (counters, gauge, space) = (storage.counters(), storage.disk().gauge(), storage.space());
-    let (segments, snapshots, syncs) = (gauge.files(".log"), gauge.files(".snap"), gauge.syncs());
+    let counters = storage.counters();
+    let gauge = storage.disk().gauge();
+    let space = storage.space();
+    let segments = gauge.files(".log");
+    let snapshots = gauge.files(".snap");
+    let syncs = gauge.syncs();
     (status.syncs_us, status.syncs_sum_us) = (syncs.counts().collect(), syncs.sum_us());
     (status.segments, status.segment_bytes) = (segments.count, segments.bytes);
     (status.snapshots, status.snapshot_bytes) = (snapshots.count, snapshots.bytes);

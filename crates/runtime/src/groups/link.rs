@@ -50,7 +50,8 @@ impl GroupLink {
         observe: impl Fn(&LinkEvent) + 'static,
     ) -> (Self, Link) {
         let inbound = Arc::<Mutex<Inbound>>::default();
-        let (for_events, for_group) = (inbound.clone(), group_waker.clone());
+        let for_events = inbound.clone();
+        let for_group = group_waker.clone();
         let link = links.open(group, move |event| {
             observe(&event);
             lock(&for_events).add(event);
@@ -203,7 +204,8 @@ mod tests {
     const WORKER: NodeId = NodeId(7);
 
     fn connected() -> (Inbound, Connections) {
-        let (mut inbound, mut known) = (Inbound::default(), Connections::new());
+        let mut inbound = Inbound::default();
+        let mut known = Connections::new();
         inbound.add(LinkEvent::Connected(WORKER));
         assert_eq!(kinds(&inbound.take(&mut known)), ["connected"]);
         (inbound, known)

@@ -88,7 +88,8 @@ impl<S: SendService, F: Movable<S>> OnControlThread for Group<S, F, GroupMonitor
     ) -> Result<ThreadProxy, Box<dyn OnControlThread>> {
         let (sender, receiver) = thread::channel(&moving.group_waker);
         let (hand_over, arriving) = oneshot::channel::<Group<S, Arrival<F>, GroupMonitor>>();
-        let (uptime, span) = (shared.uptime, tracing::Span::current());
+        let uptime = shared.uptime;
+        let span = tracing::Span::current();
         let started = spawn_thread(moving.thread_name, async move || {
             let _in_node = span.entered();
             let Ok(group) = arriving.await else { return };
@@ -100,8 +101,8 @@ impl<S: SendService, F: Movable<S>> OnControlThread for Group<S, F, GroupMonitor
         }
         Hosted::<Shared>::flush(&mut *self);
         let node = self.replica().raft().node();
-        let (mut summary, mut report) =
-            (Summary::default(), NodeStatus { id: node.0, ..NodeStatus::default() });
+        let mut summary = Summary::default();
+        let mut report = NodeStatus { id: node.0, ..NodeStatus::default() };
         self.summarize(&mut summary);
         self.report(&mut report);
         let thread_proxy =
@@ -138,7 +139,8 @@ impl Moving {
         group_waker: GroupWaker,
         group: Box<dyn OnControlThread>,
     ) -> Self {
-        let (id, thread_name) = (group.id(), format!("{service} group").leak());
+        let id = group.id();
+        let thread_name = format!("{service} group").leak();
         Self {
             id,
             thread_name,

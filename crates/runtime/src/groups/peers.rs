@@ -151,7 +151,8 @@ impl Peers {
         if taken == RosterComparison::Amended {
             return;
         }
-        let (version, count) = (roster.version.0, roster.members.len());
+        let version = roster.version.0;
+        let count = roster.members.len();
         tracing::info!(version, members = count, "the list of members has changed");
         if !tracker.is_member() {
             tracing::warn!(
@@ -199,14 +200,16 @@ impl Peers {
     /// Replies to each waiting caller once the groups have reached the requested stage or the wait
     /// has timed out.
     pub(crate) fn answer(&mut self, now: Time, tracker: &MembershipTracker, members: &Members) {
-        let (version, convergence) = (tracker.roster().version, tracker.convergence());
+        let version = tracker.roster().version;
+        let convergence = tracker.convergence();
         let is_over = |waiting: &mut Waiting| {
             let done = waiting.version.is_none_or(|wanted| wanted < version)
                 || waiting.version == Some(version) && convergence >= waiting.stage;
             done || waiting.until <= now
         };
         for waiting in self.waiting.extract_if(.., is_over) {
-            let (roster, connected) = (tracker.roster().clone(), members.connected());
+            let roster = tracker.roster().clone();
+            let connected = members.connected();
             let table = self.known.placement().table;
             let _ = waiting.answer.send(Progress { roster, convergence, connected, table });
         }
@@ -239,7 +242,8 @@ impl Peers {
     /// Disconnects removed members after a grace period. If this node was itself removed, it stops
     /// connecting to the others. This method is called once a second.
     pub(crate) fn second(&mut self, tracker: &MembershipTracker, members: &Members) {
-        let (roster, convergence) = (tracker.roster(), tracker.convergence());
+        let roster = tracker.roster();
+        let convergence = tracker.convergence();
         let wiped = self.known.wiped();
         for member in wiped.iter().filter(|it| !self.wiped.contains(it)) {
             tracing::warn!(

@@ -78,7 +78,8 @@ pub(super) struct Receiver {
 }
 
 pub(super) fn channel(group_waker: &GroupWaker) -> (Sender, Receiver) {
-    let (thread_inputs, handled) = (Mailbox::new(group_waker.waker()), Arc::<AtomicU64>::default());
+    let thread_inputs = Mailbox::new(group_waker.waker());
+    let handled = Arc::<AtomicU64>::default();
     let sender = Sender {
         thread_inputs: thread_inputs.clone(),
         pending: Vec::new(),
@@ -105,10 +106,11 @@ pub(super) async fn run<S: Service, F: Inspect<S>>(
     receiver: Receiver,
     mut uptime: Uptime,
 ) {
-    let (mut event_loop, control) =
-        (EventLoop::new(receiver.group_waker.waker()), receiver.group_waker.control());
-    let (summary, load_estimate, now) =
-        (Summary::default(), LoadEstimate::default(), uptime.read());
+    let mut event_loop = EventLoop::new(receiver.group_waker.waker());
+    let control = receiver.group_waker.control();
+    let summary = Summary::default();
+    let load_estimate = LoadEstimate::default();
+    let now = uptime.read();
     let mut driver = GroupDriver {
         group,
         receiver,
@@ -139,8 +141,8 @@ impl<S: Service, F: Inspect<S>> Driver for GroupDriver<S, F> {
     }
 
     fn round(&mut self) -> Next<()> {
-        let (thread_inputs, is_woken) =
-            (self.receiver.thread_inputs.take(), self.receiver.group_waker.take());
+        let thread_inputs = self.receiver.thread_inputs.take();
+        let is_woken = self.receiver.group_waker.take();
         let mut batch = Batch::new(Hosted::<Batch>::id(&self.group));
         self.now = self.uptime.read();
         for thread_input in thread_inputs {

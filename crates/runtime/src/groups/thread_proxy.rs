@@ -65,7 +65,8 @@ impl ThreadProxy {
     }
 
     fn watch_stall(&mut self, now: Time) {
-        let (group, stall) = (self.id(), self.proxy.stalled_since().map(|since| now.since(since)));
+        let group = self.id();
+        let stall = self.proxy.stalled_since().map(|since| now.since(since));
         let limit = STALL_MAX + STALL_STAGGER * (self.node.0 % 16) as u32;
         match (std::mem::replace(&mut self.stall, stall), stall) {
             (None, Some(_)) => tracing::warn!(%group, "the group's thread has stalled"),
@@ -94,7 +95,8 @@ impl Hosted<Shared> for ThreadProxy {
     }
 
     fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
-        let (group, mut is_due) = (self.id(), true);
+        let group = self.id();
+        let mut is_due = true;
         if let Event::Persisted(mark) = event {
             if self.report.spans.is_some() {
                 self.proxy.queue().send(ThreadInput::DurableAt(mark, stamp()));

@@ -60,7 +60,8 @@ impl Certified {
     async fn close_revoked(self: Rc<Self>) {
         let mut changes = self.known.watch_records();
         while changes.changed().await.is_ok() {
-            let (records, mut open) = (self.known.records(), self.open.borrow_mut());
+            let records = self.known.records();
+            let mut open = self.open.borrow_mut();
             for revoked in open.extract_if(.., |it| it.is_revoked(&records)) {
                 _ = revoked.socket.upgrade().map(|socket| shutdown(&*socket, Shutdown::Both));
             }

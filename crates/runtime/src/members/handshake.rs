@@ -152,7 +152,8 @@ pub(super) async fn send_hello(
     let Some(secret) = secret else { return Ok(()) };
     let nonce = nonce()?;
     channel.write_all(&nonce).await?;
-    let (mut theirs, mut proof) = ([0; NONCE_BYTES], [0; PROOF_BYTES]);
+    let mut theirs = [0; NONCE_BYTES];
+    let mut proof = [0; PROOF_BYTES];
     channel.read_exact(&mut theirs).await?;
     channel.read_exact(&mut proof).await?;
     if !secret.is_proven(&proof, Prover::Dialled, &hello, (&nonce, &theirs)) {
@@ -253,8 +254,10 @@ fn check_identity(
 ) -> Result<NodeId, Refused> {
     let mut input = WireReader::from_slice(&hello[8..]);
     let mut word = || input.u64().unwrap_or_default();
-    let (cluster, from) = (word(), NodeId(word()));
-    let (incarnation, to) = (Incarnation(word()), NodeId(word()));
+    let cluster = word();
+    let from = NodeId(word());
+    let incarnation = Incarnation(word());
+    let to = NodeId(word());
     let own = data_dir.identity();
     if cluster != own.cluster.0 {
         return Err(Refused::OtherCluster(cluster));
@@ -327,7 +330,8 @@ mod tests {
             own: Option<&str>,
         ) -> (Result<NodeId, String>, bool) {
             let secret = |text: &str| Secret::new(text.as_bytes());
-            let (theirs, own) = (theirs.map(secret), own.map(secret));
+            let theirs = theirs.map(secret);
+            let own = own.map(secret);
             let (heard, transcript) = both(
                 async |stream| {
                     let channel = Channel::plain(stream);
@@ -405,7 +409,9 @@ mod tests {
     #[test]
     fn a_proof_cannot_be_replayed() {
         let secret = Secret::new(b"a secret of sixteen bytes");
-        let (hello, dials, dialled) = ([1; HELLO_BYTES], [2; NONCE_BYTES], [3; NONCE_BYTES]);
+        let hello = [1; HELLO_BYTES];
+        let dials = [2; NONCE_BYTES];
+        let dialled = [3; NONCE_BYTES];
         let proof = secret.prove(Prover::Dials, &hello, &dials, &dialled);
         let proof: [u8; PROOF_BYTES] = proof.try_into().unwrap();
         let good = |prover, nonces| secret.is_proven(&proof, prover, &hello, nonces);

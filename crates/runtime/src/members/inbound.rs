@@ -76,7 +76,8 @@ impl Inbound {
     }
 
     fn record_keepalive(&self, keepalive: &Keepalive, traffic: &Traffic) {
-        let (now, mut detector) = (now(), self.detector.borrow_mut());
+        let now = now();
+        let mut detector = self.detector.borrow_mut();
         let detector = detector.get_or_insert_with(|| Detector::new(now, keepalive.interval));
         detector.record_delay(keepalive.delay);
         if let Some(echo) = keepalive.echo {
@@ -122,7 +123,8 @@ pub struct Acceptor {
 impl Acceptor {
     /// Serves the member port until the node stops.
     pub fn start(self, port: Port) {
-        let (acceptor, refusals) = (Rc::new(self), Refusals::default());
+        let acceptor = Rc::new(self);
+        let refusals = Refusals::default();
         spawn_essential(
             "member port",
             port.accept(move |accepted| {
@@ -132,7 +134,8 @@ impl Acceptor {
     }
 
     async fn serve(self: Rc<Self>, accepted: Accepted, refusals: Refusals) {
-        let (peer, activity) = (accepted.peer.ip(), accepted.activity());
+        let peer = accepted.peer.ip();
+        let activity = accepted.activity();
         let Ok((stream, slot)) = accepted.into_socket() else { return };
         let Some(handshake) = activity.unless_evicted(self.handshake(stream, &slot)).await else {
             return;

@@ -79,7 +79,8 @@ impl KnownMembers {
     /// The members that run with another data directory than the table lists. They are not refused,
     /// because this node's table may be the one that is out of date. No group counts their votes.
     pub(crate) fn wiped(&self) -> Vec<u64> {
-        let (placement, directories) = (self.placement.borrow(), self.directories.borrow());
+        let placement = self.placement.borrow();
+        let directories = self.directories.borrow();
         let is_wiped = |id: &NodeId| {
             let both = placement.table.nodes.get(id).zip(directories.get(id));
             placement.role(*id) == Some(Role::Voter)

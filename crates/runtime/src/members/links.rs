@@ -159,8 +159,10 @@ impl Links {
 
     async fn receive(&self, connection: &Rc<Connection>, control: &dyn Fn(Bytes)) {
         let _ending = Ending(self, connection);
-        let (waker, traffic) = (Arc::new(Notify::new()), Traffic::default());
-        let (events, inbound) = (Queue::new(waker.clone()), Rc::new(Inbound::new(connection.peer)));
+        let waker = Arc::new(Notify::new());
+        let traffic = Traffic::default();
+        let events = Queue::new(waker.clone());
+        let inbound = Rc::new(Inbound::new(connection.peer));
         let dispatch = || {
             for event in events.take() {
                 match event {

@@ -161,18 +161,17 @@ impl Members {
         seed: u64,
         traffic: Traffic,
     ) -> Self {
-        let (connections, packets_sent) = (Connections::default(), Rc::new(Cell::new(0)));
+        let connections = Connections::default();
+        let packets_sent = Rc::new(Cell::new(0));
         let every = silence / if is_adaptive { ADAPTIVE_KEEPALIVES } else { KEEPALIVES };
         let has_dialled = Rc::new(Notify::new());
-        let (dialled, keepalives) = (
-            has_dialled.clone(),
-            send_keepalives(
-                connections.clone(),
-                every,
-                is_adaptive,
-                packets_sent.clone(),
-                traffic.clone(),
-            ),
+        let dialled = has_dialled.clone();
+        let keepalives = send_keepalives(
+            connections.clone(),
+            every,
+            is_adaptive,
+            packets_sent.clone(),
+            traffic.clone(),
         );
         spawn_essential("keepalives", async move {
             dialled.notified().await;
@@ -218,7 +217,8 @@ impl Members {
             ..Outbound::default()
         });
         let dialler = Dialler { connector: self.connector.clone(), to, address };
-        let (random, dialled) = (Random::new(self.seed ^ to.0), outbound.clone());
+        let random = Random::new(self.seed ^ to.0);
+        let dialled = outbound.clone();
         spawn_essential("connection to a member", async move {
             tokio::select! {
                 () = dialler.keep_dialling(&dialled, random) => {}
@@ -336,7 +336,8 @@ async fn send_keepalives(
             connections.borrow().iter().filter(|(_, outbound)| is_adaptive || !outbound.used.take())
         {
             let Some(outbox) = &*outbound.outbox.borrow() else { continue };
-            let (delay, echo) = (timestamp.since(due), traffic.take_echo(*to, timestamp));
+            let delay = timestamp.since(due);
+            let echo = traffic.take_echo(*to, timestamp);
             let body = is_adaptive.then_some(Keepalive { interval, delay, timestamp, echo });
             let encode = |out: &mut WireWriter| body.iter().for_each(|body| out.put(body));
             packets_sent.set(packets_sent.get() + 1);
@@ -444,7 +445,8 @@ pub struct Connector {
 impl Connector {
     /// Connects on the control lane, with the directory's identity.
     pub fn new(data_dir: &DataDir, auth: MemberAuth) -> Self {
-        let (identity, joined) = (data_dir.identity(), data_dir.has_joined());
+        let identity = data_dir.identity();
+        let joined = data_dir.has_joined();
         Self {
             own: LocalMember { identity, joined, lane: Lane::CONTROL },
             auth,

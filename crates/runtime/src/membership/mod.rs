@@ -233,7 +233,8 @@ pub struct Registry {
 impl Registry {
     /// Serves the handle's requests, and passes the group's state to `known`.
     pub fn new(membership: &MembershipHandle, known: KnownMembers) -> Self {
-        let (queue, inbox) = (membership.queue.clone(), membership.inbox.clone());
+        let queue = membership.queue.clone();
+        let inbox = membership.inbox.clone();
         let stuck_at = membership.stuck_at.clone();
         Self { queue, inbox, known, asked: BTreeMap::new(), next: 0, stuck_at }
     }

@@ -398,7 +398,8 @@ pub(crate) mod tests {
     /// CA, or does not use TLS.
     #[test]
     fn untrusted_and_plaintext_clients_fail_the_handshake() {
-        let (ours, theirs) = (Authority::new(), Authority::new());
+        let ours = Authority::new();
+        let theirs = Authority::new();
         for (need, dials, taken) in [
             (ClientCertificate::Need, client(&ours), true),
             (ClientCertificate::Need, crate::tls::tests::client_without_certificate(&ours), false),

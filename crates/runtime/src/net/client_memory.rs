@@ -281,7 +281,9 @@ mod tests {
     #[tokio::test]
     async fn a_request_is_charged_as_it_arrives_until_half_of_the_memory_is_used() {
         let (memory, meter) = memory();
-        let (mut first, mut second, mut third) = (None, None, None);
+        let mut first = None;
+        let mut second = None;
+        let mut third = None;
         assert!(memory.grow(&mut first, 2, 5, LONG).await);
         assert!(memory.grow(&mut second, 2, 5, LONG).await);
         assert!(memory.grow(&mut first, 3, 5, LONG).await);
@@ -297,7 +299,8 @@ mod tests {
     #[tokio::test]
     async fn a_waiting_client_evicts_only_clients_that_are_awaited() {
         let (memory, meter) = memory();
-        let (stalled, served) = (Eviction::default(), Eviction::default());
+        let stalled = Eviction::default();
+        let served = Eviction::default();
         let mut first = memory.reserve(5, LONG).await.unwrap();
         let mut second = memory.reserve(5, LONG).await.unwrap();
         first.await_client(&stalled);

@@ -58,7 +58,8 @@ mod tests {
     #[tokio::test]
     async fn a_timeout_ends_at_its_own_time_whatever_came_before() {
         for before_ms in [5, 3_600_000] {
-            let (timer, due) = (IdleTimer::default(), Instant::now() + Duration::from_millis(30));
+            let timer = IdleTimer::default();
+            let due = Instant::now() + Duration::from_millis(30);
             timer.sleep(Duration::from_millis(before_ms)).now_or_never();
             timer.sleep_until(due).await;
             assert!(Instant::now() >= due);

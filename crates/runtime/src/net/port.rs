@@ -287,8 +287,10 @@ impl Accepted {
     /// Sets up the connection for async reads and writes. Returns `None` if that fails, and logs a
     /// failed TLS handshake.
     pub async fn into_stream(self) -> Option<(Stream, Slot)> {
-        let (peer, shared) = (self.peer, self.shared.clone());
-        let ((socket, slot), (options, failures)) = (self.into_socket().ok()?, &*shared);
+        let peer = self.peer;
+        let shared = self.shared.clone();
+        let (socket, slot) = self.into_socket().ok()?;
+        let (options, failures) = &*shared;
         slot.wait_for_input(&socket).await.ok()?;
         let Some(tls) = &options.tls else { return Some((Stream::Plain(socket), slot)) };
         // The box keeps the handshake's state out of the task of every plaintext connection.

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_difference_shows_in_the_metrics() {
-        let (mut status, mut metrics) = (with_two_services(), Metrics::default());
+        let mut status = with_two_services();
+        let mut metrics = Metrics::default();
         let digests = DigestStatus { compared: Some(9), differing: vec![3], ..Default::default() };
         status.groups.push(GroupStatus { name: "g".into(), digests, ..Default::default() });
         metrics.add_node(&status);

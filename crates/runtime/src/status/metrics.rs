@@ -177,10 +177,12 @@ impl Metrics {
             counts.iter().filter(|(end, _)| *end <= bound).map(|(_, count)| count).sum()
         };
         for bound_us in BOUNDS_US.map(|power| 1_u64 << power) {
-            let (bound, count) = (bound_us as f64 / 1e6, up_to(bound_us));
+            let bound = bound_us as f64 / 1e6;
+            let count = up_to(bound_us);
             let _ = writeln!(self.text, "{name}_bucket{{{label},le=\"{bound}\"}} {count}");
         }
-        let (count, sum) = (up_to(u64::MAX), sum_us as f64 / 1e6);
+        let count = up_to(u64::MAX);
+        let sum = sum_us as f64 / 1e6;
         let _ = writeln!(self.text, "{name}_bucket{{{label},le=\"+Inf\"}} {count}");
         let _ = writeln!(self.text, "{name}_sum{{{label}}} {sum}");
         let _ = writeln!(self.text, "{name}_count{{{label}}} {count}");

@@ -147,7 +147,8 @@ mod tests {
     /// Latencies are shown even if only one service is used.
     #[test]
     fn rates_and_latencies_include_all_services() {
-        let (before, mut now) = (status(1_000, vec![(8, 1)]), status(2_000, vec![(8, 2)]));
+        let before = status(1_000, vec![(8, 1)]);
+        let mut now = status(2_000, vec![(8, 2)]);
         now.services[1].1.answers_us = vec![(8, 1), (512, 8)];
         let stats = Stats::between(&now, Some(&before));
         assert_eq!(stats.requests_per_s, 10.0);
@@ -157,7 +158,8 @@ mod tests {
     /// A restart resets the counters, so samples from before and after it cannot be compared.
     #[test]
     fn rates_are_zero_across_a_restart() {
-        let (before, mut now) = (status(60_000, vec![(8, 90)]), status(2_000, vec![(8, 100)]));
+        let before = status(60_000, vec![(8, 90)]);
+        let mut now = status(2_000, vec![(8, 100)]);
         assert_eq!(Stats::between(&now, Some(&before)).requests_per_s, 0.0);
         (now.pid, now.uptime_ms) = (8, 61_000);
         assert_eq!(Stats::between(&now, Some(&before)).requests_per_s, 0.0);

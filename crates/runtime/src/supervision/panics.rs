@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn each_location_is_logged_once_a_minute() {
-        let (mut locations, began) = (Locations(BTreeMap::new()), Instant::now());
+        let mut locations = Locations(BTreeMap::new());
+        let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
         assert_eq!(locations.admit(at(0), "a.rs:1:1"), Some(0));
         assert_eq!(locations.admit(at(1), "a.rs:1:1"), None);

@@ -44,7 +44,8 @@ impl ClientCertVerifier for Lenient {
             return Ok(ClientCertVerified::assertion());
         }
         if version1::is_version1(end_entity) {
-            let (authorities, taken_back) = (&self.authorities, &self.taken_back);
+            let authorities = &self.authorities;
+            let taken_back = &self.taken_back;
             version1::verify(end_entity, authorities, taken_back, self.algorithms, now)?;
             return Ok(ClientCertVerified::assertion());
         }

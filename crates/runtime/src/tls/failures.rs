@@ -53,7 +53,8 @@ mod tests {
     /// A thousand probes produce only two log lines, even if they come from different source ports.
     #[test]
     fn handshake_failures_are_logged_once_a_minute_per_reason() {
-        let (failures, began) = (HandshakeFailures::new("a client"), Instant::now());
+        let failures = HandshakeFailures::new("a client");
+        let began = Instant::now();
         let admitted = |port: u16, after_s: u64, error: Error| {
             let reason = io::Error::new(ErrorKind::InvalidData, error);
             let now = began + Duration::from_secs(after_s);

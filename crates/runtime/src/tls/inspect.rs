@@ -50,8 +50,8 @@ impl CertificateUse {
             all.iter().map(|one| span(&self.certificate, one)).collect::<Result<Vec<_>, _>>()?;
         let from = spans.iter().map(|span| span.from).max();
         let until = spans.iter().map(|span| span.until).min();
-        let (from, until) =
-            (from.unwrap_or(SystemTime::UNIX_EPOCH), until.unwrap_or(SystemTime::UNIX_EPOCH));
+        let from = from.unwrap_or(SystemTime::UNIX_EPOCH);
+        let until = until.unwrap_or(SystemTime::UNIX_EPOCH);
         Ok(Validity { from, until })
     }
 
@@ -106,13 +106,15 @@ mod tests {
 
     fn used(tls: MemberTls, dialled_as: &str) -> CertificateUse {
         let MemberTls { certificate, key, ca } = tls;
-        let (ca, dialled_as) = (Some(ca), Some(dialled_as.to_string()));
+        let ca = Some(ca);
+        let dialled_as = Some(dialled_as.to_string());
         CertificateUse { table: "member_tls", certificate, key, ca, dialled_as }
     }
 
     #[test]
     fn member_certificates_are_checked_for_name_issuer_key_and_expiry() {
-        let (authority, other) = (Authority::new(), Authority::new());
+        let authority = Authority::new();
+        let other = Authority::new();
         let now = SystemTime::now();
         let good = used(authority.certify("n1"), "127.0.0.1");
         good.verify(now).unwrap();

@@ -286,8 +286,8 @@ fn verifier(ca: &Path, crl: Option<&Path>, optional: bool) -> Result<Lenient, Tl
         .allow_unknown_revocation_status();
     let builder = if optional { builder.allow_unauthenticated() } else { builder };
     let otherwise = builder.build().map_err(|error| bad_authority(ca, error))?;
-    let (authorities, algorithms) =
-        (certificates(ca)?, provider().signature_verification_algorithms);
+    let authorities = certificates(ca)?;
+    let algorithms = provider().signature_verification_algorithms;
     Ok(Lenient { peer: Peer::Other, authorities, taken_back, algorithms, otherwise })
 }
 
@@ -447,7 +447,8 @@ pub(crate) mod tests {
     /// Another CA's certificate is refused.
     #[test]
     fn a_trusted_ca_certificate_is_accepted_as_a_client_certificate() {
-        let (authority, other) = (Authority::new(), Authority::new());
+        let authority = Authority::new();
+        let other = Authority::new();
         let ca = |authority: &Authority| authority.directory.join("ca.pem");
         let verifier = verifier(&ca(&authority), None, false).unwrap();
         let judge = |authority, at| {

@@ -146,9 +146,11 @@ impl CertificateLoader {
         &mut self,
         tls: &MemberTls,
     ) -> Result<(Reloadable<ServerConfig>, Reloadable<ClientConfig>), TlsError> {
-        let (server, client) = (Reloadable::new(tls.acceptor()?), Reloadable::new(tls.dialler()?));
-        let (renewed, as_server, tls) =
-            ((server.clone(), client.clone()), tls.as_server(), tls.clone());
+        let server = Reloadable::new(tls.acceptor()?);
+        let client = Reloadable::new(tls.dialler()?);
+        let renewed = (server.clone(), client.clone());
+        let as_server = tls.as_server();
+        let tls = tls.clone();
         let renew = move || {
             let new = (tls.acceptor()?, tls.dialler()?);
             renewed.0.set(new.0);
@@ -173,7 +175,8 @@ impl CertificateLoader {
             Ok(())
         };
         let taken = stamps(&files);
-        let (renew, seen) = (Box::new(renew), taken.clone());
+        let renew = Box::new(renew);
+        let seen = taken.clone();
         self.sources.push(Source { table, certificate: None, files, renew, seen, taken });
         Ok(keys)
     }
@@ -245,7 +248,8 @@ impl CertificateLoader {
 impl Source {
     fn take(&mut self, certificates: &Certificates) {
         self.taken = self.seen.clone();
-        let (table, renewed) = (self.table, (self.renew)());
+        let table = self.table;
+        let renewed = (self.renew)();
         let is_short = |file| std::fs::File::open(file).is_err_and(|error| is_shortage(&error));
         if renewed.is_err() && self.files.iter().any(is_short) {
             // The files may be fine, so the next look tries again.
@@ -306,7 +310,8 @@ mod tests {
     #[test]
     fn certificates_reload_once_the_files_are_stable_and_the_key_matches() {
         let authority = Authority::new();
-        let (old, new) = (authority.certify("renewal-old"), authority.certify("renewal-new"));
+        let old = authority.certify("renewal-old");
+        let new = authority.certify("renewal-new");
         let tls = ClientTls {
             certificate: old.certificate.clone(),
             key: old.key.clone(),

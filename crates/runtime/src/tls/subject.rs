@@ -50,7 +50,8 @@ fn in_java(name: &X509Name<'_>) -> Option<String> {
 /// Formats an attribute using its RFC 2253 name. An attribute that has no such name is written as
 /// an OID and a hexadecimal value.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
-    let (number, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    let number = attribute.attr_type().to_id_string();
+    let value = attribute.attr_value();
     match short_name(&number).filter(|_| is_text(value.tag())) {
         // Java decodes every string type as UTF-8.
         Some(name) => Some(format!("{name}={}", escape(&String::from_utf8_lossy(value.data)))),

@@ -227,7 +227,8 @@ pub(super) mod tests {
     /// signed it, it is refused with an error that explains why.
     #[test]
     fn a_client_may_have_a_certificate_of_version_1() {
-        let (authority, other) = (Authority::new(), Authority::new());
+        let authority = Authority::new();
+        let other = Authority::new();
         let server = server(&authority);
         for version in [&TLS12, &TLS13] {
             let own = authority.certify_version1("client");
@@ -242,7 +243,8 @@ pub(super) mod tests {
     #[test]
     fn a_version_1_certificate_requires_its_matching_key() {
         let authority = Authority::new();
-        let (own, other) = (authority.certify_version1("a"), authority.certify_version1("b"));
+        let own = authority.certify_version1("a");
+        let other = authority.certify_version1("b");
         let (chain, key) = identity(&own.certificate, &other.key).expect("they were just made");
         assert!(certified(chain, key).is_err());
         assert!(own.dialler().is_ok());
@@ -278,7 +280,8 @@ pub(super) mod tests {
     pub(in crate::tls) fn as_version1(der: &[u8], sign: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
         let (_, parsed) = X509Certificate::from_der(der).expect("it is one");
         let signed = parsed.tbs_certificate.as_ref();
-        let (mut rest, mut kept) = (content(signed).expect("a sequence"), Vec::new());
+        let mut rest = content(signed).expect("a sequence");
+        let mut kept = Vec::new();
         while !rest.is_empty() {
             let (behind, any) = Any::from_der(rest).expect("a value");
             if any.class() != Class::ContextSpecific {

@@ -108,7 +108,8 @@ fn pass_on(
     counters: &Counters,
     send: impl Fn(&[Span]) -> Result<(), String>,
 ) {
-    let (mut batch, mut away) = (Vec::new(), false);
+    let mut batch = Vec::new();
+    let mut away = false;
     while gather(spans, &mut batch) {
         let count = batch.len() as u64;
         match send(&batch) {

@@ -298,15 +298,15 @@ mod tests {
     /// trace without any coordination.
     #[test]
     fn leader_and_follower_spans_belong_to_one_trace() {
-        let ((mut follower, at_follower), (mut leader, at_leader)) =
-            (tracer(2, 1.0), tracer(1, 1.0));
+        let (mut follower, at_follower) = tracer(2, 1.0);
+        let (mut leader, at_leader) = tracer(1, 1.0);
         let entry = entry(5, 2, 900);
         follower.received();
         follower.forwarded(std::slice::from_ref(&entry.data));
         pass(&mut leader, &entry);
         pass(&mut follower, &entry);
-        let (leader, follower): (Vec<Span>, Vec<Span>) =
-            (at_leader.try_iter().collect(), at_follower.try_iter().collect());
+        let leader: Vec<Span> = at_leader.try_iter().collect();
+        let follower: Vec<Span> = at_follower.try_iter().collect();
         let names = |spans: &[Span]| spans.iter().map(|span| span.name).collect::<Vec<_>>();
         assert_eq!(names(&follower), ["write", "propose", "log", "commit", "apply", "answer"]);
         assert_eq!(names(&leader), ["log", "commit", "apply"]);

@@ -211,7 +211,8 @@ pub fn new_user(name: &str, credential: Credential, others: &Users) -> std::io::
     loop {
         let number = (crate::os::random_u64()? >> 34) as u32 | 1 << 30;
         if others.iter().all(|other| other.number != number) {
-            let (grants, credentials) = (Default::default(), vec![credential]);
+            let grants = Default::default();
+            let credentials = vec![credential];
             return Ok(User {
                 name: name.into(),
                 number,

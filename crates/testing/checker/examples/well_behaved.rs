@@ -19,7 +19,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let [operations, clients, keys, values] = &arguments[..] else {
         return Err("well_behaved OPERATIONS CLIENTS KEYS unique|few".into());
     };
-    let (operations, clients, keys) = (operations.parse()?, clients.parse()?, keys.parse()?);
+    let operations = operations.parse()?;
+    let clients = clients.parse()?;
+    let keys = keys.parse()?;
     let history = generate::well_behaved(operations, clients, keys, values == "unique");
     print!("{}", json_lines::write(&Kv::default(), &history));
     Ok(())

@@ -122,7 +122,9 @@ impl<'h, M: Model> Work<'h, M> {
     }
 
     fn conclude(self, model: &'h M, history: &HistoryOf<M>, limits: &Limits<'_>) -> Part {
-        let (key, operations, engine) = (self.key, self.operations, self.decider.engine());
+        let key = self.key;
+        let operations = self.operations;
+        let engine = self.decider.engine();
         drop(self.decider);
         let ids =
             |order: &[Place]| order.iter().map(|place| self.problem.call(*place).id).collect();

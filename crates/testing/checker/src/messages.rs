@@ -79,7 +79,8 @@ impl<'c, M: Model> Case<'c, M> {
     fn never_written(&self) -> Option<String> {
         let (read, value) = self.seen()?;
         (self.core.len() == 1).then(|| {
-            let (client, value) = (self.client(read), self::value(value));
+            let client = self.client(read);
+            let value = self::value(value);
             format!("{client} saw {value}, which was never there before {client} was answered.")
         })
     }
@@ -106,7 +107,8 @@ impl<'c, M: Model> Case<'c, M> {
         let last = *writes.iter().rev().find(|id| !writes_value(self.access(**id), value))?;
         let first_write = writes.iter().any(|id| writes_value(self.access(*id), value));
         (writes_only && writes.len() <= 2 && self.precedes(last, read)).then(|| {
-            let (client, last) = (self.client(read), self.describe_operation(last));
+            let client = self.client(read);
+            let last = self.describe_operation(last);
             let before = if first_write { "after that value had been written and " } else { "" };
             format!("A stale read: {client} saw {value}, although {before}before {client} asked, {last} had been done.")
         })

@@ -27,7 +27,8 @@ fn main() -> ExitCode {
     };
     // Silence the panic hook, because a failed assertion is reported like any other failure.
     std::panic::set_hook(Box::new(|_| {}));
-    let (mut events, mut hash) = (0, TraceHash::default());
+    let mut events = 0;
+    let mut hash = TraceHash::default();
     let mut situations = Coverage::default();
     let mut undecided = 0;
     for seed in first..first + count {

@@ -46,8 +46,8 @@ impl Run {
         let options = WorldOptions { wall_clock: true, ..script.profile.world(keep.trace) };
         let mut cluster = Cluster::new(script.seed, options, groups);
         script.prepare(keep, &mut cluster);
-        let (coordination, keys) =
-            (World::of(cluster, coordination), World::of(Cluster::empty(), keys));
+        let coordination = World::of(cluster, coordination);
+        let keys = World::of(Cluster::empty(), keys);
         Self {
             coordination: zk::Run::over(script.clone(), zk::Workload::All, coordination),
             keys: kv::run::Run::over(script.clone(), keys),

@@ -278,11 +278,14 @@ impl fmt::Display for Report {
         )?;
         writeln!(f, "kind   {} · {property}: {what}", kind.name())?;
         writeln!(f, "replay {}", self.replay())?;
-        let (seconds, millis) = (self.at_ms / 1_000, self.at_ms % 1_000);
+        let seconds = self.at_ms / 1_000;
+        let millis = self.at_ms % 1_000;
         writeln!(f, "at     {seconds}.{millis:03} s, {} events", self.events)?;
         writeln!(f, "world  {}", self.setting)?;
         if let Some(shrunk) = &self.shrunk {
-            let (before, after, runs) = (shrunk.before, shrunk.actions.len(), shrunk.runs);
+            let before = shrunk.before;
+            let after = shrunk.actions.len();
+            let runs = shrunk.runs;
             writeln!(f, "shrunk {before} → {after} deeds and mishaps, in {runs} runs:")?;
             for action in shrunk.actions.iter().take(LINES_MAX) {
                 writeln!(f, "  {action}")?;

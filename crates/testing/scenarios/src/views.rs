@@ -79,7 +79,8 @@ impl Run {
     /// node begins without a lease.
     fn renew(&mut self) -> Result<(), Failure> {
         for node in self.world.ids() {
-            let (generation, now) = (self.world.generation(node), self.world.clock(node));
+            let generation = self.world.generation(node);
+            let now = self.world.clock(node);
             let new = || (generation, Holder::new(self.terms, Nonce(generation << 32)));
             let (known, holder) = self.holders.entry(node).or_insert_with(new);
             if *known != generation {

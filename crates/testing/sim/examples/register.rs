@@ -84,7 +84,8 @@ impl Process for Register {
                 if version.0 > self.newest.0 {
                     self.write(version, out);
                 }
-                let (when, message) = (When::Durable(self.mark), Message::Copied(version.0));
+                let when = When::Durable(self.mark);
+                let message = Message::Copied(version.0);
                 out.push(Output::Send { when, to: PRIMARY, message });
             }
             Input::Received { message: Message::Copied(number), .. } => self.copied(number, out),
@@ -97,7 +98,8 @@ impl Process for Register {
 fn storm(seed: u64) -> Result<usize, String> {
     let bad = LinkProfile { loss_ppm: 100_000, duplicate_ppm: 100_000, ..LinkProfile::default() };
     let mut peers = Peers::new(seed, 2, NetworkOptions::both(bad), Register::recover);
-    let (mut random, mut acknowledged) = (Random::new(seed).derive("crashes"), Vec::new());
+    let mut random = Random::new(seed).derive("crashes");
+    let mut acknowledged = Vec::new();
     for value in 0..2_000 {
         peers.request(PRIMARY, value);
         peers.run_for(Duration::from_millis(5));

@@ -31,7 +31,8 @@ impl Clock {
     /// Converts true time to this clock's time.
     pub fn local(&self, at: Time) -> Time {
         // Split the multiplication to avoid overflow.
-        let (millions, rest) = (at.as_nanos() / MILLION, at.as_nanos() % MILLION);
+        let millions = at.as_nanos() / MILLION;
+        let rest = at.as_nanos() % MILLION;
         let drift =
             millions as i64 * self.drift_ppm + rest as i64 * self.drift_ppm / MILLION as i64;
         Time::from_nanos(self.offset_nanos + at.as_nanos().wrapping_add_signed(drift))

@@ -160,12 +160,14 @@ impl Cluster {
             if recovered.snapshot.is_some() {
                 self.env.reach(CoveragePoint::StartedFromSnapshot);
             }
-            let (seed, config) = (self.seeds.next_u64(), config.clone());
+            let seed = self.seeds.next_u64();
+            let config = config.clone();
             groups.push(make(Start { config, recovered, seed }, &mut self.env));
         }
         let mut node = Node::new(groups, self.start_tracker(id));
         if self.env.options.threads || self.env.options.contains_panics {
-            let (now, report) = (self.clock(id), || quorate_node::Event::ReportFailures);
+            let now = self.clock(id);
+            let report = || quorate_node::Event::ReportFailures;
             let groups = self.group_ids().into_iter().filter(|group| *group != GroupId::SYSTEM);
             groups.for_each(|group| node.step(now, group, report(), &mut self.env));
         }

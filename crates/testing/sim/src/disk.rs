@@ -487,7 +487,8 @@ impl File {
         let mut out = Vec::with_capacity(end.saturating_sub(offset) as usize);
         let mut at = offset;
         while at < end {
-            let (sector, from) = (at / SECTOR_BYTES as u64, (at % SECTOR_BYTES as u64) as usize);
+            let sector = at / SECTOR_BYTES as u64;
+            let from = (at % SECTOR_BYTES as u64) as usize;
             let bytes = ((end - at) as usize).min(SECTOR_BYTES - from);
             match self.cache.get(&sector) {
                 Some(content) => out.extend_from_slice(&content[from..from + bytes]),
@@ -499,9 +500,11 @@ impl File {
     }
 
     fn write(&mut self, offset: u64, data: &[u8]) {
-        let (mut at, mut left) = (offset, data);
+        let mut at = offset;
+        let mut left = data;
         while !left.is_empty() {
-            let (sector, from) = (at / SECTOR_BYTES as u64, (at % SECTOR_BYTES as u64) as usize);
+            let sector = at / SECTOR_BYTES as u64;
+            let from = (at % SECTOR_BYTES as u64) as usize;
             let (now, later) = left.split_at(left.len().min(SECTOR_BYTES - from));
             let content = self.cache.entry(sector).or_insert([0; SECTOR_BYTES]);
             content[from..from + now.len()].copy_from_slice(now);
@@ -567,7 +570,8 @@ impl File {
     }
 
     fn rot(&mut self, byte: u64, bit: u8) -> bool {
-        let (sector, at) = (byte / SECTOR_BYTES as u64, (byte % SECTOR_BYTES as u64) as usize);
+        let sector = byte / SECTOR_BYTES as u64;
+        let at = (byte % SECTOR_BYTES as u64) as usize;
         for sectors in [&mut self.cache, &mut self.durable] {
             sectors.entry(sector).or_insert([0; SECTOR_BYTES])[at] ^= 1 << (bit % 8);
         }

@@ -27,7 +27,8 @@ impl DiskStore {
         let batches = self.proven_batches();
         let chosen = random.below(batches.len() as u64) as usize;
         let Some((file, begin, end)) = batches.into_iter().nth(chosen) else { return false };
-        let (byte, bit) = (random.between(begin, end), random.below(8) as u8);
+        let byte = random.between(begin, end);
+        let bit = random.below(8) as u8;
         self.disk.rot(&file, byte, bit);
         self.damages.push(DiskDamage::Rot(file, byte, bit));
         true
@@ -169,7 +170,8 @@ impl Cluster {
     /// in that term. These conditions exclude stale leaders, which may not know the latest
     /// membership.
     fn undisputed_leader(&self, group: GroupId) -> Option<&Raft> {
-        let (raft, place) = (self.raft(group, self.leader_of(group)?)?, self.env.place(group));
+        let raft = self.raft(group, self.leader_of(group)?)?;
+        let place = self.env.place(group);
         let is_newest = self.env.machines.iter().all(|(id, machine)| {
             let known = self.raft(group, id).map_or(Term(0), Raft::term);
             known.max(machine.stores[place].hard_state().term) <= raft.term()

@@ -77,7 +77,8 @@ impl DiskStore {
 
     /// Replaces the disk with an empty one that has a new incarnation.
     pub(crate) fn replace(&mut self) {
-        let (node, Incarnation(incarnation)) = (self.identity.node, self.identity.incarnation);
+        let node = self.identity.node;
+        let Incarnation(incarnation) = self.identity.incarnation;
         *self = Self::new(node, self.options, self.random.derive("replaced"));
         self.identity.incarnation = Incarnation(incarnation + 1_000);
     }

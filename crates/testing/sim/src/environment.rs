@@ -85,7 +85,8 @@ impl SimEnvironment {
 
     /// **Durable before acknowledged**: no output is sent before the write it depends on is durable.
     fn check_gate(&mut self, group: usize, when: When) {
-        let (id, durable) = (self.at, self.machine().stores[group].mark());
+        let id = self.at;
+        let durable = self.machine().stores[group].mark();
         if let When::Durable(mark) = when
             && mark > durable
         {
@@ -96,7 +97,8 @@ impl SimEnvironment {
 
     /// Runs a disk operation and schedules its response.
     fn ask_disk(&mut self, group: usize, work: impl FnOnce(&mut MemoryStore) -> Option<DiskEvent>) {
-        let (node, now) = (self.at, self.now);
+        let node = self.at;
+        let now = self.now;
         let machine = self.machine();
         let Some(disk_event) = work(&mut machine.stores[group]) else { return };
         let at = now + machine.stores[group].draw_latency();
@@ -151,7 +153,8 @@ impl Environment for SimEnvironment {
         to: NodeId,
         message: ReplicaMessage<M>,
     ) {
-        let (from, place) = (self.at, self.place(group));
+        let from = self.at;
+        let place = self.place(group);
         self.check_gate(place, when);
         if let ReplicaMessage::Raft(raft) = &message {
             let durable = self.machine().stores[place].hard_state();

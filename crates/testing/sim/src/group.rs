@@ -125,10 +125,12 @@ impl Groups {
         id: GroupId,
         mut make: impl FnMut(NodeId, u64) -> (S::Machine, S) + 'static,
     ) -> Handle<S> {
-        let (nth, replies) = (self.made.len(), Replies::default());
+        let nth = self.made.len();
+        let replies = Replies::default();
         let handle = Handle { id, replies: replies.clone(), service: PhantomData };
         let start = move |Start { config, recovered, seed }: Start, env: &mut SimEnvironment| {
-            let (config, durable) = (config.of_group(id), recovered.mark);
+            let config = config.of_group(id);
+            let durable = recovered.mark;
             let node = config.node;
             let (machine, service) = make(node, seed);
             let replica = Replica::new(config, recovered, machine, service, seed);

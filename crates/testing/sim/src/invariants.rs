@@ -221,7 +221,8 @@ impl<S: Service> Probe<S, SimEnvironment> for Checks {
     }
 
     fn transferred(&mut self, outcome: TransferOutcome, env: &mut SimEnvironment) {
-        let (id, watched) = (env.at, &mut env.groups[self.nth].1);
+        let id = env.at;
+        let watched = &mut env.groups[self.nth].1;
         watched.transferring.set(id, false);
         match outcome {
             TransferOutcome::SteppedDown { to } => {
@@ -241,7 +242,8 @@ impl<S: Service> Probe<S, SimEnvironment> for Checks {
         if let ChangeOutcome::Done { .. } = outcome {
             env.groups[self.nth].1.situations.reach(CoveragePoint::MembersChanged);
         }
-        let (node, text) = (Some(env.at), || format!("change of members: {outcome:?}"));
+        let node = Some(env.at);
+        let text = || format!("change of members: {outcome:?}");
         env.note_of(self.nth, || TraceEventKind::Note { node, text: text() });
     }
 

@@ -36,7 +36,8 @@ impl Cluster {
     }
 
     pub(crate) fn keepalive(&mut self, id: NodeId, step: Keepalive) -> Checked {
-        let (now, interval) = (self.clock(id), self.env.options.timing.election_min / KEEPALIVES);
+        let now = self.clock(id);
+        let interval = self.env.options.timing.election_min / KEEPALIVES;
         let delay = self.env.options.network.requests.delay_max;
         let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
         match step {

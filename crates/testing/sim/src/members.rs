@@ -109,7 +109,8 @@ impl Cluster {
 
     /// Lets a server announce which of its groups have not started yet.
     pub(crate) fn announce(&mut self, id: NodeId) -> Checked {
-        let (node, now) = (self.nodes.get(id).and_then(Option::as_ref), self.clock(id));
+        let node = self.nodes.get(id).and_then(Option::as_ref);
+        let now = self.clock(id);
         if !node.is_some_and(|node| node.is_announcing(now)) {
             return Ok(());
         }
@@ -127,7 +128,8 @@ impl Cluster {
 
     /// If a server's membership check is due, lets it check the progress of its groups.
     pub(crate) fn follow_list(&mut self, id: NodeId) -> Checked {
-        let (node, now) = (self.nodes.get(id).and_then(Option::as_ref), self.clock(id));
+        let node = self.nodes.get(id).and_then(Option::as_ref);
+        let now = self.clock(id);
         if !node.is_some_and(|node| node.tracker().is_due(now)) {
             return Ok(());
         }

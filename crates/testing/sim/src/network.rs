@@ -210,7 +210,8 @@ impl Network {
     }
 
     fn place(&self, from: NodeId, to: NodeId) -> usize {
-        let (from, to) = (from.0 - 1, to.0 - 1);
+        let from = from.0 - 1;
+        let to = to.0 - 1;
         assert!(from < self.nodes && to < self.nodes, "there are {} servers", self.nodes);
         (from * self.nodes + to) as usize
     }
@@ -231,7 +232,8 @@ impl Network {
         let profile = if is_request { self.options.requests } else { self.options.replies };
         let link = self.link(from, to);
         link.sent += 1;
-        let (cut, nth) = (link.cut, link.sent);
+        let cut = link.cut;
+        let nth = link.sent;
         let LinkRng { delays, losses, doubles, late } = &mut link.rng;
         let first = ordinary(&profile, delays);
         let lost = happens(profile.loss_ppm, losses);
@@ -273,7 +275,8 @@ fn happens(ppm: u32, random: &mut Random) -> bool {
 }
 
 fn ordinary(profile: &LinkProfile, random: &mut Random) -> Duration {
-    let (low, high) = (profile.delay_min.as_nanos(), profile.delay_max.as_nanos());
+    let low = profile.delay_min.as_nanos();
+    let high = profile.delay_max.as_nanos();
     Duration::from_nanos(random.between(low as u64, high as u64))
 }
 
@@ -339,7 +342,9 @@ mod tests {
     #[test]
     fn labrpc_loses_and_delays_as_the_labs_do() {
         let mut network = network(NetworkOptions::LABRPC_LONG_REORDERING);
-        let (mut ok, mut late, mut total) = (0, 0, Duration::ZERO);
+        let mut ok = 0;
+        let mut late = 0;
+        let mut total = Duration::ZERO;
         for _ in 0..10_000 {
             let [request, _] = network.arrivals(A, B, true);
             let [reply, _] = network.arrivals(B, A, false);

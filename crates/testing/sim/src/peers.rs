@@ -85,7 +85,8 @@ where
         let delays = self.network.arrivals(self.at, to, true).into_iter().flatten();
         if let Some(tracer) = &mut self.tracer {
             let arrives = delays.clone().map(|delay| self.now + delay).collect();
-            let (from, about) = (self.at, (tracer.describe)(&message));
+            let from = self.at;
+            let about = (tracer.describe)(&message);
             tracer.note(
                 self.now,
                 TraceEventKind::Sent { message: self.sent, from, to, about, arrives },
@@ -341,7 +342,8 @@ where
     fn finish_step(&mut self, id: NodeId) {
         let World { now, queue, disks, persisted, tracer, .. } = &mut self.world;
         let Some(peer) = self.peers.get_mut(id) else { return };
-        let (now, generation) = (*now, peer.generation);
+        let now = *now;
+        let generation = peer.generation;
         if let (Some(tracer), Some(gated)) = (tracer, &peer.process) {
             tracer.observe(now, id, gated.process());
         }

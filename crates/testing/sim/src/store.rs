@@ -191,7 +191,8 @@ impl MemoryStore {
 
     /// Picks a random write latency.
     pub fn draw_latency(&mut self) -> Duration {
-        let (low, high) = (self.options.sync_min.as_nanos(), self.options.sync_max.as_nanos());
+        let low = self.options.sync_min.as_nanos();
+        let high = self.options.sync_max.as_nanos();
         Duration::from_nanos(self.random.between(low as u64, high as u64))
     }
 
@@ -269,7 +270,8 @@ impl MemoryStore {
             }
             SnapshotOutput::Finish => {
                 let file = self.unfinished.take()?;
-                let (meta, bytes) = (file.meta.clone(), file.content.len() as u64);
+                let meta = file.meta.clone();
+                let bytes = file.content.len() as u64;
                 self.snapshot = Some(file);
                 Some(SnapshotInput::Finished { meta, bytes })
             }

@@ -240,7 +240,8 @@ impl TraceEventKind {
             }
             Self::Durable { mark, .. } => ("durable", vec![("mark", json!(mark.0))]),
             Self::Sent { message, to, about, arrives, .. } => {
-                let (to, id) = (("to", json!(to.0)), ("id", json!(message)));
+                let to = ("to", json!(to.0));
+                let id = ("id", json!(message));
                 let arrives = ("arrives", arrives.iter().map(|at| at.as_nanos()).collect());
                 ("sent", vec![to, id, ("about", json!(about)), arrives])
             }

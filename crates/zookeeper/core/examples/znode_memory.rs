@@ -21,7 +21,9 @@ fn apply(tree: &mut Tree, index: u64, body: Body<'_>) {
 
 /// Creates znodes of 100 bytes each, a thousand per parent.
 fn fill(tree: &mut Tree, znodes: u64) {
-    let (server, nonce, password) = (NodeId(1), RequestId(1), [1; 16]);
+    let server = NodeId(1);
+    let nonce = RequestId(1);
+    let password = [1; 16];
     let session = Body::CreateSession { server, nonce, password, timeout_ms: 4_000 };
     apply(tree, 1, session);
     let session = SessionId(1 << 56 | 1);
@@ -31,9 +33,12 @@ fn fill(tree: &mut Tree, znodes: u64) {
             0 => format!("/parent-{:04}", index / 1_000),
             _ => format!("/parent-{:04}/znode-{index:07}", index / 1_000),
         };
-        let (data, acl) = (Some(&[b'v'; 100][..]), acl.clone());
+        let data = Some(&[b'v'; 100][..]);
+        let acl = acl.clone();
         let op = Op::Create { path: &path, data, acl, mode: CreateMode::Persistent };
-        let (attachment, sequence, identities) = (Attachment(1), index + 1, Vec::new());
+        let attachment = Attachment(1);
+        let sequence = index + 1;
+        let identities = Vec::new();
         let write = Body::Write { session, attachment, sequence, identities, op };
         apply(tree, index + 2, write);
     }

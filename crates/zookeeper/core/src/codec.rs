@@ -278,7 +278,9 @@ mod tests {
     #[test]
     fn a_refusal_is_a_failing_write_followed_by_its_limit() {
         let encode = |op| {
-            let (session, attachment, identities) = (SessionId(5), Attachment(2), Vec::new());
+            let session = SessionId(5);
+            let attachment = Attachment(2);
+            let identities = Vec::new();
             let body = Body::Write { session, attachment, sequence: 9, identities, op };
             let mut out = WireWriter::default();
             Command { unix_ms: 1, body }.encode(&mut out);

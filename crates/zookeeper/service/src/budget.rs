@@ -70,7 +70,8 @@ impl Meters {
     /// was refused. This is called once a second.
     pub(crate) fn update(&self, uses: &[LimitUse]) {
         for (meter, &LimitUse { limit, used, max, refusals }) in self.0.iter().zip(uses) {
-            let (refused, key) = (refusals.saturating_sub(meter.status().refusals), key(limit));
+            let refused = refusals.saturating_sub(meter.status().refusals);
+            let key = key(limit);
             if refused > 0 {
                 tracing::warn!(
                     refused,

@@ -145,7 +145,8 @@ impl Dispatcher {
 
     pub(crate) fn dispatch(&self, accepted: Accepted, is_encrypted: bool) {
         self.last_id.update(|id| id + 1);
-        let (connection, limits) = (ConnectionId(self.last_id.get()), self.limits.clone());
+        let connection = ConnectionId(self.last_id.get());
+        let limits = self.limits.clone();
         let users = self.users.clone().map(|users| (users, self.lobby.clone()));
         self.queues[thread_of(connection, self.queues.len())].run(move |queue| {
             let mut new = NewConnection { connection, limits, queue: queue.clone(), user: None };
@@ -290,7 +291,8 @@ impl NewConnection {
         // Check for buffered data, because the first request may have arrived together with the end
         // of the TLS handshake.
         let mut more = channel.may_hold_more();
-        let (mut large, mut turn) = (None, 0);
+        let mut large = None;
+        let mut turn = 0;
         // When the group last heard of the packet that is arriving.
         let mut reported_at = None;
         loop {

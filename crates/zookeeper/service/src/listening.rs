@@ -61,7 +61,8 @@ impl Waiting {
 fn start_relay(
     adapter: Remote<RequestQueue<GroupMessage>>,
 ) -> (Remote<Relay>, Remote<RequestQueue<GroupMessage>>) {
-    let ((relay, relay_jobs), (queue, jobs)) = (Remote::channel(), Remote::channel());
+    let (relay, relay_jobs) = Remote::channel();
+    let (queue, jobs) = Remote::channel();
     relay_jobs.serve_on_thread("zookeeper conns", || {
         let relay = Relay::new(adapter);
         spawn_essential("ZooKeeper's new connections", jobs.serve(Rc::new(relay.requests.clone())));

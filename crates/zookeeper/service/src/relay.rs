@@ -38,7 +38,8 @@ impl Relay {
             let mut sockets = shared.borrow_mut();
             send(batch.into_iter().filter_map(|message| sockets.admit(message)).collect());
         });
-        let (shared, queue) = (sockets.clone(), requests.clone());
+        let shared = sockets.clone();
+        let queue = requests.clone();
         let replies = RequestQueue::with_handler(move |batch| {
             let mut sockets = shared.borrow_mut();
             for (connection, reply) in batch {
@@ -101,7 +102,8 @@ impl Replies {
 
     pub(super) fn flush(&mut self) {
         if !self.buffer.is_empty() {
-            let (connection, bytes) = (self.buffered, self.buffer.split().freeze());
+            let connection = self.buffered;
+            let bytes = self.buffer.split().freeze();
             self.queue.push((connection, ClientReply::Write { connection, bytes }));
         }
     }

@@ -102,7 +102,8 @@ pub const TLS_PORT: &str = "zookeeper_tls";
 
 fn published(member: &MemberAddress) -> Option<String> {
     let role = if member.observer { "observer" } else { "participant" };
-    let (address, member) = (member.port(PORT)?, &member.member);
+    let address = member.port(PORT)?;
+    let member = &member.member;
     Some(format!("{member}:{}:{role};{address}", election_port(member)))
 }
 
@@ -126,15 +127,18 @@ impl NodeService for Config {
     fn open(&self, node: &mut OpenContext<'_>) -> Result<Option<Start>, ServeError> {
         // The ports share the connection limit.
         let share = node.budgets.share(DESCRIPTOR.name);
-        let (budget, send_buffer_bytes) = (Budget::new(self, share), share.send_buffer_bytes());
-        let (unit, most) = (Unit::Descriptors, budget.connections);
+        let budget = Budget::new(self, share);
+        let send_buffer_bytes = share.send_buffer_bytes();
+        let unit = Unit::Descriptors;
+        let most = budget.connections;
         let meter = node.budgets.meter(DESCRIPTOR.name, "connections", unit, most);
         let limit = Some(match self.connections_max {
             0 => Limit::metered(meter, ""),
             _ => Limit::metered_waiting(meter),
         });
         let options = PortOptions { limit, send_buffer_bytes, ..PortOptions::default() };
-        let (mut ports, is_dual_stack) = (Vec::new(), node.config.is_dual_stack);
+        let mut ports = Vec::new();
+        let is_dual_stack = node.config.is_dual_stack;
         let bind = |address, who| Port::bind_families(address, is_dual_stack, who);
         if let Some(address) = node.own.port(PORT) {
             let port = bind(address, "ZooKeeper clients")?.with(options.clone());
@@ -190,7 +194,8 @@ fn start(
     let group_waker = node.groups.group_waker(GroupId::COORDINATION);
     let (last, term) = node.groups.end(GroupId::COORDINATION);
     tracing::info!(%last, %term, "opened the log");
-    let (queue, (listening, jobs)) = (group_waker.queue(), Remote::channel());
+    let queue = group_waker.queue();
+    let (listening, jobs) = Remote::channel();
     let limits = ClientLimits::new(config, budget, node.budgets);
     let packet_bytes_max = limits.packet_bytes_max.clone();
     let watcher = group_waker.start_thread_for_client(ports.iter().map(|(port, _)| port));

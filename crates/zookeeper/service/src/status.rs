@@ -37,7 +37,8 @@ pub struct Status {
 
 impl Status {
     pub(super) fn new(replica: &Replica<Server>) -> Self {
-        let (tree, service) = (replica.machine(), replica.service());
+        let tree = replica.machine();
+        let service = replica.service();
         let counted = service.statistics();
         let snapshot = replica.raft().snapshot_index();
         Self {

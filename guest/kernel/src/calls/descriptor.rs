@@ -87,8 +87,9 @@ pub(super) fn stat(kernel: &mut Kernel, memory: &mut Memory, [fd, out]: [u64; 2]
 
 pub(super) fn put_stat(kernel: &Kernel, memory: &mut Memory, id: u64, out: u64) -> Outcome {
     let inode = kernel.files.get(id)?;
-    let (kind, size, modified) =
-        (inode.file_type() as u64, inode.data.len() as u64, inode.modified_ns);
+    let kind = inode.file_type() as u64;
+    let size = inode.data.len() as u64;
+    let modified = inode.modified_ns;
     memory.put_u64s(out, [1, id, kind, inode.links, size, inode.accessed_ns, modified, modified])
 }
 
@@ -122,7 +123,8 @@ pub(crate) fn change_times(
     id: u64,
     [accessed, modified, flags]: [u64; 3],
 ) -> Outcome {
-    let (now_ns, inode) = (kernel.unix_ns(), kernel.files.get_mut(id)?);
+    let now_ns = kernel.unix_ns();
+    let inode = kernel.files.get_mut(id)?;
     let choose =
         |old, given, flags| [old, given, now_ns].get(flags as usize).copied().ok_or(Errno::Invalid);
     (inode.accessed_ns, inode.modified_ns) = (

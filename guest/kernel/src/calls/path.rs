@@ -49,8 +49,8 @@ pub(crate) fn open(
     [fd, lookup, path, length, how, rights, _, flags, out]: [u64; 9],
 ) -> Outcome {
     let lookup = if how & (CREATE | EXCLUSIVE) == CREATE | EXCLUSIVE { 0 } else { lookup };
-    let (place, new) =
-        (look_up(kernel, memory, [fd, lookup, path, length])?, kernel.descriptors.lowest_free()?);
+    let place = look_up(kernel, memory, [fd, lookup, path, length])?;
+    let new = kernel.descriptors.lowest_free()?;
     let inode = if how & CREATE != 0 && (place.inode.is_none() || how & EXCLUSIVE != 0) {
         require(how & DIRECTORY == 0, Errno::Invalid)?;
         kernel.files.create(place, false, kernel.unix_ns())?
@@ -100,7 +100,8 @@ pub(crate) fn rename(
     memory: &mut Memory,
     [fd, path, length, to @ ..]: [u64; 6],
 ) -> Outcome {
-    let (from, to) = (resolve(kernel, memory, [fd, path, length])?, resolve(kernel, memory, to)?);
+    let from = resolve(kernel, memory, [fd, path, length])?;
+    let to = resolve(kernel, memory, to)?;
     Ok(kernel.files.rename(&from, to)?)
 }
 
@@ -109,8 +110,8 @@ pub(crate) fn link(
     memory: &mut Memory,
     [fd, lookup, path, length, to @ ..]: [u64; 7],
 ) -> Outcome {
-    let (from, to) =
-        (look_up(kernel, memory, [fd, lookup, path, length])?, resolve(kernel, memory, to)?);
+    let from = look_up(kernel, memory, [fd, lookup, path, length])?;
+    let to = resolve(kernel, memory, to)?;
     Ok(kernel.files.link(from.existing()?, to)?)
 }
 
@@ -139,7 +140,8 @@ pub(crate) fn symlink(
     [target, length, path @ ..]: [u64; 5],
 ) -> Outcome {
     require(kernel.setup.abi == Abi::V2, Errno::NotSupported)?;
-    let (target, place) = (memory.slice(target, length)?, resolve(kernel, memory, path)?);
+    let target = memory.slice(target, length)?;
+    let place = resolve(kernel, memory, path)?;
     require(*target.first().ok_or(Errno::NoEntry)? != b'/', Errno::NotPermitted)?;
     require(target.len() <= PATH_BYTES_MAX, Errno::NameTooLong)?;
     Ok(kernel.files.create_with(place, Kind::Link, target, kernel.unix_ns())?)

@@ -26,7 +26,8 @@ pub(super) fn poll(
 ) -> Outcome {
     require((1..=SUBSCRIPTIONS_MAX).contains(&count), Errno::Invalid)?;
     memory.range(subscriptions, count * SUBSCRIPTION_BYTES)?;
-    let (mut found, mut deadline_ns) = (0, u64::MAX);
+    let mut found = 0;
+    let mut deadline_ns = u64::MAX;
     for at in (0..count).map(|index| subscriptions + index * SUBSCRIPTION_BYTES) {
         let kind = memory.get::<1>(at + 8)?;
         let state = match kind {
@@ -64,7 +65,8 @@ fn event(user_data: u64, kind: u64, state: Result<Ready, Errno>) -> [u64; 4] {
 /// When the clock subscription at this address is due.
 fn timer(kernel: &Kernel, memory: &Memory, at: u64) -> Result<u64, Errno> {
     let origin_ns = clock_origin(kernel, memory.get::<4>(at + 16)?)?;
-    let (timeout_ns, absolute) = (memory.get::<8>(at + 24)?, memory.get::<2>(at + 40)? & 1 == 1);
+    let timeout_ns = memory.get::<8>(at + 24)?;
+    let absolute = memory.get::<2>(at + 40)? & 1 == 1;
     let called_ns = kernel.attempt.waiting_since_ns.unwrap_or(kernel.now_ns);
     Ok(if absolute {
         timeout_ns.saturating_sub(origin_ns)

@@ -20,7 +20,8 @@ pub(super) fn read(
     memory: &mut Memory,
     [fd, vectors, count, out]: [u64; 4],
 ) -> Outcome {
-    let (descriptor, vectors) = (*kernel.descriptors.get(fd)?, (vectors, count));
+    let descriptor = *kernel.descriptors.get(fd)?;
+    let vectors = (vectors, count);
     let moved = match descriptor.object {
         Object::Console => 0,
         Object::Inode(_) => {
@@ -38,7 +39,8 @@ pub(super) fn write(
     memory: &mut Memory,
     [fd, vectors, count, out]: [u64; 4],
 ) -> Outcome {
-    let (mut descriptor, vectors) = (*kernel.descriptors.get(fd)?, (vectors, count));
+    let mut descriptor = *kernel.descriptors.get(fd)?;
+    let vectors = (vectors, count);
     let moved = match descriptor.object {
         Object::Console => print(kernel, memory, vectors)?,
         Object::Inode(inode) => {
@@ -100,7 +102,8 @@ pub(super) fn accept(
     memory: &mut Memory,
     [fd, flags, out]: [u64; 3],
 ) -> Outcome {
-    let (listener, new) = (*kernel.descriptors.get(fd)?, kernel.descriptors.lowest_free()?);
+    let listener = *kernel.descriptors.get(fd)?;
+    let new = kernel.descriptors.lowest_free()?;
     let accepted = match listener.object {
         Object::Listener => kernel.network.accept_client().ok_or(Errno::Again),
         Object::Upstream if kernel.setup.upstream => {
@@ -144,7 +147,8 @@ fn read_socket(
 ) -> Result<u64, Stop> {
     let id = socket.connection()?;
     if flags & PEEK != 0 {
-        let (connection, mut offset) = (kernel.network.get(id)?, 0);
+        let connection = kernel.network.get(id)?;
+        let mut offset = 0;
         let peek =
             |buffer: &mut [u8]| connection.peek(offset, buffer).inspect(|length| offset += length);
         or_wait(socket, memory.vectored(vectors, peek))
@@ -177,7 +181,8 @@ fn transfer_all(
     vectors: Vectors,
     transfer: impl Fn(&mut Kernel, &mut [u8]) -> Result<usize, Errno>,
 ) -> Result<u64, Stop> {
-    let (mut skip, mut last) = (kernel.attempt.moved as usize, Ok(0));
+    let mut skip = kernel.attempt.moved as usize;
+    let mut last = Ok(0);
     let moved = memory.vectored(vectors, |buffer| {
         let mut done = skip.min(buffer.len());
         skip -= done;
@@ -213,7 +218,8 @@ fn read_file(
     file: Descriptor,
     vectors: Vectors,
 ) -> Result<u64, Errno> {
-    let (inode, mut at) = (file.inode(Errno::NotSeekable)?, file.position);
+    let inode = file.inode(Errno::NotSeekable)?;
+    let mut at = file.position;
     require(file.rights & RIGHT_TO_READ != 0, Errno::BadDescriptor)?;
     memory.vectored(vectors, |buffer| {
         kernel.files.read(inode, at, buffer).inspect(|read| at += *read as u64)
@@ -226,8 +232,9 @@ fn write_file(
     file: Descriptor,
     vectors: Vectors,
 ) -> Result<u64, Errno> {
-    let (inode, mut at, now_ns) =
-        (file.inode(Errno::NotSeekable)?, file.position, kernel.unix_ns());
+    let inode = file.inode(Errno::NotSeekable)?;
+    let mut at = file.position;
+    let now_ns = kernel.unix_ns();
     require(file.rights & RIGHT_TO_WRITE != 0, Errno::BadDescriptor)?;
     memory.vectored(vectors, |bytes| {
         kernel.note_written(bytes);

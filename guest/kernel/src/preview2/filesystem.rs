@@ -58,7 +58,8 @@ pub(super) fn code_of_error(
 }
 
 pub(super) fn preopened(kernel: &mut Kernel, memory: &mut Memory, [out]: [u64; 1]) -> Outcome {
-    let (list, fd) = (allocate(kernel, 4, 12)?, kernel.descriptors.lowest_free()?);
+    let list = allocate(kernel, 4, 12)?;
+    let fd = kernel.descriptors.lowest_free()?;
     put_text(kernel, memory, list + 4, b"/")?;
     kernel.files.open(ROOT)?;
     kernel.descriptors.set(fd, Descriptor::file(ROOT, 0, DIRECTORY_RIGHTS));
@@ -76,7 +77,8 @@ pub(super) fn open(
 }
 
 pub(super) fn flags(kernel: &mut Kernel, memory: &mut Memory, [fd, out]: [u64; 2]) -> Outcome {
-    let (id, rights) = (inode_of(kernel, fd, 0)?, kernel.descriptors.get(fd)?.rights);
+    let id = inode_of(kernel, fd, 0)?;
+    let rights = kernel.descriptors.get(fd)?.rights;
     let access: u64 = ACCESS.iter().filter(|(_, right)| rights & right != 0).map(|it| it.0).sum();
     let mutate = if kernel.files.get(id)?.is_directory() { MUTATE_DIRECTORY } else { 0 };
     memory.put(out, &[(access | mutate) as u8])
@@ -123,7 +125,8 @@ pub(super) fn write(
     memory: &mut Memory,
     [fd, at, length, position, out]: [u64; 5],
 ) -> Outcome {
-    let (id, bytes) = (inode_of(kernel, fd, RIGHT_TO_WRITE)?, memory.slice(at, length)?);
+    let id = inode_of(kernel, fd, RIGHT_TO_WRITE)?;
+    let bytes = memory.slice(at, length)?;
     kernel.files.write(id, position, bytes, kernel.unix_ns())?;
     kernel.note_written(bytes);
     memory.put_u64s(out, [length])

@@ -67,7 +67,8 @@ pub(super) fn poll(
     [list, count, out]: [u64; 3],
 ) -> Outcome {
     require((1..=SUBSCRIPTIONS_MAX).contains(&count), Errno::Fault)?;
-    let (mut ready, mut deadline_ns) = (Vec::new(), u64::MAX);
+    let mut ready = Vec::new();
+    let mut deadline_ns = u64::MAX;
     for index in 0..count {
         let due_ns = due_ns(kernel, memory.get::<4>(list + 4 * index)?)?;
         deadline_ns = deadline_ns.min(due_ns);
@@ -140,8 +141,9 @@ pub(super) fn write(
     [handle, at, length, _]: [u64; 4],
 ) -> Outcome {
     require(length <= permit(kernel, handle)?, Errno::Fault)?;
-    let (now_ns, bytes, stream) =
-        (kernel.unix_ns(), memory.slice(at, length)?, kernel.handles.stream(handle)?);
+    let now_ns = kernel.unix_ns();
+    let bytes = memory.slice(at, length)?;
+    let stream = kernel.handles.stream(handle)?;
     match stream.object {
         Object::Connection(id) => _ = kernel.network.send(id, bytes)?,
         Object::Inode(inode) => {

@@ -74,7 +74,8 @@ impl Function {
         else {
             return (self.handler)(kernel, memory, arguments);
         };
-        let (mut shifted, last) = ([0; Self::PARAMETERS_MAX], arguments.len() - 1);
+        let mut shifted = [0; Self::PARAMETERS_MAX];
+        let last = arguments.len() - 1;
         shifted[..=last].copy_from_slice(arguments);
         shifted[last] += offset;
         let has_failed = match (self.handler)(kernel, memory, &shifted[..=last]) {
@@ -112,7 +113,8 @@ fn allocate(kernel: &mut Kernel, align: u32, bytes: u64) -> Value {
     if bytes == 0 {
         return Ok(align.into());
     }
-    let (attempt, bytes) = (&mut kernel.attempt, u32::try_from(bytes).map_err(|_| Errno::Fault)?);
+    let attempt = &mut kernel.attempt;
+    let bytes = u32::try_from(bytes).map_err(|_| Errno::Fault)?;
     attempt.allocations_used += 1;
     attempt
         .allocations

@@ -19,8 +19,9 @@ fn argument(random: &mut Random, width: char) -> u64 {
 #[test]
 fn a_copied_kernel_behaves_like_the_original() {
     for seed in 0..100 {
-        let (mut random, mut guests, mut turns) =
-            (Random::new(seed), [Guest::new(), Guest::new()], 0);
+        let mut random = Random::new(seed);
+        let mut guests = [Guest::new(), Guest::new()];
+        let mut turns = 0;
         for _ in 0..10_000 {
             let call = &CALLS[random.below(CALLS.len() as u64) as usize];
             let arguments: Vec<u64> =
@@ -54,7 +55,8 @@ fn a_copied_kernel_behaves_like_the_original() {
 #[test]
 fn a_copied_kernel_behaves_like_the_original_in_preview_2() {
     for seed in 0..100 {
-        let (mut random, mut guests) = (Random::new(seed), [Guest::new(), Guest::new()]);
+        let mut random = Random::new(seed);
+        let mut guests = [Guest::new(), Guest::new()];
         for round in 0..5_000 {
             let function = &FUNCTIONS[random.below(FUNCTIONS.len() as u64) as usize];
             let arguments: Vec<u64> =
@@ -91,7 +93,8 @@ fn a_saved_kernel_keeps_its_encoding() {
         memory_bytes: 1 << 20,
         ..Default::default()
     };
-    let (mut guest, id) = (Guest::with(setup), ConnectionId(1));
+    let mut guest = Guest::with(setup);
+    let id = ConnectionId(1);
     guest.put(PATHS, b"file");
     let fd = guest.ask("path_open", &[5, 0, PATHS, 4, 1, u64::MAX, 0, 0]).unwrap();
     guest.write(fd, "content").unwrap();

@@ -86,7 +86,9 @@ fn an_unlinked_file_keeps_its_data_and_its_space_until_it_is_closed() {
 
 #[test]
 fn a_directory_can_be_emptied_while_it_is_read() {
-    let (mut guest, mut cookie, mut seen) = (Guest::new(), 0, Vec::new());
+    let mut guest = Guest::new();
+    let mut cookie = 0;
+    let mut seen = Vec::new();
     assert_eq!(run(&mut guest, "remove_directory tmp"), OK);
     for name in ["a", "b", "c", "d"] {
         open(&mut guest, name, CREATE).unwrap();
@@ -127,7 +129,8 @@ fn symbolic_links_are_followed_except_at_a_name_that_is_removed() {
         Content::File("text".into())
     );
 
-    let (tree, mut other) = (guest.kernel.copy_files("/").unwrap(), Guest::new());
+    let tree = guest.kernel.copy_files("/").unwrap();
+    let mut other = Guest::new();
     other.kernel.add_files(&tree).unwrap();
     assert_eq!(other.kernel.copy_files("/"), Some(tree));
 }

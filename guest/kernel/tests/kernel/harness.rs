@@ -51,7 +51,8 @@ impl Guest {
 
     /// Begins a turn on a copy of the kernel, and returns the outputs of the previous turn.
     pub(crate) fn turn(&mut self, time_ns: u64, events: &[Event]) -> Vec<Output> {
-        let (outputs, mut saved) = (self.outputs(), Vec::new());
+        let outputs = self.outputs();
+        let mut saved = Vec::new();
         self.kernel.append_to(&mut saved);
         self.kernel = Kernel::decode(&mut WireReader::from_slice(&saved)).unwrap();
         self.kernel.begin(&Turn {

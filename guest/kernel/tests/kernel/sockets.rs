@@ -39,7 +39,8 @@ fn a_half_closed_client_gets_its_answer_in_one_output() {
 
 #[test]
 fn a_blocking_write_continues_where_the_window_ended() {
-    let (mut guest, text) = (connected(0), "x".repeat(WINDOW_BYTES) + "end");
+    let mut guest = connected(0);
+    let text = "x".repeat(WINDOW_BYTES) + "end";
     assert_eq!(guest.write(FD, &text), Err(Pause));
     assert_eq!(
         guest.turn(0, &[Room(ID, 100)]),
@@ -64,7 +65,9 @@ fn a_non_blocking_socket_reports_what_it_cannot_do() {
 
 #[test]
 fn peeking_keeps_the_bytes_and_wait_all_waits_for_the_rest() {
-    let (mut guest, peek, wait_all) = (connected(0), 1, 2);
+    let mut guest = connected(0);
+    let peek = 1;
+    let wait_all = 2;
     let receive =
         |guest: &mut Guest, flags| guest.call("sock_recv", &[FD, VECTORS, 2, flags, OUT, OUT + 8]);
     guest.vectors(4);

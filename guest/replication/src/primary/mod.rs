@@ -107,7 +107,8 @@ impl Primary {
 
     /// Handles a message from the replica on `node`.
     pub(crate) fn receive(&mut self, cx: &mut Context, link: LinkId, node: NodeId, body: Body) {
-        let (logged, is_target) = (self.logged(cx), cx.record.target == Some(node));
+        let logged = self.logged(cx);
+        let is_target = cx.record.target == Some(node);
         let is_reserved = cx.record.target.is_some() && cx.now < self.epoch_at + RESERVATION;
         match (&mut self.partner, body) {
             (Some(partner), Body::Ack(ack)) if partner.link == link => {
@@ -183,7 +184,8 @@ impl Primary {
                 until => return Poll::Wait(until),
             }
         }
-        let (time_ns, inputs) = (cx.guest_time_ns(), self.admit(cx, pause, turn));
+        let time_ns = cx.guest_time_ns();
+        let inputs = self.admit(cx, pause, turn);
         if inputs.is_empty() && time_ns < pause.idle_until_ns {
             self.flush(cx, None, false);
             let wake_ns = cx.now.as_nanos().saturating_add(pause.idle_until_ns - time_ns);
@@ -332,7 +334,8 @@ impl Primary {
 
 /// Only the view's primary may send entries and output.
 fn check_role(cx: &Context) {
-    let (own, primary) = (cx.own, cx.record.primary());
+    let own = cx.own;
+    let primary = cx.record.primary();
     assert!(
         primary == Some(own),
         "One primary: {own:?} is running, and the primary of {} is {primary:?}",

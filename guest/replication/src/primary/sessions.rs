@@ -224,7 +224,8 @@ fn resume(
     sockets: Vec<(Socket, u64)>,
     draft: &mut Draft<'_>,
 ) -> Vec<Down> {
-    let (mut dropped, mut outbox) = (streams.ids_of(edge), Vec::new());
+    let mut dropped = streams.ids_of(edge);
+    let mut outbox = Vec::new();
     for (socket, offset) in sockets {
         if let Some(id) = dropped.remove(&socket) {
             streams.repeat(id, offset, &mut outbox);

@@ -48,7 +48,8 @@ impl Supervision {
         let is_lingering = !is_drained && (1..LINGER_TICKS).contains(&self.ended_ticks);
         let is_safe = *turns <= safe && cx.journal.has_synced(*turns);
         if is_safe && !is_lingering && cx.record.condition() != Some(condition) {
-            let (at, is_durable) = ((cx.epoch(), *turns), cx.journal.is_on());
+            let at = (cx.epoch(), *turns);
+            let is_durable = cx.journal.is_on();
             let observation = Observation { at, is_durable, condition: condition.clone() };
             cx.effects.push(Effect::Propose(Action::Observe(observation.into())));
         }

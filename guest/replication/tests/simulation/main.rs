@@ -27,7 +27,8 @@ fn for_seeds(usual: u64, scenario: fn(u64)) {
 
 fn inject_fault(world: &mut World) {
     let random = &mut world.network.random;
-    let (ms, coin) = (random.below(2_500), random.below(2) == 0);
+    let ms = random.below(2_500);
+    let coin = random.below(2) == 0;
     let [node, place] = [3, PLACES].map(|count| NodeId(1 + random.below(count)));
     let until = world.network.now_ms + ms;
     match random.below(9) {
@@ -64,7 +65,8 @@ fn random_faults() {
 fn every_kill_point() {
     const POINTS: u64 = 300;
     for_seeds(2 * POINTS, |seed| {
-        let (run, point) = ((seed - 1) / (2 * POINTS), (seed - 1) / 2 % POINTS);
+        let run = (seed - 1) / (2 * POINTS);
+        let point = (seed - 1) / 2 % POINTS;
         let mut world = World::new(run);
         world.kills_cut_power = seed.is_multiple_of(2);
         let [primary, _] = world.protected();
@@ -195,9 +197,11 @@ fn absent_edge() {
 #[test]
 fn garbage_from_a_remote_edge() {
     for_seeds(5, |seed| {
-        let (mut world, mut random) = (World::new(seed), Random::new(seed));
+        let mut world = World::new(seed);
+        let mut random = Random::new(seed);
         let pair = world.protected();
-        let (link, epoch) = (LinkId(u64::MAX), world.record().view.epoch.0 as u8);
+        let link = LinkId(u64::MAX);
+        let epoch = world.record().view.epoch.0 as u8;
         for round in 0..100_000 {
             // Use small numbers, because they are likely to be valid tags. Most messages start with
             // the header of a one-item `Up` message for the current epoch.

@@ -96,7 +96,9 @@ impl Process {
     /// Returns whether the guest did anything.
     fn run_guest(&mut self, network: &mut Network, can_capture: bool) -> bool {
         let Some(guest) = &mut self.guest else { return false };
-        let (outputs, digest, mut turn) = (&mut self.outputs, &mut |_| guest.hash, Turn::default());
+        let outputs = &mut self.outputs;
+        let digest = &mut |_| guest.hash;
+        let mut turn = Turn::default();
         let mut pause = Pause {
             call: guest.calls,
             idle_until_ns: guest.timer_ns,

@@ -179,8 +179,10 @@ impl World {
         if !self.may_start && !self.processes.contains_key(&node) {
             return;
         }
-        let (is_durable, disk) = (self.is_durable(), self.disks.entry(node).or_default());
-        let (now_ms, network) = (self.network.now_ms, &mut self.network);
+        let is_durable = self.is_durable();
+        let disk = self.disks.entry(node).or_default();
+        let now_ms = self.network.now_ms;
+        let network = &mut self.network;
         if self.down_until_ms.get(&node).is_some_and(|until| now_ms < *until) {
             return;
         }

@@ -130,7 +130,8 @@ fn key_value(version: &Version<'_>) -> Vec<u8> {
     }
     let Revision(create_revision) = version.created;
     let Revision(mod_revision) = version.at.revision;
-    let (LeaseId(lease), value) = (version.lease, version.value.to_vec().into());
+    let LeaseId(lease) = version.lease;
+    let value = version.value.to_vec().into();
     let version = version.version as i64;
     KeyValue { key, create_revision, mod_revision, version, value, lease }.encode_to_vec()
 }

@@ -85,7 +85,8 @@ fn version(builder: &mut StoreBuilder, name: &[u8], value: &[u8]) -> Result<(), 
 }
 
 fn auth<R: Read + Seek>(database: &mut Database<R>) -> Result<Auth, DbError> {
-    let (mut enabled, mut revision) = (false, 1);
+    let mut enabled = false;
+    let mut revision = 1;
     database.visit(bucket::AUTH, &mut |key, value| {
         match key {
             name::ENABLED => enabled = value == [1],
@@ -94,7 +95,8 @@ fn auth<R: Read + Seek>(database: &mut Database<R>) -> Result<Auth, DbError> {
         }
         Ok(())
     })?;
-    let (mut users, mut roles) = (Vec::new(), Vec::new());
+    let mut users = Vec::new();
+    let mut roles = Vec::new();
     database.visit(bucket::USERS, &mut |_, value| {
         users.push(User::decode(value).map_err(|_| odd("a user"))?);
         Ok(())

@@ -139,7 +139,8 @@ impl Node {
     }
 
     fn add(&mut self, flags: u32, key: &[u8], value: &[u8], below: u64) {
-        let (key_bytes, value_bytes) = (key.len() as u32, value.len() as u32);
+        let key_bytes = key.len() as u32;
+        let value_bytes = value.len() as u32;
         self.entries.push(Entry { flags, key_bytes, value_bytes, below });
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
@@ -218,7 +219,8 @@ impl Tree {
     fn write_up<W: Write>(&mut self, level: usize, pages: &mut Pages<W>) -> io::Result<()> {
         let kind = self.levels[level].kind;
         let node = std::mem::replace(&mut self.levels[level], Node::new(kind));
-        let (key, page) = (node.first_key(), pages.write(&node)?);
+        let key = node.first_key();
+        let page = pages.write(&node)?;
         if level + 1 == self.levels.len() {
             self.levels.push(Node::new(BRANCH));
         }

@@ -187,12 +187,14 @@ impl Node {
     fn entry(&self, number: usize) -> Option<Entry<'_>> {
         let here = self.bytes.get(PAGE_HEAD + number * ENTRY_HEAD..)?;
         if self.kind == LEAF {
-            let (begins, bytes) = (u32_at(here, 4)? as usize, u32_at(here, 8)? as usize);
+            let begins = u32_at(here, 4)? as usize;
+            let bytes = u32_at(here, 8)? as usize;
             let (key, rest) = here.get(begins..)?.split_at_checked(bytes)?;
             let value = rest.get(..u32_at(here, 12)? as usize)?;
             return Some(Entry { flags: u32_at(here, 0)?, below: 0, key, value });
         }
-        let (begins, bytes) = (u32_at(here, 0)? as usize, u32_at(here, 4)? as usize);
+        let begins = u32_at(here, 0)? as usize;
+        let bytes = u32_at(here, 4)? as usize;
         let key = here.get(begins..)?.get(..bytes)?;
         Some(Entry { flags: 0, below: u64_at(here, 8)?, key, value: &[] })
     }

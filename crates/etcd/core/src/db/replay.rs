@@ -113,8 +113,8 @@ impl Wal {
         }
         let Some(last) = self.entries.last() else { return Ok(None) };
         let uncommitted = last.index.saturating_sub(self.commit.max(self.applied));
-        let (entries, last) =
-            (self.entries.len() as u64, EntryId::new(LogIndex(last.index), Term(last.term)));
+        let entries = self.entries.len() as u64;
+        let last = EntryId::new(LogIndex(last.index), Term(last.term));
         Ok(Some(Replayed { entries, last, uncommitted }))
     }
 }
@@ -187,7 +187,8 @@ mod tests {
     use super::*;
 
     fn put(key: &str) -> Request {
-        let (key, value) = (key.to_owned().into(), "v".into());
+        let key = key.to_owned().into();
+        let value = "v".into();
         Request {
             put: Some(pb::PutRequest { key, value, ..Default::default() }),
             ..Default::default()

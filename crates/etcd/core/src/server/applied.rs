@@ -93,7 +93,8 @@ impl Server {
     /// Whether the reply to a write may be kept. It cannot wait for memory as a read does, so it
     /// may use as much again as reads can fill.
     fn has_room_after_write(&self, response: &Response) -> bool {
-        let (used, limit) = (self.replies.used(), self.replies.limit());
+        let used = self.replies.used();
+        let limit = self.replies.limit();
         let fits = |bytes| bytes <= SMALL_REPLY_BYTES || used + bytes <= limit.saturating_mul(2);
         used <= limit / 8 || fits(response.memory_bytes())
     }

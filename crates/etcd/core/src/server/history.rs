@@ -58,7 +58,8 @@ mod tests {
     /// Checks which revision can be compacted at each point in time.
     #[test]
     fn a_revision_is_due_for_compaction_after_the_retention_period() {
-        let (mut past, keep) = (RevisionSamples::default(), Duration::from_secs(100));
+        let mut past = RevisionSamples::default();
+        let keep = Duration::from_secs(100);
         let mut forgotten = Vec::new();
         for second in 0..=125 {
             let now = Time::ZERO + Duration::from_secs(second);

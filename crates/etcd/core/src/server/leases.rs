@@ -90,7 +90,8 @@ impl Server {
         let ticket = self.asked.next_ticket;
         self.asked.next_ticket += 1;
         let renew = matches!(requester, Requester::KeepAlive { .. });
-        let (until, ask_again_at) = (self.request_deadline(step.now), step.now + ASK_AGAIN);
+        let until = self.request_deadline(step.now);
+        let ask_again_at = step.now + ASK_AGAIN;
         self.asked.by_ticket.insert(ticket, PendingQuery { requester, lease, until, ask_again_at });
         self.send_ask(ticket, lease, renew, step.out);
     }

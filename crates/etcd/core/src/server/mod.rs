@@ -291,8 +291,8 @@ impl Service for Server {
     /// The counts of memory stay, because replies that are on their way to clients hold a part.
     fn restarted(&self, seed: u64) -> Option<Self> {
         let config = ServerConfig { first_request: RequestId::first(seed), ..self.config.clone() };
-        let (replies, watch_registry) =
-            (self.replies.clone(), WatchRegistry::new(self.events().clone()));
+        let replies = self.replies.clone();
+        let watch_registry = WatchRegistry::new(self.events().clone());
         Some(Self { replies, watch_registry, ..Self::new(config, seed) })
     }
 

@@ -119,9 +119,11 @@ impl Server {
             Err(refusal) => step.answer(call, Err(refusal)),
             Ok(hash) => {
                 let auth_revision = step.store.auth().revision();
-                let (request, until) = (request.clone(), self.request_deadline(step.now));
+                let request = request.clone();
+                let until = self.request_deadline(step.now);
                 let caller = Caller { user: request.name.clone(), auth_revision };
-                let (password, hash) = (request.password.clone(), hash.to_string());
+                let password = request.password.clone();
+                let hash = hash.to_string();
                 let asked = Authenticating { request, auth_revision, until };
                 self.passwords.checking.insert(call, asked);
                 let reply = ClientReply::CheckPassword { call, password, hash, caller };

@@ -21,7 +21,8 @@ impl Server {
 
     /// Answers a read. `path` has a transaction's branches, as chosen in this step.
     pub(super) fn serve_read(&mut self, read: Read, path: &[bool], step: &mut Step<'_>) {
-        let (call, caller) = (read.call, read.caller.as_ref());
+        let call = read.call;
+        let caller = read.caller.as_ref();
         match read.request {
             Request::Authenticate(request) => self.authenticate(call, &request, step),
             // The barrier has completed, so the keys can be read as soon as the leader reports the TTL.

@@ -194,7 +194,9 @@ impl Server {
         if bytes > self.config.request_bytes_max {
             return Err(Refusal::RequestTooLarge);
         }
-        let (store, limits, bytes) = (step.store, &self.config.limits, bytes as u64 + WRITE_BYTES);
+        let store = step.store;
+        let limits = &self.config.limits;
+        let bytes = bytes as u64 + WRITE_BYTES;
         let decides = !self.config.logs_limits || has_space_alarm(store);
         if decides
             && needs_space(body)

@@ -224,7 +224,8 @@ mod tests {
         let user =
             Confined { prefixes: &["/app/".into()], readable: &["/seen/".into()], number: 7 };
         let range = |key: &'static str, end: &'static str| {
-            let (key, range_end) = (key.into(), end.into());
+            let key = key.into();
+            let range_end = end.into();
             Request::Range(pb::RangeRequest { key, range_end, ..Default::default() })
         };
         let put = |key: &'static str, lease| pb::PutRequest {
@@ -238,7 +239,8 @@ mod tests {
         };
         let nested = |put| Request::Txn(txn(Op::RequestTxn(txn(Op::RequestPut(put)))));
         let compare = vec![pb::Compare { key: "/b".into(), ..Default::default() }];
-        let (own, other) = (user.lease_id(i64::MAX), 8 << 32);
+        let own = user.lease_id(i64::MAX);
+        let other = 8 << 32;
         for (request, expected) in [
             (range("/app/a", ""), true),
             (range("/app/", "/app0"), true),

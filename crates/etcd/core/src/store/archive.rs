@@ -94,7 +94,8 @@ pub(super) struct PageBuilder {
 impl PageBuilder {
     pub(super) fn push(&mut self, Position { revision, sub }: Position, data: &[u8]) -> Location {
         let location = Location { page: self.number, record: self.records.len() as u32 };
-        let (offset, bytes) = (self.data.len() as u32, data.len() as u32);
+        let offset = self.data.len() as u32;
+        let bytes = data.len() as u32;
         self.records.push(Record { revision, sub, offset, bytes, checksum: crc32c::crc32c(data) });
         self.data.extend_from_slice(data);
         location
@@ -126,7 +127,8 @@ impl Pages {
 
     pub(super) fn store(&mut self, PageBuilder { number, data, records }: PageBuilder) {
         if let Some(archive) = self.archive.as_ref().filter(|_| !records.is_empty()) {
-            let (page, live) = (archive.store(data.into()), records.len());
+            let page = archive.store(data.into());
+            let live = records.len();
             self.stored.insert(number, StoredPage { page, records: records.into(), live });
         }
     }

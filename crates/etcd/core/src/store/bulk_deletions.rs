@@ -22,7 +22,8 @@ pub(super) struct BulkDeletions {
 
 impl BulkDeletions {
     pub(super) fn of(versions: &Versions, history: &[VersionId]) -> Self {
-        let (mut found, mut previous) = (Self::default(), None);
+        let mut found = Self::default();
+        let mut previous = None;
         for &id in history {
             found.record(versions, previous.replace(id), id, versions.position(id));
         }

@@ -200,7 +200,8 @@ impl<'a> Cost<'a> {
     }
 
     fn check_room(&self) -> Checked {
-        let (store, limits) = (self.store, self.limits);
+        let store = self.store;
+        let limits = self.limits;
         let is_over_quota = self.added_bytes > 0
             && store.bytes() + self.added_bytes + WRITE_BYTES > limits.quota_bytes;
         let is_over_memory = self.added_memory_bytes > 0
@@ -300,8 +301,8 @@ impl<'a> Cost<'a> {
 
     /// Adds a range that is read all at once.
     pub(crate) fn range(&mut self, request: &pb::RangeRequest) -> Checked {
-        let (keys, revision) =
-            (KeyRange::of(&request.key, &request.range_end), readable_revision(request));
+        let keys = KeyRange::of(&request.key, &request.range_end);
+        let revision = readable_revision(request);
         // Such a request fails without reading anything.
         if self.store.mvcc.check_readable(revision).is_err() {
             return Ok(());
@@ -315,7 +316,9 @@ impl<'a> Cost<'a> {
             cost.add_reply(key_value_bytes(bytes))
         })?;
         let limit = if request.limit > 0 { request.limit as u64 } else { u64::MAX };
-        let (mut found, mut sum, mut largest) = (0, 0, 0);
+        let mut found = 0;
+        let mut sum = 0;
+        let mut largest = 0;
         self.scan(keys, revision, order(request), |cost, newest, id| {
             if let Some(bytes) = cost.read(request, newest, id)? {
                 (found, sum, largest) = (found + 1, sum + bytes, largest.max(bytes));
@@ -404,7 +407,8 @@ impl<'a> Cost<'a> {
         order: Order,
         mut visit: impl FnMut(&mut Self, VersionId, Option<VersionId>) -> Result<bool, Refusal>,
     ) -> Checked {
-        let (store, mut result) = (self.store, Ok(true));
+        let store = self.store;
+        let mut result = Ok(true);
         store.mvcc.scan(keys, revision, order, |newest, id| {
             result = visit(self, newest, id);
             if result == Ok(true) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -238,7 +238,8 @@ impl Node {
     ) -> ControlFlow<()> {
         match self {
             Self::Leaf(leaf) => {
-                let (ids, from) = (leaf.ids(), leaf.rank(versions, walk.range.start));
+                let ids = leaf.ids();
+                let from = leaf.rank(versions, walk.range.start);
                 let to = ids.partition_point(|id| !walk.range.ends_before(versions.key(*id)));
                 let wanted = |id: &&VersionId| id.is_live() || !walk.live_only;
                 in_order(&ids[from..to.max(from)], walk.order)
@@ -486,7 +487,8 @@ mod tests {
     /// KV-1: when an inner node loses its first leaf, the next leaf takes that leaf's keys.
     #[test]
     fn a_key_below_the_first_separator_is_found_after_inner_nodes_merge() {
-        let (mut pair, leaf) = (Pair::default(), LEAF_MAX as u64);
+        let mut pair = Pair::default();
+        let leaf = LEAF_MAX as u64;
         let second_node = leaf * CHILDREN_MAX as u64;
         (0..second_node + 3 * leaf).for_each(|number| pair.set(&key(number), true));
         (second_node..second_node + leaf).for_each(|number| pair.remove(&key(number)));
@@ -498,15 +500,18 @@ mod tests {
     /// KV-1: runs of keys come and go, as with queues and deleted prefixes.
     #[test]
     fn every_key_is_found_while_whole_leaves_come_and_go() {
-        let (mut pair, mut random) = (Pair::default(), Random::new(1));
+        let mut pair = Pair::default();
+        let mut random = Random::new(1);
         for step in 0..200 {
-            let (start, removes) = (random.below(30_000), if step % 100 < 50 { 20 } else { 85 });
+            let start = random.below(30_000);
+            let removes = if step % 100 < 50 { 20 } else { 85 };
             let keys = (start..start + random.below(3_000)).map(key);
             match random.below(100) < removes {
                 true => keys.for_each(|key| pair.remove(&key)),
                 false => keys.for_each(|key| pair.set(&key, true)),
             }
-            let (a, b) = (random.below(30_000), random.below(30_000));
+            let a = random.below(30_000);
+            let b = random.below(30_000);
             pair.compare(&key(a), &key(a + b / 10));
         }
         pair.compare(&[0], &[0]);

@@ -268,7 +268,8 @@ impl StateMachine for Store {
         command: &Bytes,
         events: &mut Vec<Event>,
     ) -> Option<Outcome> {
-        let (before, history) = (self.mvcc.current, self.mvcc.history_len());
+        let before = self.mvcc.current;
+        let history = self.mvcc.history_len();
         self.last_work = 0;
         let outcome = match self.unfinished.take() {
             Some((unfinished, digest)) => {
@@ -350,7 +351,8 @@ impl Store {
         let (limits, _) = Limits::split(entry);
         let command = Command::decode_shared(entry)
             .unwrap_or_else(|error| panic!("entry {at} is no command of ours: {error}"));
-        let (caller, body) = (command.caller.as_ref(), &command.body);
+        let caller = command.caller.as_ref();
+        let body = &command.body;
         let digest = if matches!(body, Body::Put(_)) { 0 } else { self.digest() };
         if let Some(tag) = &command.tag {
             if let Some(outcome) = self.deduplicate(at, tag, body, limits.as_ref()) {

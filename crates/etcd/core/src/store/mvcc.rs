@@ -101,8 +101,10 @@ impl Mvcc {
         if let Some(old) = old {
             self.versions.supersede(old, id);
         }
-        let (was, is) = (u64::from(old.is_some_and(VersionId::is_live)), u64::from(id.is_live()));
-        let (live, bytes) = (&mut self.live, self.versions.key_bytes(id) as u64);
+        let was = u64::from(old.is_some_and(VersionId::is_live));
+        let is = u64::from(id.is_live());
+        let live = &mut self.live;
+        let bytes = self.versions.key_bytes(id) as u64;
         live.keys = live.keys + is - was;
         live.key_bytes = live.key_bytes + is * bytes - was * bytes;
     }

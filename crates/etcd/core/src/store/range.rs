@@ -126,7 +126,8 @@ pub(super) struct Plan {
 }
 
 pub(super) fn plan_piece(mvcc: &Mvcc, request: &RangeRequest, bytes_max: usize) -> Plan {
-    let (keys, versions) = (KeyRange::of(&request.key, &request.range_end), &mvcc.versions);
+    let keys = KeyRange::of(&request.key, &request.range_end);
+    let versions = &mvcc.versions;
     let limit = if request.limit > 0 { request.limit } else { i64::MAX };
     let mut plan = Plan::default();
     mvcc.scan(keys, readable_revision(request), order(request), |newest, id| {
@@ -168,7 +169,8 @@ pub(crate) struct Measured {
 pub(crate) fn measure(mvcc: &Mvcc, request: &RangeRequest, keys_max: u64) -> Measured {
     let range = KeyRange::of(&request.key, &request.range_end);
     let limit = u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
-    let (mut cost, mut visited) = (0, 0);
+    let mut cost = 0;
+    let mut visited = 0;
     let mut measured = Measured { bytes: 0, keys: 0, next: None };
     mvcc.scan(range, readable_revision(request), order(request), |newest, id| {
         if measured.keys >= limit {
@@ -300,7 +302,8 @@ mod tests {
 
     /// Reads a whole range in pieces and checks that their sizes match the measured size.
     fn in_pieces(store: &Store, request: &RangeRequest, bytes_max: usize) -> Vec<KeyValue> {
-        let (mut rest, mut kvs) = (request.clone(), Vec::new());
+        let mut rest = request.clone();
+        let mut kvs = Vec::new();
         loop {
             let is_first = kvs.is_empty();
             let Piece { response, next } = store.piece(&rest, bytes_max, is_first).unwrap();

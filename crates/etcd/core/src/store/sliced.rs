@@ -87,7 +87,8 @@ impl<K: Copy + Ord, V: Entry<K>> SlicedMap<K, V> {
     /// slice.
     pub(super) fn snapshot_slice(&mut self, bytes: usize, out: &mut Vec<u8>) -> Progress {
         let Some(snapshotting) = &mut self.snapshotting else { return Progress::Done };
-        let (mut slice, mut steps) = (WireWriter::default(), 0);
+        let mut slice = WireWriter::default();
+        let mut steps = 0;
         while snapshotting.left > 0 && slice.len() + STEP_BYTES * steps < bytes {
             snapshotting.step(&self.entries, &mut slice);
             steps += 1;

@@ -104,7 +104,8 @@ impl<'a> Transaction<'a> {
             return Progress::Done;
         }
         let keys = KeyRange::of(&request.key, &request.range_end);
-        let (mut found, mut progress) = (Vec::new(), Progress::Done);
+        let mut found = Vec::new();
+        let mut progress = Progress::Done;
         self.mvcc.walk(keys, None, Order::Ascending, |id| {
             if found.len() == self.deletions_left {
                 progress = Progress::More;
@@ -297,7 +298,8 @@ fn branch<'t>(txn: &'t pb::TxnRequest, path: &mut Iter<'_, bool>) -> (bool, &'t 
 /// fields are treated as zero and any comparison of its value fails.
 pub(super) fn holds(mvcc: &Mvcc, compare: &pb::Compare) -> bool {
     let keys = KeyRange::of(&compare.key, &compare.range_end);
-    let (mut all, mut any) = (true, false);
+    let mut all = true;
+    let mut any = false;
     mvcc.walk(keys, None, Order::Ascending, |id| {
         any = true;
         all = satisfies(compare, &mvcc.read(id).decode());

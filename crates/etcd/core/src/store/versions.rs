@@ -129,7 +129,8 @@ impl Versions {
     ) -> Option<VersionId> {
         let version =
             decode(&data, key_bytes as usize).filter(|version| !version.key.is_empty())?;
-        let (tombstone, is_first) = (version.version == 0, version.version == 1);
+        let tombstone = version.version == 0;
+        let is_first = version.version == 1;
         let id = self.add_encoded(data, key_bytes, tombstone);
         // Skip the search for other versions if this is the key's first version, because most keys
         // are written only once.

@@ -79,7 +79,8 @@ impl Encoder {
 
     /// Encodes a field. Returns true if its name and value were already in the table.
     fn field(&mut self, field: &Field<'_>, out: &mut Vec<u8>) -> bool {
-        let (name, value) = (field.name.as_bytes(), field.value);
+        let name = field.name.as_bytes();
+        let value = field.value;
         if field.keep
             && let Some(index) = self.table.find(name, value)
         {

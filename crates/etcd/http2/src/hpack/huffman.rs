@@ -49,9 +49,13 @@ const CODE: Code = code();
 const fn code() -> Code {
     let empty = Group { bits: 0, first: 0, end: 0, symbols: 0 };
     let mut code = Code { symbols: [0; 257], groups: [empty; LENGTH_MAX], lengths: 0 };
-    let (mut bits, mut next, mut at) = (1, 0u64, 0);
+    let mut bits = 1;
+    let mut next = 0u64;
+    let mut at = 0;
     while bits <= LENGTH_MAX {
-        let (first, symbols, mut symbol) = (next, at, 0);
+        let first = next;
+        let symbols = at;
+        let mut symbol = 0;
         while symbol < LENGTHS.len() {
             if LENGTHS[symbol] as usize == bits {
                 code.symbols[at] = symbol as u16;
@@ -76,7 +80,9 @@ const fn code() -> Code {
 /// Decodes a string and appends it to `out`.
 pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), HpackError> {
     static TABLE: Code = CODE;
-    let (mut window, mut held, mut rest) = (0u64, 0u32, coded.iter());
+    let mut window = 0u64;
+    let mut held = 0u32;
+    let mut rest = coded.iter();
     loop {
         while held <= 32 {
             let Some(byte) = rest.next() else { break };

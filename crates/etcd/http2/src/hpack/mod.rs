@@ -90,10 +90,12 @@ mod tests {
     /// A repeated field takes one byte, but a never-indexed field is always sent as a literal.
     #[test]
     fn repeated_fields_are_indexed_unless_marked_never_indexed() {
-        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+        let mut encoder = Encoder::new();
+        let mut decoder = Decoder::new();
         let fields =
             [Field::new("content-type", b"application/grpc"), Field::once("token", b"secret")];
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         encoder.encode((&fields).into(), &mut first);
         encoder.encode((&fields).into(), &mut second);
         let sent = pairs(&[("content-type", "application/grpc"), ("token", "secret")]);
@@ -106,7 +108,8 @@ mod tests {
     /// Section 4.2: a reduced table size is announced at the start of the next block.
     #[test]
     fn a_smaller_table_is_announced() {
-        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+        let mut encoder = Encoder::new();
+        let mut decoder = Decoder::new();
         encoder.table_bytes_max(0);
         let mut block = Vec::new();
         encoder.encode((&[Field::new("a", b"b")]).into(), &mut block);
@@ -126,7 +129,8 @@ mod tests {
             (&[20, 10, 10], &[0x2a]),
             (&[65_536], &[]),
         ] {
-            let (mut encoder, mut block) = (Encoder::new(), Vec::new());
+            let mut encoder = Encoder::new();
+            let mut block = Vec::new();
             sizes.iter().for_each(|size| encoder.table_bytes_max(*size));
             encoder.encode((&[Field::new(":status", b"200")]).into(), &mut block);
             assert_eq!(block, [announced, &[0x88]].concat(), "{sizes:?}");
@@ -152,7 +156,8 @@ mod tests {
     /// Leaks the fields to get a static list.
     fn fixed(block: &[(String, String, bool)]) -> &'static [Field<'static>] {
         let field = |(name, value, keep): &(String, String, bool)| {
-            let (name, value) = (name.clone().leak(), value.clone().leak().as_bytes());
+            let name = name.clone().leak();
+            let value = value.clone().leak().as_bytes();
             if *keep { Field::new(name, value) } else { Field::once(name, value) }
         };
         block.iter().map(field).collect::<Vec<_>>().leak()

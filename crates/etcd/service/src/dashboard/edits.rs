@@ -32,7 +32,9 @@ enum Edit {
 
 /// Applies an edit and returns the new revision.
 pub(crate) fn edit(group_handle: &GroupHandle, edit: &Value, author: &Author) -> PendingEdit {
-    let (group_handle, edit, author) = (group_handle.clone(), read_edit(edit), author.clone());
+    let group_handle = group_handle.clone();
+    let edit = read_edit(edit);
+    let author = author.clone();
     in_time(async move { make(&group_handle, edit?, &author).await })
 }
 

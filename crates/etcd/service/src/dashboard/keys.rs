@@ -59,7 +59,8 @@ pub(super) fn list(prefix: &str, from: Option<&[u8]>, at: ReadContext, store: &S
 
 fn lease(id: LeaseId, ttl: i64, store: &Store) -> Value {
     let keys = store.lease_keys(id);
-    let (total, first) = (keys.len(), keys.take(LEASE_KEYS_MAX).map(text));
+    let total = keys.len();
+    let first = keys.take(LEASE_KEYS_MAX).map(text);
     json!({ "id": format!("{:x}", id.0), "ttl": ttl, "keys": first.collect::<Vec<_>>(), "keys_total": total })
 }
 
@@ -133,7 +134,8 @@ mod tests {
     }
 
     fn put(key: &str, value: &str) -> Body {
-        let (key, value) = (key.to_string().into(), value.to_string().into());
+        let key = key.to_string().into();
+        let value = value.to_string().into();
         Body::Put(PutRequest { key, value, ..Default::default() })
     }
 
@@ -182,7 +184,8 @@ mod tests {
         for (at, name) in (1..).zip(names.iter().map(|name| &**name).chain(["b"])) {
             apply(&mut store, at, put(name, "x"));
         }
-        let (mut seen, mut next) = (Vec::new(), None);
+        let mut seen = Vec::new();
+        let mut next = None;
         loop {
             let shown = listed_from("a/", &next, at(0), &store);
             seen.extend(keys(&shown).into_iter().map(str::to_string));
@@ -210,7 +213,9 @@ mod tests {
     #[test]
     fn only_admins_see_keys_when_authentication_is_enabled() {
         let mut store = filled();
-        let (name, role, user) = ("root".to_string(), "root".to_string(), "root".to_string());
+        let name = "root".to_string();
+        let role = "root".to_string();
+        let user = "root".to_string();
         let hashed_password = "x".to_string();
         let changes = [
             AuthChange::UserAdd(AuthUserAddRequest {

@@ -113,7 +113,8 @@ pub(super) fn show(look: &Query, store: &Store, server: &Server) -> Option<Value
     match look {
         Query::Watches(what) => {
             let mut what = WireReader::new(what);
-            let (prefix, all) = (what.str().ok()?, what.bool().ok()?);
+            let prefix = what.str().ok()?;
+            let all = what.bool().ok()?;
             Some(watches::watches(prefix, all, store, server))
         }
         Query::Own(own) => Some(match own.downcast_ref::<KeysQuery>()? {

@@ -21,7 +21,8 @@ pub(super) fn watches(prefix: &str, all: bool, store: &Store, server: &Server) -
     }
     let end = prefix_end(prefix.as_bytes());
     let asked = KeyRange::of(prefix.as_bytes(), &end);
-    let (mut watches, mut total) = (Vec::new(), 0);
+    let mut watches = Vec::new();
+    let mut total = 0;
     let met = server.watched().filter(|(key, end, _)| KeyRange::of(key, end).meets(&asked));
     for (key, end, count) in met {
         total += count;
@@ -59,7 +60,8 @@ mod tests {
         let mut server = etcd::Server::new(config, 1);
         let stream = etcd::StreamId(1);
         let creates = watched.iter().map(|(key, end)| {
-            let (key, range_end) = (key.to_string().into(), end.to_string().into());
+            let key = key.to_string().into();
+            let range_end = end.to_string().into();
             let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
             let request_union = Some(RequestUnion::CreateRequest(create));
             etcd::ClientRequest::Watch { stream, request: pb::WatchRequest { request_union } }

@@ -91,7 +91,8 @@ impl JwtVerifier for Verifying {
 impl Signer<Vec<u8>> for Signing {
     fn try_sign(&self, message: &[u8]) -> std::result::Result<Vec<u8>, Failed> {
         let Self(algorithm, key) = self;
-        let (key, random) = (key.as_bytes(), SystemRandom::new());
+        let key = key.as_bytes();
+        let random = SystemRandom::new();
         let failed = |_| Failed::new();
         Ok(match algorithm {
             Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {

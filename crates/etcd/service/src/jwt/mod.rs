@@ -121,7 +121,8 @@ impl EtcdJwt {
             let probe = Caller { user: String::new(), auth_revision: 1 };
             let signed = keys.sign(&probe).map_err(unusable(private))?;
             if signed.is_some_and(|token| keys.verify(&token).is_err()) {
-                let (public, private) = (public.clone(), private.clone());
+                let public = public.clone();
+                let private = private.clone();
                 return Err(JwtError::Mismatch { public, private });
             }
         }
@@ -184,7 +185,8 @@ impl Signed {
     }
 
     fn verify_cached(&mut self, token: &str) -> Option<Caller> {
-        let (keys, now) = (self.keys.current(), unix_s());
+        let keys = self.keys.current();
+        let now = unix_s();
         if !Arc::ptr_eq(&keys, &self.by) {
             self.verified.clear();
             self.by = keys;

@@ -60,8 +60,8 @@ fn a_verified_token_identifies_its_user() {
         (Algorithm::ES384, &PKCS_ECDSA_P384_SHA384),
         (Algorithm::EdDSA, &PKCS_ED25519),
     ] {
-        let (key, other) =
-            (KeyPair::generate_for(kind).unwrap(), KeyPair::generate_for(kind).unwrap());
+        let key = KeyPair::generate_for(kind).unwrap();
+        let other = KeyPair::generate_for(kind).unwrap();
         let name = |what: &str| format!("{algorithm:?}-{what}");
         let public = file(&directory, &name("public"), key.public_key_pem());
         let private = file(&directory, &name("private"), key.serialize_pem());

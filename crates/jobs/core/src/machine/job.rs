@@ -150,7 +150,8 @@ impl Job {
     /// The attempts whose files a commit publishes: one for each task that writes output.
     fn outputs(&self, commit: AttemptId) -> Vec<AttemptId> {
         let winners: Vec<_> = self.winners(self.last_kind()).map(|(id, _)| id).collect();
-        let (won, tasks) = (winners.len(), self.phase(self.last_kind()).tasks.len());
+        let won = winners.len();
+        let tasks = self.phase(self.last_kind()).tasks.len();
         assert!(won == tasks, "Whole output: {commit} needs {tasks} winners, and has {won}");
         winners
     }

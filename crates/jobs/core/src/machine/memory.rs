@@ -49,7 +49,8 @@ impl Jobs {
 
     /// Forgets as much history as a new job needs, or rejects the job if that is not enough.
     pub(super) fn make_room(&mut self, job: &Job, limit: u64) -> Result<(), Rejection> {
-        let (needed, active) = (job.memory_bytes(), self.active_memory_bytes());
+        let needed = job.memory_bytes();
+        let active = self.active_memory_bytes();
         if needed + active > limit {
             return Err(Rejection::NoMemory { needed, limit });
         }

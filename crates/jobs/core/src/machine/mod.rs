@@ -214,7 +214,9 @@ impl StateMachine for Jobs {
 
     /// Adds a checksum of every job and task to the summary.
     fn begin_digest(&self) -> PendingDigest {
-        let (summary, mut writer, mut checksum) = (self.digest(), self.freeze(), 0);
+        let summary = self.digest();
+        let mut writer = self.freeze();
+        let mut checksum = 0;
         Box::new(move || {
             let mut slice = Vec::new();
             let progress = writer.write(DIGEST_SLICE_BYTES, &mut slice);

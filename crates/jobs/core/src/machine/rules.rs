@@ -19,7 +19,8 @@ const FAILED_MAX: usize = 20;
 
 impl Job {
     pub(super) fn new(id: JobId, mut spec: JobSpec, submitted_ms: i64) -> Self {
-        let (splits, reduces) = (std::mem::take(&mut spec.splits), spec.reduces);
+        let splits = std::mem::take(&mut spec.splits);
+        let reduces = spec.reduces;
         let mut job = Self { id, spec, submitted_ms, ..Self::default() };
         let [map, reduce, commit, cleanup] = &mut job.phases;
         splits.into_iter().for_each(|split| map.push(Task { split, ..Task::default() }));
@@ -104,8 +105,9 @@ impl Job {
     }
 
     fn fail(&mut self, id: AttemptId, failure: TaskFailure) {
-        let (policy, record, is_permanent) =
-            (self.policy(id.kind), failure.record, failure.is_permanent);
+        let policy = self.policy(id.kind);
+        let record = failure.record;
+        let is_permanent = failure.is_permanent;
         self.close(id, AttemptState::Failed);
         self.update_attempt(id, |attempt| attempt.failure = Some(Box::new(failure)));
         match record.filter(|_| policy.skips_max > 0) {

@@ -11,7 +11,9 @@ use crate::limits::{ATTEMPTS_MAX, COUNTERS_MAX, REDUCES_MAX, STDERR_BYTES_MAX};
 
 fn spec(name: &str, maps: usize, reduces: u32) -> JobSpec {
     let splits = vec![Split { input: "/in:0+9".into(), nodes: vec![1] }; maps];
-    let (token, user, output) = (name.into(), "ada".into(), format!("/{name}"));
+    let token = name.into();
+    let user = "ada".into();
+    let output = format!("/{name}");
     JobSpec { token, user, output, splits, reduces, ..JobSpec::default() }
 }
 
@@ -42,7 +44,8 @@ impl Jobs {
     }
 
     fn start(&mut self, id: &str, node: u64) {
-        let (id, worker) = (id.parse().unwrap(), worker(node));
+        let id = id.parse().unwrap();
+        let worker = worker(node);
         self.log(Command::Start(vec![Start { id, worker, is_rack_local: false }]));
     }
 
@@ -196,7 +199,8 @@ fn a_job_must_fit_beside_the_running_ones_and_displaces_the_history() {
 
 fn random_command(random: &mut Random) -> Command {
     let mut draw = |bound| random.below(bound);
-    let (job, kind) = (1 + draw(2), Kind::ALL[draw(4) as usize]);
+    let job = 1 + draw(2);
+    let kind = Kind::ALL[draw(4) as usize];
     let id = AttemptId { job, kind, task: draw(2) as u32, number: draw(3) as u32 };
     match draw(100) {
         0 => Command::Kill(job),
@@ -214,7 +218,8 @@ fn random_command(random: &mut Random) -> Command {
 #[test]
 fn a_snapshot_is_unaffected_by_commands_applied_after_it_starts() {
     for seed in 0..40 {
-        let (mut random, mut jobs) = (Random::new(seed), Jobs::default());
+        let mut random = Random::new(seed);
+        let mut jobs = Jobs::default();
         (0..seed * 20).for_each(|_| _ = jobs.log(random_command(&mut random)));
         let before = (jobs.totals, jobs.digest(), jobs.all().cloned().collect::<Vec<_>>());
         let pending = jobs.begin_digest();

@@ -33,7 +33,8 @@ impl Leader {
     }
 
     fn log(&mut self, command: Command) {
-        let (proposal, mut events) = (command.to_proposal(NodeId(1), RequestId(1)), Vec::new());
+        let proposal = command.to_proposal(NodeId(1), RequestId(1));
+        let mut events = Vec::new();
         self.jobs.apply(LogIndex(self.jobs.applied() + 1), proposal.command(), &mut events);
         self.feeds.record(&events);
     }
@@ -41,14 +42,17 @@ impl Leader {
     /// Submits a job with two maps and one reduce.
     fn submit(&mut self, definition: String) {
         let token = self.jobs.submitted().to_string();
-        let (user, output, splits) = ("ada".into(), token.clone(), vec![Split::default(); 2]);
+        let user = "ada".into();
+        let output = token.clone();
+        let splits = vec![Split::default(); 2];
         let spec =
             JobSpec { token, user, output, definition, splits, reduces: 1, ..JobSpec::default() };
         self.log(Command::Submit(Box::new(spec)));
     }
 
     fn start(&mut self, id: &str, node: u64) {
-        let (id, worker) = (id.parse().unwrap(), WorkerId { node, session: 7 });
+        let id = id.parse().unwrap();
+        let worker = WorkerId { node, session: 7 };
         self.log(Command::Start(vec![Start { id, worker, is_rack_local: false }]));
     }
 
@@ -97,7 +101,8 @@ fn a_leader_sends_nothing_before_its_read_barrier() {
 
 #[test]
 fn without_jobs_nothing_follows_the_first_update() {
-    let (mut leader, mut node) = (Leader::confirmed(1), node());
+    let mut leader = Leader::confirmed(1);
+    let mut node = node();
     node.link(NodeId(1), LinkInput::Connected);
     assert!(deliver(&mut node, 1, leader.update()).is_empty());
     assert!(leader.update().is_none());
@@ -106,7 +111,8 @@ fn without_jobs_nothing_follows_the_first_update() {
 
 #[test]
 fn a_node_learns_of_other_nodes_maps_only_while_it_has_a_reduce_task() {
-    let (mut leader, mut node) = (Leader::confirmed(1), node());
+    let mut leader = Leader::confirmed(1);
+    let mut node = node();
     leader.submit("sort".into());
     assert!(deliver(&mut node, 1, leader.update()).is_empty());
     leader.start("1-map-0.0", 4);
@@ -125,7 +131,8 @@ fn a_node_learns_of_other_nodes_maps_only_while_it_has_a_reduce_task() {
 
 #[test]
 fn a_deposed_leader_cannot_make_a_node_repeat_an_attempt() {
-    let ([mut old, mut new], mut node) = ([1, 2].map(Leader::confirmed), node());
+    let [mut old, mut new] = [1, 2].map(Leader::confirmed);
+    let mut node = node();
     for leader in [&mut old, &mut new] {
         leader.submit("sort".into());
         leader.start("1-map-0.0", NODE.0);
@@ -139,7 +146,8 @@ fn a_deposed_leader_cannot_make_a_node_repeat_an_attempt() {
 
 #[test]
 fn large_definitions_arrive_one_at_a_time() {
-    let (mut leader, mut node) = (Leader::confirmed(1), node());
+    let mut leader = Leader::confirmed(1);
+    let mut node = node();
     for job in 1..=2 {
         leader.submit("x".repeat(UPDATE_BYTES));
         leader.start(&format!("{job}-map-0.0"), NODE.0);

@@ -50,7 +50,9 @@ impl<'a> Search<'a> {
             Kind::Map => &[Tier::Node, Tier::Rack, Tier::Anywhere, Tier::Backup],
             _ => &[Tier::Anywhere, Tier::Backup],
         };
-        let (tier, later, pending) = (tiers[0], tiers.iter(), job.phase(kind).pending.len());
+        let tier = tiers[0];
+        let later = tiers.iter();
+        let pending = job.phase(kind).pending.len();
         let (usable, queue, first, racks, stragglers) = Default::default();
         Self { job, kind, tier, later, usable, queue, pending, first, racks, stragglers }
     }
@@ -143,7 +145,8 @@ impl<'a> Search<'a> {
     /// be running the task. It must also be among the hosts where the task has had the fewest
     /// failures and lost outputs.
     fn fit(&self, number: u32, host: &Host, plan: &Plan<'_>) -> Option<Start> {
-        let (job, id) = (self.job, self.job.next_attempt(self.kind, number));
+        let job = self.job;
+        let id = self.job.next_attempt(self.kind, number);
         let task = job.task(id).filter(|_| !plan.chosen.contains(&id) && job.may_start(id))?;
         let setbacks = |host: &Host| {
             let is_there = job.runs(id.kind, id.task).any(|(_, worker)| worker == host.worker);
@@ -153,7 +156,8 @@ impl<'a> Search<'a> {
         if own > 0 && self.usable.iter().filter_map(setbacks).any(|other| other < own) {
             return None;
         }
-        let (node, stores) = (host.worker.node, &task.split.nodes);
+        let node = host.worker.node;
+        let stores = &task.split.nodes;
         let is_near = |rack| stores.iter().any(|it| plan.topology.rack(*it) == Some(rack));
         let is_rack_local =
             !stores.contains(&node) && plan.topology.rack(node).is_some_and(is_near);

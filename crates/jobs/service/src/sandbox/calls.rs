@@ -177,7 +177,8 @@ fn truncation() -> Vec<(c_long, Rule)> {
         (libc::SYS_open, 1),
     ];
     // `O_TRUNC` also empties a file that is not opened for writing.
-    let (truncate, mask) = (libc::O_TRUNC as u32, (libc::O_TRUNC | 3) as u32);
+    let truncate = libc::O_TRUNC as u32;
+    let mask = (libc::O_TRUNC | 3) as u32;
     for (call, argument) in opens {
         rules
             .extend([truncate, mask].map(|value| (call, Rule::RefuseIf { argument, mask, value })));

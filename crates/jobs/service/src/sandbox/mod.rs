@@ -148,7 +148,8 @@ impl Sandbox {
 
     /// Returns the version of Landlock that is in force.
     fn restrict(&self) -> Result<ABI, RulesetError> {
-        let (all, read) = (AccessFs::from_all(ABI::V5), AccessFs::from_read(ABI::V5));
+        let all = AccessFs::from_all(ABI::V5);
+        let read = AccessFs::from_read(ABI::V5);
         let create = AccessFs::MakeReg | AccessFs::WriteFile | AccessFs::Truncate;
         let hidden = [real(&self.hidden), vec!["/dev".into()]].concat();
         let writable = real(&self.writable).into_iter().flat_map(|folder| around(folder, &hidden));

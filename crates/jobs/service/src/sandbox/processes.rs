@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn a_task_reaches_only_its_own_processes() {
         let mut child = Command::new("cat").stdin(Stdio::piped()).process_group(0).spawn().unwrap();
-        let (own, parent) = (child.id() as i32, parent_id() as i32);
+        let own = child.id() as i32;
+        let parent = parent_id() as i32;
         for (processes, expected) in [
             (One(0), Ok(())),
             (One(own), Ok(())),

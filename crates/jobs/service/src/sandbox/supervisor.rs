@@ -66,7 +66,8 @@ impl Supervisor {
         let rule = self.rules.iter().find(|(number, _)| *number == c_long::from(call.data.nr));
         let Some(&(_, Rule::Ask(target))) = rule else { return Err(Errno::NOSYS) };
         let [first, second, ..] = call.data.args.map(|argument| argument as i32);
-        let (caller, arguments) = (Caller(call.pid), call.data.args);
+        let caller = Caller(call.pid);
+        let arguments = call.data.args;
         let file = match target {
             Target::Signalled => return Processes::of_signal(first).check_own(),
             Target::Process => return Processes::One(first).check_own(),
@@ -162,8 +163,8 @@ mod tests {
     #[test]
     fn a_task_may_change_only_what_it_may_write() {
         let paths = |all: &[&str]| all.iter().map(PathBuf::from).collect();
-        let (writable, hidden) =
-            (paths(&["/tmp", "/tmp/up/n1/jobs/7"]), paths(&["/tmp/up/n1", "/etc/key"]));
+        let writable = paths(&["/tmp", "/tmp/up/n1/jobs/7"]);
+        let hidden = paths(&["/tmp/up/n1", "/etc/key"]);
         let supervisor = Supervisor { rules: Vec::new(), writable, hidden };
         for file in ["/tmp/mine", "/tmp/up/n1/jobs/7/work/a", "/tmp/up/n10", "pipe:[7]"] {
             assert!(supervisor.may_change(Path::new(file)), "{file}");

@@ -109,7 +109,8 @@ impl Attempts {
         mut segments: Vec<Segment>,
         stop: &Notify,
     ) -> io::Result<Ending> {
-        let (id, setup) = (assignment.id, &*self.setup);
+        let id = assignment.id;
+        let setup = &*self.setup;
         let file_system = setup.file_system.as_ref().ok_or_else(|| {
             io::Error::other(
                 "its file service is off; configure `[files]`, or set `slots = 0` in `[jobs]`",

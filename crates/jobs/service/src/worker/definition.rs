@@ -54,8 +54,9 @@ mod tests {
 
     #[test]
     fn a_task_is_builtin_unless_it_may_start_a_program() {
-        let (own, command, program) =
-            (r#"{"builtin":{"top":3}}"#, r#"{"command":{}}"#, r#"{"program":"count"}"#);
+        let own = r#"{"builtin":{"top":3}}"#;
+        let command = r#"{"command":{}}"#;
+        let program = r#"{"program":"count"}"#;
         for (mapper, combiner, reducer, kind, expected) in [
             (own, "null", own, Kind::Map, true),
             (own, own, own, Kind::Reduce, true),

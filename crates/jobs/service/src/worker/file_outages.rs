@@ -35,7 +35,8 @@ impl<'a> OutageWatch<'a> {
         if !was_down || id.number as usize >= EXCUSED_MAX {
             return ending;
         }
-        let (attempt, cause) = (id, &failure.message);
+        let attempt = id;
+        let cause = &failure.message;
         tracing::info!(%attempt, cause, "a task runs again, because the file service was down");
         Ending::Stopped
     }
@@ -43,7 +44,8 @@ impl<'a> OutageWatch<'a> {
 
 /// Returns whether the service was down.
 async fn wait_for_service(files: &dyn FileAccess) -> bool {
-    let (began, mut was_down) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut was_down = false;
     while !files.is_serving().await {
         was_down = true;
         sleep(PROBE_PAUSE).await;

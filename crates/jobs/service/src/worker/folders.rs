@@ -102,7 +102,8 @@ impl Folders {
         output: &Path,
         sizes: &[u64],
     ) -> io::Result<()> {
-        let (mut end, mut index) = (0u64, vec![0; 8]);
+        let mut end = 0u64;
+        let mut index = vec![0; 8];
         for size in sizes {
             end = end.saturating_add(*size);
             index.extend(end.to_be_bytes());
@@ -123,7 +124,8 @@ impl Folders {
         let mut bounds = [[0; 8]; 2];
         let index = File::open(self.beside(map, "index"))?;
         index.read_exact_at(bounds.as_flattened_mut(), 8 * u64::from(partition))?;
-        let ([offset, end], path) = (bounds.map(u64::from_be_bytes), self.beside(map, "out"));
+        let [offset, end] = bounds.map(u64::from_be_bytes);
+        let path = self.beside(map, "out");
         if end < offset || (end > offset && path.metadata()?.len() < end) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -153,7 +155,8 @@ impl Folders {
         let old = entries(&self.logs)
             .filter(|it| it.file_name().to_string_lossy().parse().is_ok_and(is_old));
         old.for_each(|entry| self.discard(entry.path()));
-        let (logs, bytes_max) = (self.logs.clone(), self.log_bytes_max);
+        let logs = self.logs.clone();
+        let bytes_max = self.log_bytes_max;
         spawn_blocking(move || trim_logs(&logs, job, bytes_max));
     }
 }

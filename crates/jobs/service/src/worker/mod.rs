@@ -68,8 +68,10 @@ pub(super) struct WorkerThread {
 impl WorkerThread {
     /// Prepares the thread, which passes its events to `deliver`. The calling thread supervises it.
     pub(super) fn new(setup: Setup, deliver: impl Fn(Request) + Send + Sync + 'static) -> Self {
-        let (setup, reports) = (Arc::new(setup), Arc::new(Reports::new(deliver)));
-        let ((commands, receiver), needed) = (mpsc::unbounded_channel(), Arc::new(Notify::new()));
+        let setup = Arc::new(setup);
+        let reports = Arc::new(Reports::new(deliver));
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let needed = Arc::new(Notify::new());
         let supervisor =
             restarts::supervise(setup.clone(), Arc::new(Mutex::new(receiver)), reports.clone());
         let first_use = needed.clone();
@@ -108,7 +110,8 @@ async fn work(setup: Arc<Setup>, commands: Commands, reports: Arc<Reports>) -> i
     let turns = Rc::new(Semaphore::new(transfer::SERVED_MAX));
     let mut commands = commands.lock_owned().await;
     while let Some(command) = commands.recv().await {
-        let (setup, turns) = (setup.clone(), turns.clone());
+        let setup = setup.clone();
+        let turns = turns.clone();
         match command {
             _ if !reports.admit(&command) => {}
             Command::Act(action) => attempts.act(action),

@@ -136,7 +136,8 @@ impl<'a> Process<'a> {
         progress: &dyn Fn(f64),
     ) -> Option<Ending> {
         let mut reports = BufReader::new(stdout).take(REPORT_BYTES_MAX).lines();
-        let (mut tick, mut has_stderr) = (self.started + TICK, true);
+        let mut tick = self.started + TICK;
+        let mut has_stderr = true;
         let is_tight = self.setup.limits().worker_memory_bytes < AMPLE_BYTES;
         let mut memory_tick = self.started + MEMORY_TICK;
         loop {
@@ -257,7 +258,8 @@ impl<'a> Process<'a> {
 }
 
 async fn start(setup: &Setup, order: &TaskOrder, may_filter: bool) -> io::Result<Child> {
-    let (id, mut sandbox) = (order.assignment.id, setup.sandbox.clone());
+    let id = order.assignment.id;
+    let mut sandbox = setup.sandbox.clone();
     sandbox.readable.push(setup.folders.job(id.job));
     sandbox.writable.extend([setup.folders.attempt(id), order.shared.clone()]);
     std::fs::create_dir_all(&order.folder)?;

@@ -25,7 +25,8 @@ pub(super) fn extra_memory(setup: &Setup, work: &Assignment) -> Option<u64> {
 
 /// Returns an error message if the processes exceed the memory limit.
 pub(super) fn check_memory(setup: &Setup, process: u32, extra: Option<u64>) -> Result<(), String> {
-    let (bytes, limits) = (memory_bytes(process), setup.limits());
+    let bytes = memory_bytes(process);
+    let limits = setup.limits();
     let limit = limits.task_memory_bytes.max(extra.unwrap_or(0));
     if limits.is_task_memory_set {
         check("memory", bytes, limit)?;
@@ -78,7 +79,8 @@ fn check(what: &str, used: u64, limit: u64) -> Result<(), String> {
     if used <= limit {
         return Ok(());
     }
-    let (used, limit) = (used.div_ceil(1 << 20), limit >> 20);
+    let used = used.div_ceil(1 << 20);
+    let limit = limit >> 20;
     Err(format!(
         "the task needed {used} MiB of {what}, and `task_{what}_bytes` of `[jobs]` allows {limit} MiB"
     ))
@@ -86,7 +88,8 @@ fn check(what: &str, used: u64, limit: u64) -> Result<(), String> {
 
 /// The resident memory of a keeper's descendants, excluding mapped files.
 fn memory_bytes(keeper: u32) -> u64 {
-    let (mut processes, mut pages) = (children(keeper.into()), 0);
+    let mut processes = children(keeper.into());
+    let mut pages = 0;
     while let Some(process) = processes.pop() {
         let sizes = numbers(Path::new(&format!("/proc/{process}/statm")));
         if let [_, resident, mapped, ..] = sizes[..] {

@@ -222,7 +222,8 @@ impl Client {
 
     fn subscribe(&mut self, (kind, name): (u8, Bytes), is_added: bool) {
         // The copy frees the frame that the name came in.
-        let (bytes, key) = (SUBSCRIPTION_BYTES + name.len(), (kind, Bytes::copy_from_slice(&name)));
+        let bytes = SUBSCRIPTION_BYTES + name.len();
+        let key = (kind, Bytes::copy_from_slice(&name));
         if !is_added {
             self.subscribed_bytes -= if self.subscriptions.remove(&key) { bytes } else { 0 };
         } else if self.subscriptions.insert(key) {

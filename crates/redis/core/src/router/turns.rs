@@ -42,7 +42,8 @@ impl Turns {
             self.remove(id);
             return false;
         }
-        let (begin, received_until) = (requests.consumed(), requests.end());
+        let begin = requests.consumed();
+        let received_until = requests.end();
         let mut sender = Sender { begin, received_until, expected_bytes, heard_at: now };
         if let Some(old) = self.senders.remove(&id).filter(|old| old.begin == begin) {
             if old.received_until == received_until {

@@ -130,7 +130,8 @@ impl Waiters {
         wave: &RetryRound,
         size: usize,
     ) -> (Vec<ConnectionId>, Option<Box<RetryRound>>) {
-        let (mut woken, mut consumers) = (Vec::new(), 0);
+        let mut woken = Vec::new();
+        let mut consumers = 0;
         for (ticket, id) in
             self.by_key.get(&wave.key).into_iter().flat_map(|it| it.range(wave.from..))
         {
@@ -171,7 +172,8 @@ impl Server {
 
     /// Proposes the retries that are due, and returns whether there were any.
     pub(super) fn run_waves(&mut self, store: &Store) -> bool {
-        let (mut seen, mut has_retried) = (BTreeSet::new(), false);
+        let mut seen = BTreeSet::new();
+        let mut has_retried = false;
         for wave in &std::mem::take(&mut self.waiters.waves) {
             // A paused script may have deleted the key, and may still be undone.
             let is_gone =
@@ -246,7 +248,8 @@ impl Turn<'_> {
     }
 
     fn yield_awaited_keys(&mut self, command: &Command, args: Args<'_>) -> Result<(), Stop> {
-        let (db, mut awaited) = (self.connection.db, BTreeSet::new());
+        let db = self.connection.db;
+        let mut awaited = BTreeSet::new();
         command.for_each_key(args, |key| {
             let key = (db, key.to_vec());
             let is_awaited = self.server.waiters.by_key.contains_key(&key)
@@ -331,7 +334,8 @@ pub(super) fn empties_database(command: &Command) -> bool {
 }
 
 pub(super) fn exists(store: &Store, (db, key): &Key) -> bool {
-    let (args, mut reply) = ([b"EXISTS", &key[..]], Reply::default());
+    let args = [b"EXISTS", &key[..]];
+    let mut reply = Reply::default();
     let caller = Caller { db: *db, user: DEFAULT_USER, now_ms: 0, may_block: false };
     let command = lookup(&args).expect("EXISTS takes one key");
     store.keyspace().read(&caller, command, &args, &mut reply);

@@ -149,7 +149,8 @@ pub(super) fn subscription_bytes(name: &[u8]) -> usize {
 impl Turn<'_> {
     /// Refuses watches or subscriptions that the replicas have no room for.
     pub(super) fn require_room_for_listeners(&self, names: Args<'_>) -> Handled {
-        let (count, bytes) = (names.len(), names.iter().map(|name| name.len()).sum());
+        let count = names.len();
+        let bytes = names.iter().map(|name| name.len()).sum();
         self.store
             .keyspace()
             .check_room_for_listeners(count + self.server.pipeline.listeners, bytes)

@@ -166,10 +166,12 @@ impl Server {
     }
 
     pub(super) fn run_chain_timers(&mut self, store: &Store, out: &mut Outputs) {
-        let (now, node) = (self.now, self.config.node);
+        let now = self.now;
+        let node = self.config.node;
         if let Some((session, _)) = self.chain.opening.filter(|(_, at)| *at <= now) {
             self.chain.opening = Some((session, now + REPEAT_AFTER));
-            let (replaces, addresses) = (store.newest_session(node), self.config.addresses.clone());
+            let replaces = store.newest_session(node);
+            let addresses = self.config.addresses.clone();
             self.pipeline.propose_entry(&Entry::Open { node, session, replaces, addresses }, out);
         }
         if self.chain.upgrade_at.is_some_and(|at| at <= now) {

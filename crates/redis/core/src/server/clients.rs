@@ -163,7 +163,8 @@ impl Turn<'_> {
         };
         let redirect = Tracking::redirect_id(connection.tracking.as_deref());
         let resp = if connection.reply.protocol == Protocol::Resp3 { 3 } else { 2 };
-        let (input, command) = (connection.requests.len(), last_command.unwrap_or("NULL"));
+        let input = connection.requests.len();
+        let command = last_command.unwrap_or("NULL");
         format!(
             "id={id} addr={} laddr={} fd=0 name={name} age={age} idle={idle} flags={flags} db={db} sub={sub} \
              psub={psub} ssub={ssub} multi={multi} qbuf={input} qbuf-free=0 argv-mem=0 multi-mem={queued} rbs=0 rbp=0 \

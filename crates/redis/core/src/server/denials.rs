@@ -67,8 +67,8 @@ impl Turn<'_> {
         let context = if self.connection.transaction.is_some() { "multi" } else { "toplevel" };
         let what = [reason.as_bytes(), context.as_bytes(), object, user]
             .map(|text| text[..text.len().min(NAME_BYTES_MAX)].to_vec());
-        let (client, now_ms) =
-            (self.describe(self.connection), self.server.unix_ms(self.server.now));
+        let client = self.describe(self.connection);
+        let now_ms = self.server.unix_ms(self.server.now);
         let Denials { entries, next_id, counts } = &mut self.server.denials;
         REASONS.iter().zip(counts).for_each(|(known, count)| *count += u64::from(*known == reason));
         let is_same = |it: &Entry| it.what == what && now_ms - it.updated_ms <= GROUP_WITHIN_MS;
@@ -83,7 +83,8 @@ impl Turn<'_> {
 
     pub(super) fn list_denials(&mut self, args: Args<'_>) -> Handled {
         let now_ms = self.server.unix_ms(self.server.now);
-        let (entries, reply) = (&mut self.server.denials.entries, &mut self.connection.reply);
+        let entries = &mut self.server.denials.entries;
+        let reply = &mut self.connection.reply;
         let count = match args {
             [] => 10,
             [word] if is(word, "reset") => {

@@ -164,7 +164,9 @@ impl Turn<'_> {
     /// Whether a read could make the replies of the open batch too large. A local read has no such
     /// problem, because it waits until the client has taken the earlier replies.
     fn may_reply_much(&mut self, command: &Command, args: Args<'_>) -> bool {
-        let (keyspace, db, mut bytes) = (self.store.keyspace(), self.connection.db, 0);
+        let keyspace = self.store.keyspace();
+        let db = self.connection.db;
+        let mut bytes = 0;
         command.for_each_key(args, |key| bytes += keyspace.key_bytes(db, key));
         !self.server.pipeline.expect_reply(bytes, self.server.config.limits.reply_bytes / 2)
     }
@@ -183,7 +185,8 @@ impl Turn<'_> {
         let timer =
             self.read_ends_us.0.map_or_else(|| self.start_timer(), |us| self.timer_from(us));
         let now_ms = self.server.unix_ms(self.server.now);
-        let (keyspace, connection) = (self.store.keyspace(), &mut *self.connection);
+        let keyspace = self.store.keyspace();
+        let connection = &mut *self.connection;
         let caller = Caller { db: connection.db, user: &connection.user, now_ms, may_block: true };
         let start = connection.reply.bytes.len();
         match keyspace.read(&caller, command, args, &mut connection.reply) {
@@ -260,7 +263,9 @@ impl Turn<'_> {
     }
 
     fn propose_tagged(&mut self, tagged: Args<'_>) -> Result<(), Stop> {
-        let (client, sequence, args) = (tagged[0], tagged[1], &tagged[2..]);
+        let client = tagged[0];
+        let sequence = tagged[1];
+        let args = &tagged[2..];
         if client.len() > TAG_BYTES_MAX {
             return Err(format!("ERR a client's name is limited to {TAG_BYTES_MAX} bytes").into());
         }
@@ -289,7 +294,8 @@ impl Turn<'_> {
 
 /// The object that a command reads, if it reads exactly one.
 fn only_key(command: &Command, args: Args<'_>) -> Option<Object> {
-    let (mut count, mut hash) = (0, 0);
+    let mut count = 0;
+    let mut hash = 0;
     command.for_each_key(args, |key| (count, hash) = (count + 1, key_hash(key)));
     (count == 1 && matches!(command.route, Route::Read)).then_some(Object(hash.into()))
 }

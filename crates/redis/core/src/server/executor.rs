@@ -169,8 +169,8 @@ impl Turn<'_> {
         if is_anonymous {
             self.check_protected_mode()?;
         }
-        let (bulk_bytes, request_bytes) =
-            (self.server.settings.bulk_bytes_max, self.server.request_bytes_max(self.store));
+        let bulk_bytes = self.server.settings.bulk_bytes_max;
+        let request_bytes = self.server.request_bytes_max(self.store);
         let limits = Limits { bulk_bytes, request_bytes, is_anonymous };
         if !requests.parse(limits).map_err(|error| format!("ERR Protocol error: {error}"))? {
             return Ok(false);

@@ -189,7 +189,8 @@ impl Server {
                     }
                 }
             }
-            let (config, fatal) = (&self.config, &self.head.fatal);
+            let config = &self.config;
+            let fatal = &self.head.fatal;
             let mut hooks = HeadHooks { config, fatal, batch, position: Position::default() };
             match work.execution.run(store, batch.operations, events, &mut hooks)? {
                 Some(intercepted) => self.begin_script(work, intercepted, batch, store)?,
@@ -210,8 +211,10 @@ impl Server {
         let room = limits.effects_bytes.saturating_sub(work.logged.len());
         let effects_bytes = room.min(OPERATIONS_BYTES_MAX.saturating_sub(used));
         let limits = ScriptLimits { effects_bytes, ..limits };
-        let (caller, protocol) = (work.execution.caller(), work.execution.protocol());
-        let (engine, seed) = (&mut self.scripts.engine, self.random.next_u64());
+        let caller = work.execution.caller();
+        let protocol = work.execution.protocol();
+        let engine = &mut self.scripts.engine;
+        let seed = self.random.next_u64();
         let started = match refusal {
             Some(error) => Err(error.into()),
             None => store
@@ -238,8 +241,10 @@ impl Server {
         store: &mut Store,
         events: &mut Vec<Event>,
     ) -> Result<ScriptOutput, Box<RunningScript>> {
-        let (stop, mut slice) = (self.reason_to_stop(), self.script_slice());
-        let (engine, keyspace) = (&mut self.scripts.engine, store.keyspace_mut());
+        let stop = self.reason_to_stop();
+        let mut slice = self.script_slice();
+        let engine = &mut self.scripts.engine;
+        let keyspace = store.keyspace_mut();
         let output = match stop.as_deref().or(is_last.then_some(NOT_HEAD)) {
             Some(error) => script.stop(engine, Some((keyspace, events)), error),
             None => match script.resume(engine, keyspace, events, &mut slice) {
@@ -254,7 +259,8 @@ impl Server {
 
 /// The command of the operation at `span`.
 fn command_at<'a>(batch: &Batch<'a>, span: Range<usize>) -> Result<Vec<&'a [u8]>, Malformed> {
-    let (mut input, mut args) = (WireReader::from_slice(&batch.operations[span]), Vec::new());
+    let mut input = WireReader::from_slice(&batch.operations[span]);
+    let mut args = Vec::new();
     if Operation::decode(&mut input, &mut args)? == Operation::Tagged {
         args.drain(..2);
     }

@@ -24,10 +24,8 @@ impl Fields {
     fn add_size(&mut self, name: &str, bytes: u64) {
         self.add(name, bytes);
         let unit = (bytes.max(1).ilog2() / 10).min(4);
-        let (size, letter) = (
-            bytes as f64 / f64::from(1 << 10).powi(unit as i32),
-            ["B", "K", "M", "G", "T"][unit as usize],
-        );
+        let size = bytes as f64 / f64::from(1 << 10).powi(unit as i32);
+        let letter = ["B", "K", "M", "G", "T"][unit as usize];
         self.add(
             format_args!("{name}_human"),
             format_args!("{size:.*}{letter}", 2 * usize::from(unit > 0)),
@@ -58,8 +56,8 @@ const SECTIONS: [Section; 13] = [
 impl Turn<'_> {
     pub(super) fn info(&mut self, wanted: Args<'_>) {
         let names = |word| wanted.iter().any(|arg| is(arg, word));
-        let (all, default) =
-            (names("all") || names("everything"), wanted.is_empty() || names("default"));
+        let all = names("all") || names("everything");
+        let default = wanted.is_empty() || names("default");
         let is_wanted = |(name, _): &&Section| {
             all || names(name) || (default && !matches!(*name, "Commandstats" | "Latencystats"))
         };
@@ -108,7 +106,8 @@ impl Turn<'_> {
     }
 
     pub(super) fn role(&mut self) {
-        let (master, offset) = (self.master_address(), self.server.gateways.backlog.applied.0);
+        let master = self.master_address();
+        let offset = self.server.gateways.backlog.applied.0;
         let reply = &mut self.connection.reply;
         if self.connection.peer.port == Port::Sentinel {
             reply.array(2);
@@ -195,7 +194,8 @@ fn persistence(turn: &Turn<'_>, fields: &mut Fields) {
 }
 
 fn stats(turn: &Turn<'_>, fields: &mut Fields) {
-    let (counters, stats) = (turn.server.counters(), turn.store.keyspace().stats());
+    let counters = turn.server.counters();
+    let stats = turn.store.keyspace().stats();
     let [channels, patterns, shards] = &turn.server.subscribers;
     fields.add("total_connections_received", counters.connections_received);
     fields.add("total_commands_processed", counters.commands);

@@ -72,7 +72,8 @@ pub struct SentinelConfig {
 
 impl Default for SentinelConfig {
     fn default() -> Self {
-        let (master_name, access) = ("mymaster".into(), SentinelAccess::AsData);
+        let master_name = "mymaster".into();
+        let access = SentinelAccess::AsData;
         Self { master_name, access, shows_replica_role: false }
     }
 }

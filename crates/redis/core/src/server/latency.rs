@@ -102,7 +102,8 @@ impl Spikes {
 
 impl Turn<'_> {
     pub(super) fn latency(&mut self, verb: &str, args: Args<'_>) -> Handled {
-        let (statistics, reply) = (&mut self.server.statistics, &mut self.connection.reply);
+        let statistics = &mut self.server.statistics;
+        let reply = &mut self.connection.reply;
         let is_named = args.is_empty() || args.iter().any(|name| is(name, EVENT));
         let has_samples = is_named && !statistics.spikes.samples.is_empty();
         let spikes = &mut statistics.spikes;

@@ -211,8 +211,8 @@ impl Turn<'_> {
     fn wait(&mut self, name: &str, args: Args<'_>) -> Handled {
         args.iter().try_for_each(|arg| number::<u64>(arg).map(drop))?;
         let others = self.server.chain.serving.len().saturating_sub(1) as i64;
-        let (reply, synced) =
-            (&mut self.connection.reply, i64::from(self.server.config.is_durable));
+        let reply = &mut self.connection.reply;
+        let synced = i64::from(self.server.config.is_durable);
         if name == "wait" {
             reply.integer(others);
         } else {
@@ -312,9 +312,10 @@ impl Turn<'_> {
     }
 
     fn describe_server(&mut self) {
-        let (mode, id) = (self.mode(), self.connection.id.0.cast_signed());
-        let (release, role) =
-            (self.version(), if self.shows_as_replica() { "replica" } else { "master" });
+        let mode = self.mode();
+        let id = self.connection.id.0.cast_signed();
+        let release = self.version();
+        let role = if self.shows_as_replica() { "replica" } else { "master" };
         let reply = &mut self.connection.reply;
         let version = if reply.is_resp3() { 3 } else { 2 };
         reply.map(7);

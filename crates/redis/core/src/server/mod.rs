@@ -334,7 +334,8 @@ impl Server {
 
     /// Gives up on writes that have waited too long, and closes idle connections.
     fn sweep(&mut self, out: &mut Outputs) {
-        let (now, idle_max) = (self.now, self.settings.idle_max);
+        let now = self.now;
+        let idle_max = self.settings.idle_max;
         let delay = now.since(std::mem::replace(&mut self.sweep_at, now + SWEEP_EVERY));
         self.statistics.sample_rate(now);
         if self.connections.values().any(|it| it.is_listening()) {

@@ -72,7 +72,8 @@ impl Turn<'_> {
             }
             self.connection.replies = Replies::On;
         }
-        let (start, before) = (self.connection.reply.bytes.len(), self.connection.replies);
+        let start = self.connection.reply.bytes.len();
+        let before = self.connection.replies;
         self.dispatch_plainly(args)?;
         let name = self.connection.labels.last_command.unwrap_or_default();
         // Subscriptions are confirmed by messages, which are not replies.

@@ -27,7 +27,8 @@ impl Pressure {
     /// given up. Little data is not the cause, and may still grow.
     pub(super) fn ceiling(&self, configured: usize) -> usize {
         let Some(anchor) = self.anchor else { return configured };
-        let (over, range) = (self.percent.saturating_sub(HIGH_PERCENT), 100 - HIGH_PERCENT);
+        let over = self.percent.saturating_sub(HIGH_PERCENT);
+        let range = 100 - HIGH_PERCENT;
         (anchor - anchor / 4 / range as usize * over as usize).clamp(configured / 8, configured)
     }
 }

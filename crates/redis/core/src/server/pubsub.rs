@@ -67,7 +67,8 @@ fn message_writer(
     (channel, payload): (&[u8], &[u8]),
     store: &Store,
 ) -> impl Fn(&mut Connection) {
-    let (word, verb) = (prefixed(kind, "message"), prefixed(kind, "subscribe"));
+    let word = prefixed(kind, "message");
+    let verb = prefixed(kind, "subscribe");
     let command = lookup(&[verb.as_bytes(), name]).expect("subscriptions take one name");
     move |connection| {
         let parts: Args<'_> = match kind {

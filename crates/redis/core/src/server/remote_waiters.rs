@@ -184,7 +184,8 @@ impl Turn<'_> {
         {
             return Ok(());
         }
-        let (waiters, mut keys) = (&mut self.server.remote_waiters, Vec::new());
+        let waiters = &mut self.server.remote_waiters;
+        let mut keys = Vec::new();
         match blocking::empties_database(command) {
             true => keys.extend(waiters.by_key.keys().cloned()),
             false => {

@@ -153,8 +153,9 @@ impl Server {
 
     /// Returns a function that says when a script's slice has ended.
     pub(super) fn script_slice(&self) -> impl FnMut() -> bool + use<> {
-        let (stopwatch_us, mut left, mut start_us) =
-            (self.config.stopwatch_us, self.config.script_slice, None);
+        let stopwatch_us = self.config.stopwatch_us;
+        let mut left = self.config.script_slice;
+        let mut start_us = None;
         move || {
             let now_us = stopwatch_us();
             left = left.saturating_sub(1);
@@ -164,7 +165,8 @@ impl Server {
 
     /// The error with which this node's paused script must be stopped, if it must.
     pub(super) fn reason_to_stop(&self) -> Option<String> {
-        let (run, limit) = (self.scripts.own.as_ref()?, self.settings.script_timeout);
+        let run = self.scripts.own.as_ref()?;
+        let limit = self.settings.script_timeout;
         if run.is_killed {
             return Some(KILLED.into());
         }
@@ -198,7 +200,8 @@ impl Server {
     }
 
     pub(super) fn run_script_timers(&mut self, store: &Store, out: &mut Outputs) {
-        let (now, node) = (self.now, self.config.node);
+        let now = self.now;
+        let node = self.config.node;
         self.continue_reading(store, out);
         if self.scripts.ended_at.take_if(|at| *at < now).is_some() {
             self.scripts.has_just_read = false;
@@ -279,7 +282,8 @@ impl Server {
         let Some(mut reading) = self.scripts.reading.take_if(|it| it.resume_at <= now) else {
             return;
         };
-        let (stop, mut slice) = (self.reason_to_stop(), self.script_slice());
+        let stop = self.reason_to_stop();
+        let mut slice = self.script_slice();
         let engine = &mut self.scripts.engine;
         let output = match stop {
             Some(error) => reading.script.stop(engine, None, &error),
@@ -401,12 +405,16 @@ impl Turn<'_> {
             return Err(self.wait_for_script());
         }
         self.require_fresh(|| None)?;
-        let (timer, server, connection) =
-            (self.start_timer(), &mut *self.server, &mut *self.connection);
-        let (now_ms, seed) = (server.unix_ms(server.now), server.random.next_u64());
+        let timer = self.start_timer();
+        let server = &mut *self.server;
+        let connection = &mut *self.connection;
+        let now_ms = server.unix_ms(server.now);
+        let seed = server.random.next_u64();
         let caller = Caller { db: connection.db, user: &connection.user, now_ms, may_block: false };
-        let (keyspace, protocol) = (self.store.keyspace(), connection.reply.protocol);
-        let (limits, mut slice) = (server.script_limits(), server.script_slice());
+        let keyspace = self.store.keyspace();
+        let protocol = connection.reply.protocol;
+        let limits = server.script_limits();
+        let mut slice = server.script_slice();
         let engine = &mut server.scripts.engine;
         let mut script =
             keyspace.start_script(engine, &caller, command, args, protocol, seed, limits)?;

@@ -142,7 +142,8 @@ impl Turn<'_> {
     }
 
     fn answer_sentinel(&mut self, verb: &[u8], args: Args<'_>) -> Result<(), Stop> {
-        let (server, reply) = (&*self.server, &mut self.connection.reply);
+        let server = &*self.server;
+        let reply = &mut self.connection.reply;
         let masters = server.masters(self.store);
         let mut sentinels = server.replicas_except(server.config.node, self.store);
         sentinels.retain(|(_, addresses)| !addresses.sentinel.is_empty());
@@ -209,7 +210,8 @@ fn describe(
     address: &str,
     more: &[(&str, &str)],
 ) {
-    let ((host, port), id) = (host_and_port(address), format!("{:040x}", node.0));
+    let (host, port) = host_and_port(address);
+    let id = format!("{:040x}", node.0);
     let fields = [
         ("name", name),
         ("ip", host),

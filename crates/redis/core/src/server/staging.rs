@@ -69,7 +69,8 @@ impl Sizes {
         args: Args<'_>,
         offset: &mut u32,
     ) {
-        let (mut places, mut strings) = (Vec::new(), vec![&[][..]]);
+        let mut places = Vec::new();
+        let mut strings = vec![&[][..]];
         for (position, arg) in (0..).zip(args) {
             let is_staged = self.is_staged(command, arg);
             if is_staged {
@@ -137,7 +138,8 @@ impl Turn<'_> {
         commands: &[(&Command, Vec<&[u8]>)],
     ) -> Result<(), Stop> {
         self.require_answered()?;
-        let (id, sizes) = (self.connection.id, self.server.sizes());
+        let id = self.connection.id;
+        let sizes = self.server.sizes();
         let sent = match self.server.staging {
             Some(other) if other.connection != id => return Err(Stop::Wait(Wait::Stage)),
             own => own.map_or(0, |it| it.sent),
@@ -145,7 +147,8 @@ impl Turn<'_> {
         let long = commands.iter().flat_map(|(command, args)| {
             args.iter().filter(move |arg| sizes.is_staged(command, arg))
         });
-        let (mut size, mut piece) = (0, Vec::new());
+        let mut size = 0;
+        let mut piece = Vec::new();
         for arg in long {
             let unsent = arg.get((sent + piece.len()).saturating_sub(size)..).unwrap_or_default();
             piece.extend_from_slice(&unsent[..unsent.len().min(sizes.piece() - piece.len())]);

@@ -180,7 +180,8 @@ impl Server {
         }
         let Ok((_, Entry::Batch(batch))) = Entry::decode(entry) else { return };
         let mut input = WireReader::from_slice(batch.operations);
-        let (mut strings, mut client) = (Vec::new(), Client::default());
+        let mut strings = Vec::new();
+        let mut client = Client::default();
         for _ in 0..SLOW_OPERATIONS_MAX {
             match (Operation::decode(&mut input, &mut strings), &strings[..]) {
                 (Ok(Operation::Origin), [numbers, user]) => {
@@ -234,7 +235,8 @@ impl Turn<'_> {
     }
 
     pub(super) fn slow_log(&mut self, verb: &str, args: Args<'_>) -> Handled {
-        let (slow, reply) = (&mut self.server.statistics.slow, &mut self.connection.reply);
+        let slow = &mut self.server.statistics.slow;
+        let reply = &mut self.connection.reply;
         match (verb, args) {
             ("len", []) => reply.integer(slow.len() as i64),
             ("reset", []) => {

@@ -81,7 +81,8 @@ impl Tracking {
     }
 
     fn parse(mut options: Args<'_>) -> Result<Self, String> {
-        let (mut tracking, mut modes) = (Self::default(), Vec::new());
+        let mut tracking = Self::default();
+        let mut modes = Vec::new();
         while let Some(option) = options.split_off_first() {
             let mut value = || options.split_off_first().copied().ok_or(SYNTAX);
             match &option.to_ascii_lowercase()[..] {
@@ -288,7 +289,8 @@ impl Turn<'_> {
             new.in_flight.clone_from(&old.in_flight);
         }
         self.check_prefixes(&new.prefixes)?;
-        let (id, trackers) = (self.connection.id, &mut self.server.trackers);
+        let id = self.connection.id;
+        let trackers = &mut self.server.trackers;
         for prefix in &new.prefixes {
             trackers.prefixes.entry(prefix.clone()).or_default().insert(id);
         }
@@ -329,7 +331,8 @@ impl Turn<'_> {
 
     pub(super) fn stop_tracking(&mut self) {
         let Some(tracking) = self.connection.tracking.take() else { return };
-        let (id, trackers) = (self.connection.id, &mut self.server.trackers);
+        let id = self.connection.id;
+        let trackers = &mut self.server.trackers;
         for prefix in tracking.prefixes {
             if trackers
                 .prefixes

@@ -60,7 +60,8 @@ impl Turn<'_> {
         if command.denies_oom() && keyspace.is_out_of_memory() {
             return Err("OOM command not allowed when used memory > 'maxmemory'.".into());
         }
-        let (sizes, limit) = (self.server.sizes(), self.server.request_bytes_max(self.store));
+        let sizes = self.server.sizes();
+        let limit = self.server.request_bytes_max(self.store);
         let transaction = self.connection.transaction.get_or_insert_default();
         let limit = limit.max(sizes.entry);
         if transaction.bytes + Transaction::bytes_of(args) > limit {
@@ -134,7 +135,8 @@ impl Turn<'_> {
             Route::Connection => (*command, args.clone()),
             _ => (*command, Vec::new()),
         });
-        let (sizes, mut offset) = (self.server.sizes(), 0);
+        let sizes = self.server.sizes();
+        let mut offset = 0;
         let batch = self.server.pipeline.add(self.connection, Pending::Transaction(kept.collect()));
         batch.push(Operation::Multi, &[]);
         let commands =

@@ -167,8 +167,8 @@ impl Execution {
         events: &mut Vec<Event>,
         hooks: &mut impl ExecutionHooks,
     ) -> Result<Option<Intercepted<'a>>, Malformed> {
-        let (mut input, mut strings) =
-            (WireReader::from_slice(&operations[self.next..]), Vec::new());
+        let mut input = WireReader::from_slice(&operations[self.next..]);
+        let mut strings = Vec::new();
         let offset = |input: &WireReader<'_>| operations.len() - input.clone().rest().len();
         let mut ahead = input.clone();
         while !input.is_empty() {
@@ -226,7 +226,8 @@ impl Execution {
             let refusal = hooks.refusal(&store.keyspace, command, args);
             if refusal.is_some() || (self.stamp.bounds.is_some() && command.runs_script()) {
                 self.next = offset(&input);
-                let (span, args) = (start..self.next, args.to_vec());
+                let span = start..self.next;
+                let args = args.to_vec();
                 return Ok(Some(Intercepted { span, command, args, refusal }));
             }
             let ending = self.execute(store, events, command, args);
@@ -280,7 +281,8 @@ impl Execution {
     /// Prefetches the keys of the next operations. It guesses that each key is a command's first
     /// argument, in the selected database. A wrong guess only wastes a little time.
     fn prefetch(&self, store: &Store, ahead: &mut WireReader<'_>) -> Result<(), Malformed> {
-        let (mut strings, mut keys) = (Vec::new(), Vec::with_capacity(PREFETCHED_KEYS));
+        let mut strings = Vec::new();
+        let mut keys = Vec::with_capacity(PREFETCHED_KEYS);
         while keys.len() < PREFETCHED_KEYS && !ahead.is_empty() {
             if Operation::decode(ahead, &mut strings)? == Operation::Command {
                 keys.extend(strings.get(1));
@@ -302,7 +304,8 @@ impl Execution {
     }
 
     fn note_attempt(&mut self) {
-        let (client, result) = (self.client(), self.results.endings.len());
+        let client = self.client();
+        let result = self.results.endings.len();
         self.results.attempts.push(Attempt { client, db: self.db, result });
     }
 
@@ -356,7 +359,8 @@ impl Execution {
             }
             RelayStep::Request(_) => self.skip_request(store, input).map(|()| Ending::Fenced)?,
             _ => {
-                let (node, now_ms) = (self.node, self.stamp.now_ms);
+                let node = self.node;
+                let now_ms = self.stamp.now_ms;
                 store.receipts.run(claim, step, node, now_ms, &mut self.reply.bytes)
             }
         };
@@ -381,7 +385,8 @@ impl Execution {
         places: &[u8],
         others: Args<'_>,
     ) -> Result<(), Malformed> {
-        let (command, stage) = (find(others)?, store.stages.get(self.node));
+        let command = find(others)?;
+        let stage = store.stages.get(self.node);
         match stages::assemble(&stage, places, others) {
             Some(args) if self.admit(store, command, &args) => {
                 self.execute(store, events, command, &args);
@@ -400,8 +405,11 @@ impl Execution {
         operation: Operation,
         strings: Args<'_>,
     ) -> Result<(), Malformed> {
-        let (client, db, now_ms) = (self.client(), self.db, self.stamp.now_ms);
-        let (keyspace, mut ending) = (&mut store.keyspace, Ending::Done);
+        let client = self.client();
+        let db = self.db;
+        let now_ms = self.stamp.now_ms;
+        let keyspace = &mut store.keyspace;
+        let mut ending = Ending::Done;
         match (operation, strings) {
             (Operation::Exec, []) => {
                 let transaction = self.transaction.take().ok_or(Malformed("EXEC without MULTI"))?;
@@ -494,8 +502,10 @@ impl Execution {
         store: &mut Store,
         input: &mut WireReader<'_>,
     ) -> Result<(), Malformed> {
-        let (mut after, mut args, mut count, mut is_refused) =
-            (input.clone(), Vec::new(), 0, false);
+        let mut after = input.clone();
+        let mut args = Vec::new();
+        let mut count = 0;
+        let mut is_refused = false;
         let is_full = store.keyspace.is_out_of_memory();
         loop {
             match Operation::decode(&mut after, &mut args)? {

@@ -194,8 +194,10 @@ impl Store {
 
     fn decode_tables(&mut self, input: &mut WireReader<'_>) -> Result<(), Malformed> {
         for _ in 0..input.u32()? {
-            let (node, id) = (NodeId(input.u64()?), SessionId(input.u64()?));
-            let (next_batch, is_open) = (input.u64()?, input.bool()?);
+            let node = NodeId(input.u64()?);
+            let id = SessionId(input.u64()?);
+            let next_batch = input.u64()?;
+            let is_open = input.bool()?;
             let addresses = Addresses::decode(input)?;
             self.sessions.insert(node, Session { id, is_open, addresses, next_batch });
         }

@@ -214,8 +214,8 @@ impl WireFormat for Receipts {
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let mut table = Self::default();
         for _ in 0..input.u32()? {
-            let ((ticket, owner), ((attempt, lost_until), left_at_ms)) =
-                (input.get()?, input.get()?);
+            let (ticket, owner) = input.get()?;
+            let ((attempt, lost_until), left_at_ms) = input.get()?;
             let replies: VecDeque<Receipt> = input.get::<Vec<_>>()?.into();
             let record = Record { owner, attempt, left_at_ms, lost_until, replies };
             table.bytes += record.replies.iter().map(Receipt::bytes).sum::<usize>();

@@ -91,7 +91,8 @@ impl WireFormat for Stages {
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
         let stage = |input: &mut WireReader<'_>| {
-            let (node, size) = (NodeId(input.u64()?), input.u64()?.min(TOTAL_BYTES_MAX));
+            let node = NodeId(input.u64()?);
+            let size = input.u64()?.min(TOTAL_BYTES_MAX);
             Ok((node, Stage { size, bytes: input.bytes()?.to_vec().into() }))
         };
         (0..input.count(20)?).map(|_| stage(input)).collect::<Result<_, _>>().map(Self)
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_stage_survives_a_snapshot() {
-        let (mut store, mut snapshot) = (Store::default(), Vec::new());
+        let mut store = Store::default();
+        let mut snapshot = Vec::new();
         store.stages.add(NodeId(2), 0, 4, b"ab");
         store.begin_snapshot();
         while store.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}

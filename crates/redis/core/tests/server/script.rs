@@ -75,7 +75,9 @@ pub(crate) fn run(script: &str) {
 
 pub(crate) fn run_with(configure: impl Fn(&mut Config), script: &str) {
     let mut cluster = Cluster::new(configure);
-    let (guards, input_bytes, reply_bytes) = (Guards::default(), usize::MAX, usize::MAX);
+    let guards = Guards::default();
+    let input_bytes = usize::MAX;
+    let reply_bytes = usize::MAX;
     let gateway = Gateway::new(GatewayConfig { guards, input_bytes, reply_bytes }, 0);
     cluster.gateway.insert(gateway).set_replicas(NODES.into());
     let start =
@@ -173,13 +175,15 @@ impl Cluster {
 
     /// Executes the next proposal on a copy of the head, which is then lost.
     fn die(&mut self) {
-        let (now, last) = (self.now(), Arc::new(Mutex::new(None)));
+        let now = self.now();
+        let last = Arc::new(Mutex::new(None));
         let (_, store) = self.nodes.get_mut(&NODES[0]).expect("a node");
         let mut snapshot = Vec::new();
         store.begin_snapshot();
         while store.snapshot_slice(1 << 20, &mut snapshot) == Progress::More {}
         let mut copy = Store::restore(&mut &snapshot[..]).expect("a snapshot");
-        let (mut config, noted) = (Config::new(NODES[0]), last.clone());
+        let mut config = Config::new(NODES[0]);
+        let noted = last.clone();
         config.executing = Arc::new(move |at| _ = at.map(|at| noted.lock().unwrap().replace(at)));
         let turn = ExecutionTurn { proposal: &self.proposals[0], at: self.applied, is_last: false };
         Server::new(config, 0).execute(now, turn, &mut copy, &mut Vec::new());
@@ -191,7 +195,8 @@ impl Cluster {
         for node in NODES {
             let leader = serving.contains(&node).then_some(serving[0]);
             self.step(node, ServiceInput::Leader { leader, term: Term(1) });
-            let (since, voters) = (self.applied, serving.to_vec());
+            let since = self.applied;
+            let voters = serving.to_vec();
             self.step(node, ServiceInput::Members { since, voters, learners: Vec::new() });
         }
     }
@@ -238,7 +243,8 @@ impl Cluster {
 
     /// Lets the gateway handle its input and its timers. Returns whether it had any.
     fn run_gateway(&mut self) -> bool {
-        let (now, mut out) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut out = Vec::new();
         let Some(gateway) = &mut self.gateway else { return false };
         if self.to_gateway.is_empty() && gateway.deadline().is_none_or(|at| at > now) {
             return false;
@@ -334,8 +340,8 @@ impl Cluster {
             } else {
                 return false;
             };
-        let (at, id) =
-            (EntryId::new(self.applied, Term(1)), (entry.origin() == node).then(|| entry.id()));
+        let at = EntryId::new(self.applied, Term(1));
+        let id = (entry.origin() == node).then(|| entry.id());
         self.step(node, ServiceInput::Applied { at, id, outcome, events: &events });
         true
     }
@@ -351,7 +357,8 @@ impl Cluster {
     }
 
     fn step(&mut self, node: NodeId, input: ServiceInput<'_, Server>) {
-        let (now, mut out) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut out = Vec::new();
         let (server, store) = self.nodes.get_mut(&node).expect("a node");
         server.step(now, input, store, &mut out);
         let mut ready = Vec::new();

@@ -85,7 +85,8 @@ impl Instance {
 
     fn run_until_idle(&mut self) {
         loop {
-            let (now, mut out) = (self.front.now(), Vec::new());
+            let now = self.front.now();
+            let mut out = Vec::new();
             for shard in &mut self.shards {
                 shard.now_ms = self.front.now_ms;
                 shard.run_until_idle();

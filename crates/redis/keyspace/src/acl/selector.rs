@@ -122,7 +122,8 @@ impl Selector {
         if self.has_all_keys() {
             return None;
         }
-        let (mut passed, mut denied) = (0, None);
+        let mut passed = 0;
+        let mut denied = None;
         command.for_each_access(args, |key, access| {
             passed += 1;
             if denied.is_none() && !self.keys.iter().any(|pattern| pattern.allows(key, access)) {

@@ -93,7 +93,8 @@ fn users(view: View, _: Args, reply: &mut Reply) -> Result {
 }
 
 fn dryrun(view: View, args: Args, reply: &mut Reply) -> Result {
-    let (users, tried) = (&view.keyspace.users, &args[3..]);
+    let users = &view.keyspace.users;
+    let tried = &args[3..];
     let user = str::from_utf8(args[2]).ok().filter(|user| users.exists(user));
     let user = user.ok_or_else(|| format!("ERR User '{}' not found", shown(args[2])))?;
     resolve_in(view.keyspace.dialect, tried)

@@ -65,7 +65,9 @@ fn bitpos(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn bitop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (view, destination, keys) = (context.view(), args[2], &args[3..]);
+    let view = context.view();
+    let destination = args[2];
+    let keys = &args[3..];
     let lengths =
         keys.iter().filter_map(|key| Some(view.database().get(key)?.value().as_string()?.len()));
     view.keyspace.room().check(lengths.max().unwrap_or(0))?;

@@ -114,8 +114,10 @@ fn time(view: View, _: Args, reply: &mut Reply) -> Result {
 fn info(view: View, args: Args, reply: &mut Reply) -> Result {
     let keyspace = view.keyspace;
     let setting = |name| keyspace.shown_setting(name).unwrap_or_default();
-    let (version, used) = (keyspace.dialect.version(), keyspace.used_memory());
-    let (limit, policy) = (setting("maxmemory"), setting("maxmemory-policy"));
+    let version = keyspace.dialect.version();
+    let used = keyspace.used_memory();
+    let limit = setting("maxmemory");
+    let policy = setting("maxmemory-policy");
     let databases = keyspace.stats().databases.into_iter();
     let sizes =
         databases.map(|(db, keys, expires)| format!("db{db}:keys={keys},expires={expires}\r\n"));

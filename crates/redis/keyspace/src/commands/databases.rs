@@ -125,7 +125,8 @@ fn flush_scope(context: &mut Context, scope: Granted) {
 fn swapdb(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     parse_integer(args[1]).ok_or("ERR invalid first DB index")?;
     parse_integer(args[2]).ok_or("ERR invalid second DB index")?;
-    let (first, second) = (database_index(args[1])?, database_index(args[2])?);
+    let first = database_index(args[1])?;
+    let second = database_index(args[2])?;
     if first != second {
         context.keyspace.swap_databases(first, second);
         context.keyspace.counters.changes.update(|count| count + 1);

@@ -46,8 +46,8 @@ fn describe_all(commands: impl ExactSizeIterator<Item = &'static Command>, reply
 fn describe(command: &Command, reply: &mut Reply) {
     let words = &mut SYNTAX.get(command.name).unwrap_or(&"server").split(' ').peekable();
     let group = words.next().unwrap_or_default();
-    let (has_arguments, has_subcommands) =
-        (words.peek().is_some(), command.subcommands().len() > 0);
+    let has_arguments = words.peek().is_some();
+    let has_subcommands = command.subcommands().len() > 0;
     reply.map(2 + usize::from(has_arguments) + usize::from(has_subcommands));
     let page = command.name.replace('|', "-");
     reply.field("summary").bulk(format!("See https://redis.io/commands/{page}").as_bytes());
@@ -62,12 +62,14 @@ fn describe(command: &Command, reply: &mut Reply) {
 
 /// Describes the arguments up to a closing parenthesis or the end of the line.
 fn describe_arguments(words: &mut Words, reply: &mut Reply) {
-    let (start, mut count) = (reply.bytes.len(), 0);
+    let start = reply.bytes.len();
+    let mut count = 0;
     while let Some((label, kind)) = words.next().and_then(|word| word.rsplit_once(':')) {
         let (name, token) = label.split_once('=').map_or((label, None), |it| (it.0, Some(it.1)));
         let marks = [("?", "optional"), ("*+", "multiple"), ("+", "multiple_token")];
         let flags = marks.iter().filter(|(marks, _)| marks.chars().any(|it| kind.contains(it)));
-        let (flags, is_nested) = (Vec::from_iter(flags), words.next_if_eq(&"(").is_some());
+        let flags = Vec::from_iter(flags);
+        let is_nested = words.next_if_eq(&"(").is_some();
         let extras = [token.is_some(), !flags.is_empty(), is_nested];
         reply.map(2 + extras.into_iter().map(usize::from).sum::<usize>());
         reply.field("name").bulk(name.as_bytes());

@@ -27,8 +27,9 @@ fn dump(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn restore(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, options, now_ms) =
-        (args[1], RestoreOptions::parse(&args[4..])?, context.caller.now_ms);
+    let key = args[1];
+    let options = RestoreOptions::parse(&args[4..])?;
+    let now_ms = context.caller.now_ms;
     if !options.replace && context.view().exists(key) {
         return Err("BUSYKEY Target key name already exists.".into());
     }
@@ -61,7 +62,8 @@ struct RestoreOptions {
 
 impl RestoreOptions {
     fn parse(args: Args) -> Result<Self> {
-        let (mut options, mut parsed) = (Options::new(args), Self::default());
+        let mut options = Options::new(args);
+        let mut parsed = Self::default();
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "replace" => parsed.replace = true,

@@ -94,7 +94,8 @@ fn httl<const UNIT_MS: i64, const IS_RELATIVE: bool>(
     args: Args,
     reply: &mut Reply,
 ) -> Result {
-    let (hash, now_ms) = (view.get_or_empty::<Hash>(args[1])?, view.caller.now_ms);
+    let hash = view.get_or_empty::<Hash>(args[1])?;
+    let now_ms = view.caller.now_ms;
     let fields = parse_fields(&args[2..], NOT_POSITIVE)?;
     let origin_ms = TimeFormat::new(UNIT_MS, IS_RELATIVE).origin(now_ms);
     reply.array(fields.len());
@@ -111,7 +112,8 @@ fn httl<const UNIT_MS: i64, const IS_RELATIVE: bool>(
 
 fn hgetdel(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let mut hash = context.get_mut::<Hash>(args[1])?;
-    let (fields, mut has_deleted) = (parse_fields(&args[2..], NOT_POSITIVE)?, false);
+    let fields = parse_fields(&args[2..], NOT_POSITIVE)?;
+    let mut has_deleted = false;
     reply.array(fields.len());
     for field in fields {
         reply.bulk_or_null(hash.as_ref().and_then(|hash| hash.get(field)));
@@ -138,7 +140,8 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn parse(args: Args<'a>, now_ms: i64, is_set: bool) -> Result<Self> {
         let (keyword, width) = if is_set { ("KEEPTTL", 2) } else { ("PERSIST", 1) };
-        let (mut request, mut options) = (Self::default(), Options::new(&args[2..]));
+        let mut request = Self::default();
+        let mut options = Options::new(&args[2..]);
         while let Some((arg, word)) = options.rest.first().zip(options.keyword()) {
             let format = TimeFormat::of_option(word.as_str());
             if format.is_some() || is(arg, keyword) {
@@ -168,7 +171,8 @@ impl<'a> Request<'a> {
 }
 
 fn hgetex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, hash) = (args[1], context.view().get_or_empty::<Hash>(args[1])?);
+    let key = args[1];
+    let hash = context.view().get_or_empty::<Hash>(args[1])?;
     let request = Request::parse(args, context.caller.now_ms, false)?;
     reply.array(request.items.len());
     request.items.iter().for_each(|field| reply.bulk_or_null(hash.get(field)));
@@ -183,7 +187,8 @@ fn hgetex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn hsetex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, limits) = (args[1], context.limits());
+    let key = args[1];
+    let limits = context.limits();
     let request = Request::parse(args, context.caller.now_ms, true)?;
     let fields: Vec<_> = request.items.iter().step_by(2).copied().collect();
     let hash = context.view().get_or_empty::<Hash>(key)?;

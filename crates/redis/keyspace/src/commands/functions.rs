@@ -32,13 +32,15 @@ pub(super) const COMMANDS: &[Command] = &[
 fn fcall(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let found = context.keyspace.scripts.libraries.function(args[1]);
     let (library, function) = found.ok_or(NO_FUNCTION)?;
-    let (script, name, flags) =
-        (Arc::clone(&library.script), function.name.clone(), function.flags);
+    let script = Arc::clone(&library.script);
+    let name = function.name.clone();
+    let flags = function.flags;
     Invocation::from_fcall(args)?.run(context, &script, Some(&name), Some(flags), reply)
 }
 
 fn load(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (options, text) = (&args[2..args.len() - 1], args[args.len() - 1]);
+    let options = &args[2..args.len() - 1];
+    let text = args[args.len() - 1];
     if let Some(unknown) = options.iter().find(|option| !is(option, "replace")) {
         return Err(format!("ERR Unknown option given: {}", shown(unknown)).into());
     }
@@ -130,7 +132,9 @@ fn dump(view: View, _: Args, reply: &mut Reply) -> Result {
 }
 
 fn list(view: View, args: Args, reply: &mut Reply) -> Result {
-    let (mut options, mut with_code, mut pattern) = (Options::new(&args[2..]), false, None);
+    let mut options = Options::new(&args[2..]);
+    let mut with_code = false;
+    let mut pattern = None;
     while let Ok(option) = options.value() {
         match Keyword::new(option).as_str() {
             "withcode" if !with_code => with_code = true,

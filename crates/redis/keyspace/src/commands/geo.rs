@@ -91,7 +91,8 @@ fn locate(set: Option<&SortedSet>, member: &[u8]) -> Option<Point> {
 }
 
 fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point> {
-    let (longitude, latitude) = (double(longitude)?, double(latitude)?);
+    let longitude = double(longitude)?;
+    let latitude = double(latitude)?;
     let point = Point { longitude, latitude };
     if !point.is_valid() {
         return Err(

@@ -26,7 +26,8 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn pfadd(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, sparse_bytes_max) = (args[1], context.limits().hll_sparse_bytes);
+    let key = args[1];
+    let sparse_bytes_max = context.limits().hll_sparse_bytes;
     let is_new = find(context.view(), key)?.is_none();
     let bytes = context.string_mut(key)?;
     if is_new {

@@ -69,7 +69,8 @@ fn rename_key(context: &mut Context, from: &[u8], to: &[u8], replace: bool) -> R
 }
 
 fn move_key(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, db) = (args[1], database_index(args[2])?);
+    let key = args[1];
+    let db = database_index(args[2])?;
     if db == context.caller.db {
         return Err(SAME_OBJECT);
     }
@@ -84,7 +85,8 @@ fn move_key(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn copy(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (from, to) = (args[1], args[2]);
+    let from = args[1];
+    let to = args[2];
     let (db, replace) = copy_options(&args[3..], context.caller.db)?;
     if from == to && db == context.caller.db {
         return Err(SAME_OBJECT);
@@ -102,7 +104,8 @@ fn copy(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn copy_options(args: Args, mut db: usize) -> Result<(usize, bool)> {
-    let (mut options, mut replace) = (Options::new(args), false);
+    let mut options = Options::new(args);
+    let mut replace = false;
     while let Some(word) = options.keyword() {
         match word.as_str() {
             "db" => db = database_index(options.value()?)?,

@@ -104,7 +104,8 @@ fn brpop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 
 fn blocking_pop(context: &mut Context, args: Args, end: End, reply: &mut Reply) -> Result {
     let last = args.len() - 1;
-    let (keys, timeout_ms) = (&args[1..last], timeout(args[last], context.caller.now_ms)?);
+    let keys = &args[1..last];
+    let timeout_ms = timeout(args[last], context.caller.now_ms)?;
     if !pop_first(context, keys, end, None, reply)? {
         context.block(keys, timeout_ms, reply)?;
     }
@@ -131,7 +132,8 @@ fn blmpop(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 /// Moves an item by pushing it before popping it. This order ensures that the item is not lost if
 /// the destination has the wrong type. It also keeps a list from becoming empty during a rotation.
 fn lmove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (from, to) = (parse_end(args[3])?, parse_end(args[4])?);
+    let from = parse_end(args[3])?;
+    let to = parse_end(args[4])?;
     let source = context.view().get::<List>(args[1])?;
     if let Some(item) = source.and_then(|list| list.iter_from(from).next()) {
         context.keyspace.room().check(2 * item.len())?;

@@ -51,7 +51,8 @@ fn lindex(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn lrange(view: View, args: Args, reply: &mut Reply) -> Result {
-    let (start, stop) = (integer(args[2])?, integer(args[3])?);
+    let start = integer(args[2])?;
+    let stop = integer(args[3])?;
     let list = view.get_or_empty::<List>(args[1])?;
     let range = index_range(start, stop, list.len());
     reply.array(range.len());
@@ -68,8 +69,8 @@ struct Search {
 
 impl Search {
     fn parse(args: Args) -> Result<Self> {
-        let (mut search, mut options) =
-            (Self { rank: 1, count: None, compared_max: 0 }, Options::new(args));
+        let mut search = Self { rank: 1, count: None, compared_max: 0 };
+        let mut options = Options::new(args);
         while let Some(word) = options.keyword() {
             match (word.as_str(), options.value()?) {
                 ("rank", b"0") => return Err(ZERO_RANK.into()),
@@ -180,7 +181,8 @@ fn lrem(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn ltrim(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (start, stop) = (integer(args[2])?, integer(args[3])?);
+    let start = integer(args[2])?;
+    let stop = integer(args[3])?;
     if let Some(list) = context.get_mut::<List>(args[1])? {
         let kept = index_range(start, stop, list.len());
         list.trim(End::Right, list.len() - kept.end);

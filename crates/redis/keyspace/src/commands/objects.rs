@@ -122,7 +122,8 @@ fn serialize(view: View, entry: &Entry) -> Result<WireWriter> {
 
 fn describe(view: View, args: Args, reply: &mut Reply) -> Result {
     let entry = view.entry(args[2]).ok_or(Error::NO_SUCH_KEY)?;
-    let (encoding, length) = (entry.encoding(), serialize(view, entry)?.len());
+    let encoding = entry.encoding();
+    let length = serialize(view, entry)?.len();
     let idle = entry.usage.idle_seconds(view.caller.now_ms);
     reply.status(&format!(
         "Value refcount:1 encoding:{encoding} serializedlength:{length} lru_seconds_idle:{idle}"

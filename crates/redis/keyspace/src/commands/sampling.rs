@@ -40,7 +40,8 @@ impl Sample {
         reply: &mut Reply,
         mut item: impl FnMut(usize, &mut Reply),
     ) -> Result {
-        let (positions, start) = (self.pick(view, length), reply.bytes.len());
+        let positions = self.pick(view, length);
+        let start = reply.bytes.len();
         reply.array(positions.len() * if self.with_values && !reply.is_resp3() { 2 } else { 1 });
         for position in positions {
             if self.may_repeat && reply.bytes.len() - start > REPEATED_BYTES_MAX {

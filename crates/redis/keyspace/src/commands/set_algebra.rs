@@ -36,7 +36,8 @@ fn operands<'a>(view: View<'a>, keys: Args) -> Result<Vec<Cow<'a, Set>>> {
 }
 
 fn collect<'a>(view: View, members: impl Iterator<Item = Cow<'a, [u8]>>) -> Result<Set> {
-    let (mut set, room) = (Set::default(), view.keyspace.scratch_room());
+    let mut set = Set::default();
+    let room = view.keyspace.scratch_room();
     for member in members {
         room.check(set.memory() + member.len())?;
         set.insert(&member, view.keyspace.settings.limits);

@@ -105,7 +105,8 @@ fn srem(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn smove(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (from, to) = (args[1], args[2]);
+    let from = args[1];
+    let to = args[2];
     let is_member = match context.view().get::<Set>(from)? {
         Some(source) => context.view().get::<Set>(to).map(|_| source.contains(args[3]))?,
         None => false,

@@ -61,7 +61,8 @@ fn sort_ro(view: View, args: Args, reply: &mut Reply) -> Result {
 fn sort(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let query = Query::parse(&args[2..])?.authorize(context.view(), args)?;
     let Some(destination) = query.destination else { return sort_ro(context.view(), args, reply) };
-    let (mut list, room) = (List::default(), context.keyspace.room());
+    let mut list = List::default();
+    let room = context.keyspace.room();
     query.run(context.view(), args[1], |_, values| {
         for value in values.map(Option::unwrap_or_default) {
             room.check(list.memory() + value.len())?;
@@ -76,7 +77,8 @@ fn sort(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 
 /// Finds the destination key, which follows the last STORE option.
 fn store_position(args: Args) -> Range<usize> {
-    let (mut at, mut found) = (2, 0..0);
+    let mut at = 2;
+    let mut found = 0..0;
     while let Some(word) = args.get(at).map(|arg| Keyword::new(arg)) {
         if word.as_str() == "store" {
             found = at + 1..at + 2;
@@ -101,7 +103,8 @@ struct Query<'a> {
 
 impl<'a> Query<'a> {
     fn parse(args: Args<'a>) -> Result<Self> {
-        let (mut query, mut options) = (Self::default(), Options::new(args));
+        let mut query = Self::default();
+        let mut options = Options::new(args);
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "asc" => query.is_descending = false,
@@ -264,7 +267,8 @@ impl<'a> Pattern<'a> {
         let Some(star) = text.iter().position(|&byte| byte == b'*') else {
             return if text == b"#" { Self::Element } else { Self::Constant };
         };
-        let (prefix, rest) = (&text[..star], &text[star + 1..]);
+        let prefix = &text[..star];
+        let rest = &text[star + 1..];
         // A trailing `->` is treated as part of the key name.
         match rest.windows(3).position(|window| window.starts_with(b"->")) {
             Some(arrow) => {

@@ -152,7 +152,8 @@ pub(super) fn build(
     view: View,
     members: impl IntoIterator<Item = (impl AsRef<[u8]>, f64)>,
 ) -> Result<SortedSet> {
-    let (mut set, room) = (SortedSet::default(), view.keyspace.room());
+    let mut set = SortedSet::default();
+    let room = view.keyspace.room();
     for (member, score) in members {
         room.check(set.memory() + member.as_ref().len())?;
         set.insert(member.as_ref(), score, view.keyspace.settings.limits);

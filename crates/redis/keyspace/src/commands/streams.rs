@@ -107,7 +107,8 @@ fn reply_while_room<T>(
     reply: &mut Reply,
     element: impl Fn(T, &mut Reply),
 ) {
-    let (start, mut count) = (reply.bytes.len(), 0);
+    let start = reply.bytes.len();
+    let mut count = 0;
     while let Some(item) = items.next().filter(|_| !reply.has_overflowed()) {
         element(item, reply);
         count += 1;

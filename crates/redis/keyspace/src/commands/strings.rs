@@ -64,7 +64,8 @@ fn strlen(view: View, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn getrange(view: View, args: Args, reply: &mut Reply) -> Result {
-    let (start, stop) = (integer(args[2])?, integer(args[3])?);
+    let start = integer(args[2])?;
+    let stop = integer(args[3])?;
     let bytes = view.string(args[1])?.unwrap_or_default();
     // If the end position lies before the start of the string, GETRANGE clamps it to the first
     // byte. LRANGE does not do this.
@@ -100,13 +101,15 @@ impl Comparison<'_> {
 
 impl<'a> SetOptions<'a> {
     fn parse(args: Args<'a>, may_compare: bool) -> Result<Self> {
-        let (mut parsed, mut options) = (Self::default(), Options::new(args));
+        let mut parsed = Self::default();
+        let mut options = Options::new(args);
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "nx" if parsed.must_exist != Some(true) => parsed.must_exist = Some(false),
                 "xx" if parsed.must_exist != Some(false) => parsed.must_exist = Some(true),
                 word @ ("ifeq" | "ifne") if may_compare && parsed.comparison.is_none() => {
-                    let (must_equal, value) = (word == "ifeq", options.value()?);
+                    let must_equal = word == "ifeq";
+                    let value = options.value()?;
                     parsed.comparison = Some(Comparison { must_equal, value });
                 }
                 "get" => parsed.get = true,
@@ -134,7 +137,8 @@ impl<'a> SetOptions<'a> {
 }
 
 fn set(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, options) = (args[1], SetOptions::parse(&args[3..], context.keyspace.speaks_7_4())?);
+    let key = args[1];
+    let options = SetOptions::parse(&args[3..], context.keyspace.speaks_7_4())?;
     if options.persist || (options.comparison.is_some() && options.must_exist.is_some()) {
         return Err(Error::SYNTAX);
     }
@@ -225,7 +229,8 @@ fn delifeq(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn getex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, options) = (args[1], SetOptions::parse(&args[2..], false)?);
+    let key = args[1];
+    let options = SetOptions::parse(&args[2..], false)?;
     if options.must_exist.is_some() || options.get || options.keep_ttl {
         return Err(Error::SYNTAX);
     }
@@ -242,7 +247,8 @@ fn getex(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
 }
 
 fn append(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, suffix) = (args[1], args[2]);
+    let key = args[1];
+    let suffix = args[2];
     if let Some(length) = context.view().string(key)?.map(<[u8]>::len) {
         reply.count(write_at(context, key, length, suffix)?);
     } else {

@@ -127,7 +127,8 @@ fn words(call: &Call) -> Result<std::result::Result<Words, &'static str>> {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
     call.run.spend(STEPS_PER_COMMAND)?;
-    let (mut bytes, mut ranges) = (Vec::with_capacity(256), Vec::with_capacity(call.values.len()));
+    let mut bytes = Vec::with_capacity(256);
+    let mut ranges = Vec::with_capacity(call.values.len());
     for value in &call.values {
         let start = bytes.len();
         match (value, as_number(value)) {
@@ -202,7 +203,8 @@ fn log(call: &Call) -> Result<()> {
         .integer(0)
         .map_err(|_| error_reply("ERR First argument must be a number (log level)."))?;
     call.run.spend(20 * STEPS_PER_COMMAND)?;
-    let (mut words, mut bytes) = (Vec::new(), 0);
+    let mut words = Vec::new();
+    let mut bytes = 0;
     for value in call.values.iter().skip(1) {
         if let Some(word) = call.lua.coerce_string(value.clone())? {
             call.run.spend(word.as_bytes().len())?;

@@ -35,7 +35,8 @@ fn shift(call: &Call, operation: fn(i32, u32) -> i32) -> Result<i32> {
 
 /// Formats a number in hexadecimal. A negative digit count selects upper case.
 fn tohex(call: &Call) -> Result<String> {
-    let (word, digits) = (word(call, 0)?, call.integer_or(1, 8)?);
+    let word = word(call, 0)?;
+    let digits = call.integer_or(1, 8)?;
     let mut text = if digits < 0 { format!("{word:08X}") } else { format!("{word:08x}") };
     Ok(text.split_off(8 - digits.unsigned_abs().min(8) as usize))
 }

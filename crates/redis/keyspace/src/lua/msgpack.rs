@@ -40,7 +40,8 @@ fn unpack(call: &Call, limit: i64, offset: i64) -> Result<MultiValue> {
     let rest = data.get(offset as usize..).ok_or_else(|| {
         Error::runtime(format!("Start offset {offset} greater than input length {}.", data.len()))
     })?;
-    let (mut unpacker, mut results) = (Unpacker { call, rest }, MultiValue::new());
+    let mut unpacker = Unpacker { call, rest };
+    let mut results = MultiValue::new();
     let all = limit == 0 && offset == 0;
     while !unpacker.rest.is_empty() && (all || results.len() < limit as usize) {
         push_result(&mut results, unpacker.value(0)?)?;

@@ -138,7 +138,8 @@ impl<'a> Pattern<'a> {
         let rest = &text[at..];
         match self.items[item] {
             Item::Greedy { class, min, max } => {
-                let (end, end_min) = (at + self.span(class, rest, max)?, at + min);
+                let end = at + self.span(class, rest, max)?;
+                let end_min = at + min;
                 if end > end_min {
                     self.choices.push(Choice { item, end, end_min });
                 }

@@ -34,8 +34,11 @@ pub(super) fn search(call: &Call) -> Result<MultiValue> {
 }
 
 fn find(call: &Call) -> Result<MultiValue> {
-    let (from, text, needle) = (start(call)?, call.string(0)?, call.string(1)?);
-    let (text, needle) = (text.as_bytes(), needle.as_bytes());
+    let from = start(call)?;
+    let text = call.string(0)?;
+    let needle = call.string(1)?;
+    let text = text.as_bytes();
+    let needle = needle.as_bytes();
     let plain = !matches!(call.given(3), None | Some(Value::Boolean(false)));
     if !plain && needle.iter().any(|byte| SPECIAL.contains(byte)) {
         return first_match(call, from, Wanted::Bounds);
@@ -48,11 +51,18 @@ fn find(call: &Call) -> Result<MultiValue> {
 
 /// `gsub` with a string as the replacement.
 fn gsub(call: &Call) -> Result<(Value, i64)> {
-    let (text, pattern, template) = (call.string(0)?, call.string(1)?, call.string(2)?);
-    let (text, pattern, template) = (text.as_bytes(), pattern.as_bytes(), template.as_bytes());
+    let text = call.string(0)?;
+    let pattern = call.string(1)?;
+    let template = call.string(2)?;
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
+    let template = template.as_bytes();
     let mut pattern = Pattern::compile(&pattern, call.run)?;
     let limit = call.integer_or(3, i64::MAX)?.min(if pattern.anchored { 1 } else { i64::MAX });
-    let (mut out, mut copied, mut from, mut count) = (Vec::new(), 0, 0, 0);
+    let mut out = Vec::new();
+    let mut copied = 0;
+    let mut from = 0;
+    let mut count = 0;
     while count < limit
         && let Some(whole) = pattern.find(&text, from)?
     {
@@ -98,14 +108,17 @@ fn expand(
 /// Returns the start offset given by the third argument. A negative value counts from the end of
 /// the string.
 fn start(call: &Call) -> Result<usize> {
-    let (length, position) = (call.string(0)?.as_bytes().len() as i64, call.integer_or(2, 1)?);
+    let length = call.string(0)?.as_bytes().len() as i64;
+    let position = call.integer_or(2, 1)?;
     Ok((if position < 0 { length + position } else { position - 1 }).clamp(0, length) as usize)
 }
 
 /// Finds the first match of the pattern (the second argument) in the text (the first argument).
 fn first_match(call: &Call, from: usize, wanted: Wanted) -> Result<MultiValue> {
-    let (text, pattern) = (call.string(0)?, call.string(1)?);
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = call.string(0)?;
+    let pattern = call.string(1)?;
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let mut pattern = Pattern::compile(&pattern, call.run)?;
     let Some(whole) = pattern.find(&text, from)? else { return Ok(no_match()) };
     let mut results = if wanted == Wanted::Text { MultiValue::new() } else { bounds(&whole) };

@@ -71,7 +71,9 @@ fn fields(call: &Call) -> Result<Vec<Field>> {
     let mut format = &*format.as_bytes();
     call.run.spend(format.len() * STEPS_PER_VALUE)?;
     call.run.check_buffer(format.len() * size_of::<Field>())?;
-    let (mut fields, mut big_endian, mut alignment_max) = (Vec::new(), false, 1);
+    let mut fields = Vec::new();
+    let mut big_endian = false;
+    let mut alignment_max = 1;
     while let Some(&letter) = format.split_off_first() {
         match letter {
             b' ' => {}
@@ -132,7 +134,8 @@ fn take_size(format: &mut &[u8], default: usize) -> Result<usize> {
 }
 
 fn pack(call: &Call) -> Result<Value> {
-    let (mut out, mut index) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut index = 0;
     for field in fields(call)? {
         out.resize(out.len().next_multiple_of(field.alignment), 0);
         index += usize::from(field.kind != Kind::Padding);

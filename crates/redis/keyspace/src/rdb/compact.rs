@@ -29,7 +29,8 @@ impl<'a> Cursor<'a> {
         items_max: usize,
         item: fn(&mut Self) -> Option<Vec<u8>>,
     ) -> Option<Items> {
-        let (count, mut items) = (self.unsigned(2)?, Vec::new());
+        let count = self.unsigned(2)?;
+        let mut items = Vec::new();
         while self.0 != [END] {
             items.push(item(&mut self)?);
             if items.len() > items_max {
@@ -67,7 +68,8 @@ pub(super) fn intset(bytes: &[u8], items_max: usize) -> Option<Items> {
 
 pub(super) fn ziplist(bytes: &[u8], items_max: usize) -> Option<Items> {
     let mut input = Cursor(bytes);
-    let (size, _last_offset) = (input.unsigned(4)?, input.unsigned(4)?);
+    let size = input.unsigned(4)?;
+    let _last_offset = input.unsigned(4)?;
     input.items(items_max, ziplist_item).filter(|_| size == bytes.len())
 }
 
@@ -89,11 +91,13 @@ fn ziplist_item(input: &mut Cursor) -> Option<Vec<u8>> {
 }
 
 pub(super) fn zipmap(bytes: &[u8], items_max: usize) -> Option<Items> {
-    let (mut input, mut items) = (Cursor(bytes.get(1..)?), Vec::new());
+    let mut input = Cursor(bytes.get(1..)?);
+    let mut items = Vec::new();
     while input.0 != [END] && items.len() <= items_max {
         let field_length = input.zip_length()?;
         items.push(input.take(field_length)?.to_vec());
-        let (value_length, padding) = (input.zip_length()?, input.unsigned(1)?);
+        let value_length = input.zip_length()?;
+        let padding = input.unsigned(1)?;
         items.push(input.take(value_length + padding)?[..value_length].to_vec());
     }
     Some(items)

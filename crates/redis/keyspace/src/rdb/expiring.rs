@@ -56,7 +56,8 @@ fn read_table(input: &mut Input) -> Result<Vec<Field>> {
 }
 
 fn read_listpack(input: &mut Input) -> Result<Vec<Field>> {
-    let (_first_ms, items) = (input.time_ms()?, listpack::read(input)?);
+    let _first_ms = input.time_ms()?;
+    let items = listpack::read(input)?;
     let (triples, []) = items.as_chunks() else {
         return Err(Problem::Damaged("an incomplete field"));
     };

@@ -48,7 +48,8 @@ impl Export {
         let used = keyspace.databases.iter().enumerate().filter(|(_, it)| it.len() > 0);
         let databases = used.map(|(db, database)| {
             let (entries, deadlines) = database.freeze();
-            let (header, chunks) = (Some((db, database.len())), entries.into_chunks().into());
+            let header = Some((db, database.len()));
+            let chunks = entries.into_chunks().into();
             Frozen { header, chunks, written: 0, deadlines }
         });
         Self { out: Output::new(usize::MAX), databases: databases.collect(), checksum: None }

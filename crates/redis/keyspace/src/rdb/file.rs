@@ -95,7 +95,8 @@ struct Parser {
 impl<R: Read> Reader<R> {
     /// Creates a reader. The source must be positioned at the file header.
     pub fn new(source: R) -> Self {
-        let (checksum, limits) = (CHECKSUM.digest(), Limits::default());
+        let checksum = CHECKSUM.digest();
+        let limits = Limits::default();
         let parser = Parser {
             version: 0,
             ended: false,
@@ -183,7 +184,8 @@ impl Parser {
 
     /// Reads a key and its value. Empty collections are skipped, as in Redis.
     fn key(&mut self, kind: u8, input: &mut Input) -> Result<Option<Record>> {
-        let (key, deadline_ms) = (input.string()?, self.deadline_ms.take());
+        let key = input.string()?;
+        let deadline_ms = self.deadline_ms.take();
         if kind == values::MODULE_2 {
             return Ok(Some(Record::ModuleKey { key, module: input.skip_module()? }));
         }

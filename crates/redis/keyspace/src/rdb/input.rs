@@ -85,7 +85,8 @@ impl<'a> Input<'a> {
                 Cursor(bytes).decimal(bytes.len()).ok_or(Problem::Truncated)
             }
             0xc3 => {
-                let (compressed, original) = (self.length()?, self.length()?);
+                let compressed = self.length()?;
+                let original = self.length()?;
                 self.charge((original as usize).saturating_mul(2))?;
                 lzf::decompress(self.bytes(compressed)?, original as usize)
                     .ok_or(Problem::Damaged("invalid LZF data"))

@@ -7,7 +7,8 @@ const LENGTH_MAX: usize = 512 << 20;
 
 /// Returns `None` if the input is invalid or does not decompress to exactly `length` bytes.
 pub(super) fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
-    let (mut input, mut out) = (Cursor(input), Vec::new());
+    let mut input = Cursor(input);
+    let mut out = Vec::new();
     while out.len() < length.min(LENGTH_MAX) {
         let control = input.unsigned(1)?;
         match (control >> 5, control & 0x1f) {

@@ -59,7 +59,8 @@ pub(crate) fn to_libraries(
     mut room: MemoryAllowance,
     dialect: Dialect,
 ) -> Result<Vec<Vec<u8>>> {
-    let (mut body, mut texts) = (unseal(payload, dialect).ok_or(BAD_FOOTER)?.0, Vec::new());
+    let mut body = unseal(payload, dialect).ok_or(BAD_FOOTER)?.0;
+    let mut texts = Vec::new();
     while let Some(&kind) = body.split_off_first() {
         if kind != LIBRARY {
             return Err("ERR given type is not a function".into());

@@ -41,7 +41,8 @@ pub(super) fn write(entries: &Entries, out: &mut Output) {
 fn nodes(entries: &Entries) -> impl Iterator<Item = Vec<StreamEntry<'_>>> {
     let mut entries = entries.iter();
     std::iter::from_fn(move || {
-        let (mut node, mut bytes) = (Vec::new(), 0);
+        let mut node = Vec::new();
+        let mut bytes = 0;
         while node.len() < NODE_ENTRIES
             && bytes < NODE_BYTES
             && let Some(entry) = entries.next()
@@ -82,8 +83,10 @@ fn pack_entry(entry: &StreamEntry, base: StreamId, fields: &[&[u8]], out: &mut B
 pub(super) fn read(input: &mut Input, limits: Limits) -> Result<Entries> {
     let mut entries = Entries::default();
     for _ in 0..input.length()? {
-        let (room, memory) = (input.room, entries.memory());
-        let (base, packed) = (input.string()?, input.string()?);
+        let room = input.room;
+        let memory = entries.memory();
+        let base = input.string()?;
+        let packed = input.string()?;
         let items = input.items_of(&packed, listpack::read_items, "invalid listpack")?;
         let memory_max = memory.saturating_add(input.room);
         let node = Node { rest: &items, bytes_left: packed.len() * EXPANSION_MAX, memory_max };
@@ -110,10 +113,13 @@ impl<'a> Node<'a> {
     fn append_to(mut self, entries: &mut Entries, base: &[u8], limits: Limits) -> Option<()> {
         let base = id_from_bytes(base.try_into().ok()?);
         let count = self.integer()?.checked_add(self.integer()?)?;
-        let (fields, _zero) = (self.counted(1)?, self.integer()?);
+        let fields = self.counted(1)?;
+        let _zero = self.integer()?;
         for _ in 0..count {
-            let (flags, id) = (self.integer()?, self.id(base)?);
-            let (items, _item_count) = (self.items(flags, fields)?, self.integer()?);
+            let flags = self.integer()?;
+            let id = self.id(base)?;
+            let items = self.items(flags, fields)?;
+            let _item_count = self.integer()?;
             if flags & DELETED == 0 {
                 (id > entries.last_id && !items.is_empty() && entries.memory() <= self.memory_max)
                     .then(|| entries.append(id, &items, limits))?;

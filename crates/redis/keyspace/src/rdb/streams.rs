@@ -57,7 +57,8 @@ pub(super) fn read(kind: u8, input: &mut Input, limits: Limits) -> Result<Stream
     stream.entries = stream_nodes::read(input, limits)?;
     read_counters(kind, input, &mut stream.entries)?;
     for _ in 0..input.length()? {
-        let (name, group) = (input.string()?, read_group(kind, input, &stream.entries)?);
+        let name = input.string()?;
+        let group = read_group(kind, input, &stream.entries)?;
         require(stream.add_group(&name, group), "a repeated consumer group")?;
     }
     if kind >= STREAM_4 {
@@ -96,7 +97,8 @@ fn read_group(kind: u8, input: &mut Input, entries: &Entries) -> Result<Group> {
     let mut unowned = BTreeMap::from_iter(pending);
     for _ in 0..input.length()? {
         input.charge(CONSUMER_BYTES)?;
-        let (name, seen_ms) = (input.string()?, read_time(input)?);
+        let name = input.string()?;
+        let seen_ms = read_time(input)?;
         group.record_consumer(
             &name,
             seen_ms,

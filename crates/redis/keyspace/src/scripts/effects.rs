@@ -68,7 +68,9 @@ impl Recorder {
         reply: &mut Reply,
         events: &mut Vec<Event>,
     ) {
-        let (db, mark, events_before) = (caller.db, keyspace.undo_mark(), events.len());
+        let db = caller.db;
+        let mark = keyspace.undo_mark();
+        let events_before = events.len();
         keyspace.with_seed(self.next_seed(), |it| it.run(caller, command, args, reply, events));
         if keyspace.has_changed_since(mark) || events.len() > events_before {
             self.record(caller.user, COMMAND, |out| {
@@ -135,9 +137,10 @@ impl Keyspace {
         if input.u8()? != VERSION {
             return Err(Malformed("unknown version of a script's effects"));
         }
-        let (mut seed, user) = (input.u64()?, input.str()?);
-        let (caller, mut reply) =
-            (Caller { db: 0, user, now_ms, may_block: false }, Reply::default());
+        let mut seed = input.u64()?;
+        let user = input.str()?;
+        let caller = Caller { db: 0, user, now_ms, may_block: false };
+        let mut reply = Reply::default();
         while !input.is_empty() {
             self.with_seed(seed, |it| it.apply_record(input, caller, &mut reply, events))?;
             reply.bytes.clear();

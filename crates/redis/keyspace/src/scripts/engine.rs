@@ -110,7 +110,8 @@ impl Keyspace {
         let Program { script, function, flags, is_stored } = program;
         let mut permissions = Permissions::admit(self, &invocation, flags).map_err(text)?;
         permissions.slots = engine.slots;
-        let (keys, arguments) = (invocation.keys.into(), invocation.arguments.into());
+        let keys = invocation.keys.into();
+        let arguments = invocation.arguments.into();
         let task = Task { script, function, keys, arguments, protocol, seed, limits };
         let session = Session::new(caller, permissions, &task);
         RunningScript::compile(engine, task, session, is_stored)
@@ -136,7 +137,8 @@ impl Keyspace {
             _ => Some(self.scripts.get(args[1]).ok_or(NOT_CACHED)?),
         };
         let script = stored.map_or_else(|| Arc::new(Script::new(args[1])), Arc::clone);
-        let (flags, is_stored) = (script.flags()?, stored.is_some());
+        let flags = script.flags()?;
+        let is_stored = stored.is_some();
         Ok((Program { script, function: None, flags, is_stored }, invocation))
     }
 

@@ -84,7 +84,8 @@ impl Libraries {
 impl Library {
     /// Runs the library's body to find out which functions it registers.
     pub(crate) fn load(text: &[u8], engine: &mut Engine, bounds: Bounds) -> Result<Self> {
-        let (name, script) = (header::library_name(text)?, Arc::new(Script::new(text)));
+        let name = header::library_name(text)?;
+        let script = Arc::new(Script::new(text));
         check_name(&name)?;
         let registered = engine.register(script.source(), bounds);
         if matches!(registered, Err(Failure::OutputTooLarge)) {

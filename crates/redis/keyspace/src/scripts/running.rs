@@ -74,7 +74,8 @@ impl RunningScript {
         session: Session,
         is_stored: bool,
     ) -> Result<Self, String> {
-        let (script, function) = (Arc::clone(&task.script), task.function.clone());
+        let script = Arc::clone(&task.script);
+        let function = task.function.clone();
         let mut running =
             Self { worker: None, answer: Answer::Continue, script, function, is_stored, session };
         running.worker = Some(compile(engine, task).map_err(|failure| running.describe(failure))?);
@@ -236,7 +237,8 @@ impl RunningScript {
 
 /// Returns a worker that has compiled the task and is about to run it.
 fn compile(engine: &mut ScriptEngine, task: Task) -> Result<Worker, Failure> {
-    let (mut worker, mut answer) = (engine.take_worker()?, Answer::Start(task));
+    let mut worker = engine.take_worker()?;
+    let mut answer = Answer::Start(task);
     loop {
         match worker.answer(answer) {
             Request::Compiled => return Ok(worker),

@@ -105,7 +105,8 @@ impl Settings {
     fn new(values: Values, version: u64, expires_actively: bool) -> Self {
         let notifications =
             values.get("notify-keyspace-events").and_then(Notifications::parse).unwrap_or_default();
-        let (limits, policy) = (values.limits(), values.policy());
+        let limits = values.limits();
+        let policy = values.policy();
         let script_steps_max = values.number("script-max-steps") as i64;
         Self { values, version, expires_actively, limits, policy, notifications, script_steps_max }
     }

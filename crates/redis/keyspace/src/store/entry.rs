@@ -218,7 +218,8 @@ impl Entry {
     /// If the input consists of the head of a string that is not inline, returns its usage, its
     /// key and the string's length.
     pub(crate) fn peek_string<'a>(mut input: WireReader<'a>) -> Option<(Usage, &'a [u8], usize)> {
-        let (usage, key) = (Usage(input.u32().ok()?), input.bytes().ok()?);
+        let usage = Usage(input.u32().ok()?);
+        let key = input.bytes().ok()?;
         let is_string = !input.bool().ok()? && input.u8().ok()? == STRING_TAG;
         let length = is_string.then(|| input.bytes().ok())??.len();
         (input.is_empty() && length > INLINE_BYTES_MAX).then_some((usage, key, length))
@@ -231,7 +232,9 @@ impl Entry {
     }
 
     pub(crate) fn decode_head(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (usage, key, is_inline) = (Usage(input.u32()?), input.bytes()?, input.bool()?);
+        let usage = Usage(input.u32()?);
+        let key = input.bytes()?;
+        let is_inline = input.bool()?;
         let entry = if is_inline {
             Self::string(key, input.bytes()?)
         } else {

@@ -349,7 +349,8 @@ impl Parts for Hash {
         };
         match input.u8()? {
             EXPIRING => {
-                let (plain, deadlines) = (plain(input.u8()?)?, Deadlines::new(0));
+                let plain = plain(input.u8()?)?;
+                let deadlines = Deadlines::new(0);
                 let expiring = Expiring { plain, deadlines, is_tentative: false };
                 Ok(Self(Form::Expiring(Box::new(expiring))))
             }

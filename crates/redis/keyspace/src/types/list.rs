@@ -73,7 +73,8 @@ impl List {
         let kept = self.length.saturating_sub(count);
         while let excess @ 1.. = self.length - kept {
             let at = self.nth_node(end, 0);
-            let (length, size) = (self.nodes[at].len(), self.nodes[at].size());
+            let length = self.nodes[at].len();
+            let size = self.nodes[at].size();
             if length <= excess {
                 (self.length, self.bytes) = (self.length - length, self.bytes - size);
                 self.nodes.remove(at);
@@ -87,7 +88,8 @@ impl List {
     /// Removes up to `limit` occurrences of `item`, starting at `end`, and returns the number
     /// removed.
     pub(crate) fn remove_equal(&mut self, end: End, item: &[u8], limit: usize) -> usize {
-        let (mut removed, mut searched) = (0, 0);
+        let mut removed = 0;
+        let mut searched = 0;
         while removed < limit && searched < self.nodes.len() {
             let node = self.nth_node(end, searched);
             if let Some(at) = find(&self.nodes[node], end, item) {
@@ -142,7 +144,8 @@ impl List {
 
     fn edit(&mut self, at: usize, change: impl FnOnce(&mut Packed)) {
         let node = self.nodes.edit(at);
-        let (other_items, other_bytes) = (self.length - node.len(), self.bytes - node.size());
+        let other_items = self.length - node.len();
+        let other_bytes = self.bytes - node.size();
         change(node);
         (self.length, self.bytes) = (other_items + node.len(), other_bytes + node.size());
         if node.len() == 0 {

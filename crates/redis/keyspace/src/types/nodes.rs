@@ -125,7 +125,8 @@ impl<T: Weighed> Heap for Nodes<T> {
     /// Also merges nodes that have lost most of their items.
     fn relocate(&mut self, part: usize) -> bool {
         let end = self.nodes.len().min((part + 1) * PART);
-        let (start, mut moved) = (end.min(part * PART), Vec::<Rc<T>>::new());
+        let start = end.min(part * PART);
+        let mut moved = Vec::<Rc<T>>::new();
         for node in self.nodes.range(start..end) {
             if Rc::strong_count(node) > 1 || node.bytes() > MOVED_BYTES_MAX {
                 moved.push(node.clone());

@@ -44,7 +44,8 @@ impl Packed {
     }
 
     pub(super) fn insert(&mut self, index: usize, item: &[u8]) {
-        let (at, end) = (self.offset(index), self.bytes.len());
+        let at = self.offset(index);
+        let end = self.bytes.len();
         let long = (item.len() as u32).to_le_bytes();
         let marker = [u8::try_from(item.len()).unwrap_or(LONG)];
         let long: &[u8] = if marker == [LONG] { &long } else { &[] };

@@ -45,7 +45,8 @@ impl<T, const WIDTH_MAX: usize> Default for RankTree<T, WIDTH_MAX> {
 impl<T: Copy, const WIDTH_MAX: usize> RankTree<T, WIDTH_MAX> {
     /// The rank of the first item for which `is_before` is false, as in [`slice::partition_point`].
     pub(super) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
-        let (mut node, mut rank) = (&self.root, 0);
+        let mut node = &self.root;
+        let mut rank = 0;
         loop {
             match node {
                 Node::Leaf(items) => return rank + items.partition_point(is_before),
@@ -202,7 +203,8 @@ impl<T: Copy> Child<T> {
 fn rebalance<T: Copy, const WIDTH_MAX: usize>(children: &mut Vec<Child<T>>, mut at: usize) {
     if children[at].node.width() < WIDTH_MAX / 4 {
         at = at.saturating_sub(1);
-        let (left, right) = (children.remove(at).node, children.remove(at).node);
+        let left = children.remove(at).node;
+        let right = children.remove(at).node;
         children.insert(at, Child::new(left.join(right)));
     }
     if children[at].node.width() > WIDTH_MAX {
@@ -279,7 +281,8 @@ mod tests {
     #[test]
     fn matches_a_sorted_vector_while_it_grows_to_three_levels_and_empties() {
         let mut random = Random::new(1);
-        let (mut tree, mut model) = (RankTree::<u64>::default(), Vec::new());
+        let mut tree = RankTree::<u64>::default();
+        let mut model = Vec::new();
         for _ in 0..3 * WIDTH * WIDTH {
             let item = random.below(5_000);
             let rank = tree.partition_point(|&other| other < item);
@@ -327,7 +330,8 @@ mod tests {
     #[test]
     fn tiny_nodes_split_and_merge_at_every_height() {
         let mut random = Random::new(1);
-        let (mut tree, mut model) = (RankTree::<u64, TINY>::default(), Vec::new());
+        let mut tree = RankTree::<u64, TINY>::default();
+        let mut model = Vec::new();
         let [mut before, mut splits, mut merges] = [[0; 8]; 3];
         for step in 0..12_000 {
             let rank = random.below(model.len() as u64) as usize;

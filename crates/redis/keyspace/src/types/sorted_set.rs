@@ -87,7 +87,8 @@ impl SortedSet {
     /// still be the same on every replica. This function therefore does a binary search over ranks.
     /// Descending the tree would not work, because its shape changes after a restore.
     pub(crate) fn partition_by_member(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             if is_before(self.at(middle).0) { low = middle + 1 } else { high = middle }
@@ -287,7 +288,8 @@ impl Parts for SortedSet {
     }
 
     fn decode_part(&mut self, input: &mut WireReader) -> Result<(), Malformed> {
-        let (member, score) = (input.bytes()?, f64::from_bits(input.u64()?));
+        let member = input.bytes()?;
+        let score = f64::from_bits(input.u64()?);
         if score.is_nan() {
             return Err(Malformed("a score is not a number"));
         }
@@ -309,8 +311,8 @@ mod tests {
             (SortedSet::default(), Limits { zset_entries, ..Limits::default() })
         });
         for step in 0..2_000 {
-            let (member, score) =
-                (random.below(400).to_string().into_bytes(), random.below(20) as f64);
+            let member = random.below(400).to_string().into_bytes();
+            let score = random.below(20) as f64;
             let [packed, indexed] = sets.each_mut().map(|(set, limits)| {
                 let rank = set.rank(&member, score);
                 match step % 16 {

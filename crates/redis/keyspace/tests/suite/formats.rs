@@ -7,8 +7,8 @@ use crate::support::{Session, split};
 
 #[test]
 fn a_snapshot_of_version_2_has_its_dialect_and_the_deadlines_of_fields() {
-    let (mut keyspace, mut snapshot) =
-        (Keyspace::default(), &include_bytes!("keyspace-2.snapshot")[..]);
+    let mut keyspace = Keyspace::default();
+    let mut snapshot = &include_bytes!("keyspace-2.snapshot")[..];
     assert_eq!(keyspace.restore_slice(&mut snapshot, usize::MAX).unwrap(), Progress::Done);
     assert_eq!(keyspace.dialect(), Dialect::Redis74);
     assert_eq!(keyspace.next_expiry_ms(), Some(4_000_000_000_001));

@@ -64,7 +64,8 @@ fn an_endless_script_can_be_paused_stopped_and_undone() {
 /// Counts how often a script asks whether to pause during `work`.
 fn questions(prepare: &str, work: &str) -> usize {
     let count = |work: &str| {
-        let (mut session, mut asked) = (Session::new(), 0);
+        let mut session = Session::new();
+        let mut asked = 0;
         let mut script = paused(&mut session, &format!("{prepare} {work}"), 0);
         let Session { engine, keyspace, events, .. } = &mut session;
         let mut should_pause = || {
@@ -113,7 +114,9 @@ fn a_script_that_exceeds_a_limit_is_undone() {
     session.limits = ScriptLimits { heap_bytes: 4 << 20, effects_bytes: 50_000, reply_bytes: 9000 };
     session.call(&split("SETRANGE big 7000 x"));
     session.keyspace.set_bounds(Bounds { memory_bytes: 8 << 20, ..Bounds::default() });
-    let (digest, heap, output) = (session.keyspace.digest(), "memory exceeded 4194304", "50000");
+    let digest = session.keyspace.digest();
+    let heap = "memory exceeded 4194304";
+    let output = "50000";
     for (code, limit) in [
         ("local t = {} for i = 1, 1e9 do t[i] = big .. i end", heap),
         ("big:rep(1000)", heap),
@@ -332,8 +335,8 @@ fn patterns_match_as_in_stock_lua() {
         for a, b in text:gmatch(pattern) do note(a, b) end
         return table.concat(out, ' ')";
     let libraries = mlua::StdLib::STRING | mlua::StdLib::TABLE;
-    let (mut session, stock) =
-        (Session::new(), mlua::Lua::new_with(libraries, Default::default()).unwrap());
+    let mut session = Session::new();
+    let stock = mlua::Lua::new_with(libraries, Default::default()).unwrap();
     for seed in 0..2000 {
         let random = &mut Random::new(seed);
         let args = [
@@ -358,7 +361,8 @@ fn library_parsers_do_not_crash_on_random_input() {
     let mut session = Session::new();
     for seed in 0..2000 {
         let random = &mut Random::new(seed);
-        let (a, b) = (text_of(random, PIECES, 5), text_of(random, PIECES, 5));
+        let a = text_of(random, PIECES, 5);
+        let b = text_of(random, PIECES, 5);
         assert_eq!(
             session.call(&["EVAL", USES, "0", &a, &b].map(Vec::from)),
             "1",

@@ -28,7 +28,8 @@ use quorate_keyspace::{Event, Protocol, Reply};
 
 #[test]
 fn scripts_give_their_recorded_replies() {
-    let (filter, mut failures) = (env::var("SCRIPT").unwrap_or_default(), Vec::new());
+    let filter = env::var("SCRIPT").unwrap_or_default();
+    let mut failures = Vec::new();
     for (path, script) in scripts() {
         let name = path.file_name().unwrap().to_string_lossy();
         if !name.contains(&filter) {

@@ -130,7 +130,8 @@ pub(crate) fn command_on(line: &str) -> Option<Words> {
 
 /// Splits a line at spaces. A word in double quotes can contain spaces and escapes.
 pub(crate) fn split(line: &str) -> Words {
-    let (mut bytes, mut words) = (line.bytes(), Vec::new());
+    let mut bytes = line.bytes();
+    let mut words = Vec::new();
     while let Some(first) = bytes.find(|byte| *byte != b' ') {
         words.push(match first {
             b'"' => std::iter::from_fn(|| quoted_byte(&mut bytes)).collect(),

@@ -111,7 +111,8 @@ impl<E: ChainEnvironment> Driver<E> {
             settings.snapshot_log_bytes = usize::MAX;
             settings.stores_log = false;
         }
-        let (durable, (service, nonce)) = (recovered.mark, env.start_service()?);
+        let durable = recovered.mark;
+        let (service, nonce) = env.start_service()?;
         let replica = Replica::new(settings, recovered, Default::default(), service);
         let leased = LeasedReplica::new(config.name, replica, config.terms, nonce);
         Ok(Self {

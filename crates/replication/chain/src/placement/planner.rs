@@ -114,7 +114,8 @@ impl Planner {
 
     /// Makes the first row. A chain that is older than the table keeps a replica on every member.
     fn create(&mut self, now: Time, facts: Facts<'_>) -> Option<TableEdit> {
-        let (chain, placement) = (self.chain, facts.placement);
+        let chain = self.chain;
+        let placement = facts.placement;
         let stored: Vec<_> = chain.published(placement).filter_map(|(_, it)| it.stored).collect();
         if facts.view.is_some() || !stored.is_empty() {
             self.mark_used(now);
@@ -177,8 +178,10 @@ impl Planner {
         let others = others.filter(|node| !placement.is_draining(**node));
         let nodes = placed.iter().chain(others).filter(|it| self.chain.can_run(placement, **it));
         let candidate = |&node| {
-            let (is_placed, is_serving) = (placed.contains(&node), facts.is_serving(node));
-            let (role, rack) = (placement.role(node)?, placement.rack(node));
+            let is_placed = placed.contains(&node);
+            let is_serving = facts.is_serving(node);
+            let role = placement.role(node)?;
+            let rack = placement.rack(node);
             let fitness = self.fitness(facts, node, is_placed);
             Some(Candidate { node, fitness, rack, role, is_placed, is_serving, load: 0 })
         };
@@ -201,8 +204,8 @@ impl Planner {
     }
 
     fn place(&self, placement: &Placement, length: u32, nodes: BTreeSet<NodeId>) -> TableEdit {
-        let (ChainKey { service, group }, replicas) =
-            (self.chain, Replicas::Chain { length, nodes });
+        let ChainKey { service, group } = self.chain;
+        let replicas = Replicas::Chain { length, nodes };
         let to = GroupRow { service: service.into(), shard: 0, replicas };
         TableEdit::PlaceGroup { group, from: placement.table.groups.get(&group).cloned(), to }
     }
@@ -210,7 +213,8 @@ impl Planner {
     /// Notes in the table which nodes have the data, once all placed ones serve.
     fn record_holders(&self, facts: Facts<'_>, nodes: &BTreeSet<NodeId>) -> Option<TableEdit> {
         let ids: Vec<String> = nodes.iter().map(|node| node.0.to_string()).collect();
-        let (key, holders) = (self.chain.key("holders"), ids.join(","));
+        let key = self.chain.key("holders");
+        let holders = ids.join(",");
         let is_due = nodes.iter().all(|node| facts.is_serving(*node))
             && facts.placement.table.settings.get(&key) != Some(&holders);
         is_due.then_some(TableEdit::Set(key, Some(holders)))

@@ -134,7 +134,8 @@ impl World {
     }
 
     fn round(&mut self, id: u64) {
-        let (now_s, unix_s) = (self.now_s, self.unix_s());
+        let now_s = self.now_s;
+        let unix_s = self.unix_s();
         let node = &mut self.nodes[id as usize - 1];
         let is_connected = node.cut_until_s <= now_s;
         if now_s < node.down_until_s {
@@ -149,7 +150,8 @@ impl World {
             let error = backup.is_none().then(|| "the target is down".into());
             node.runner.finish(Outcome { backup, error });
         }
-        let (placement, records) = (&self.placement, &node.records);
+        let placement = &self.placement;
+        let records = &node.records;
         let view =
             View { node: NodeId(id), cluster: ClusterId(7), level: 13, unix_s, placement, records };
         match node.runner.next(
@@ -292,7 +294,8 @@ fn after_any_faults_each_period_has_one_good_run() {
 fn a_request_is_checked() {
     fn on_s3(schedule_request: &mut ScheduleRequest, endpoint: &str) {
         schedule_request.repository = "s3://bucket/prefix".into();
-        let (access_key, secret_key) = ("key".into(), "secret".into());
+        let access_key = "key".into();
+        let secret_key = "secret".into();
         let endpoint = endpoint.into();
         schedule_request.s3 =
             Some(S3Access { endpoint, region: None, access_key, secret_key, ca_pem: None });

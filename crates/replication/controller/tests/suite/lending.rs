@@ -85,19 +85,22 @@ fn a_claim_from_larger_hosts_leaves_the_floors() {
 fn leaders_with_stale_records_never_spend_the_same_bytes() {
     let mut fell = false;
     for seed in 0..200 {
-        let (mut random, mut versions) = (Random::new(seed), vec![Records::default()]);
+        let mut random = Random::new(seed);
+        let mut versions = vec![Records::default()];
         for _ in 0..100 {
             let mut records = versions[versions.len() - 1].clone();
             let before = Claims::read(&records);
             let seen = &versions[versions.len().saturating_sub(1 + random.below(3) as usize)];
-            let (service, may_fall) = (SERVICES[random.below(3) as usize], random.below(4) == 0);
+            let service = SERVICES[random.below(3) as usize];
+            let may_fall = random.below(4) == 0;
             let request = if random.below(4) == 0 { UNUSED } else { request(random.below(1_000)) };
             let mut claims = Claims::read(seen);
             pool().claim(&mut claims, service, request, may_fall);
             if records.apply(vec![claims.put(seen)]).is_err() {
                 continue;
             }
-            let (old, new) = (pool().grants(&before), pool().grants(&Claims::read(&records)));
+            let old = pool().grants(&before);
+            let new = pool().grants(&Claims::read(&records));
             assert!(new.values().map(|it| it.bytes).sum::<u64>() <= 1_000, "seed {seed}: {new:?}");
             assert!(pool().0.iter().all(|(name, it)| new[name].bytes >= it.floor), "seed {seed}");
             let fair = request.bytes.min(old[service].most);

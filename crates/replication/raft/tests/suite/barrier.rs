@@ -176,7 +176,9 @@ fn the_newer_of_two_snapshots_wins_in_either_load_order() {
     for order in [[10, 20], [20, 10]] {
         let mut follower = Follower::new();
         for index in [10, 20] {
-            let (offset, done, round) = (0, true, 1);
+            let offset = 0;
+            let done = true;
+            let round = 1;
             let bytes = Bytes::from_static(b"state");
             let meta = snapshot(index);
             follower.receive(1, Body::InstallSnapshot { meta, offset, bytes, done, round });

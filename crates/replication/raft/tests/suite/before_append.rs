@@ -56,7 +56,8 @@ impl Service for Counter {
 fn before_append_can_rewrite_a_command_based_on_the_previous_one() {
     let config = Config::new(ME, [ME]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Counter, 1);
-    let (mut now, mut out) = (Time::ZERO, Vec::new());
+    let mut now = Time::ZERO;
+    let mut out = Vec::new();
     while replica.raft().role() != RoleName::Leader {
         now = replica.deadline().map_or(now, |(at, _)| at.max(now));
         replica.step(now, Input::Wake, &mut out);

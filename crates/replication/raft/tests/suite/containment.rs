@@ -121,7 +121,8 @@ impl Server {
 
 #[test]
 fn a_single_voter_is_parked_until_the_skip_is_decided() {
-    let (mut server, parked) = (Server::after("a!b", true), (Some(Outage::Parked(SECOND)), "a"));
+    let mut server = Server::after("a!b", true);
+    let parked = (Some(Outage::Parked(SECOND)), "a");
     assert_eq!((server.state(), &*server.replica.failures().cause), (parked, "a bug"));
     for (skip, has_promised) in [(Some(Skip::Proposed), true), (None, false)] {
         server.skip(skip);

@@ -170,7 +170,8 @@ fn only_vital_proposals_are_forwarded_while_the_leaders_disk_is_full() {
 fn a_leader_low_on_disk_space_accepts_only_vital_proposals() {
     let config = Config::new(ME, [ME]);
     let mut replica = Replica::new(config, Recovered::default(), NoState, Reproposer::default(), 1);
-    let (mut now, mut out) = (Time::ZERO, Vec::new());
+    let mut now = Time::ZERO;
+    let mut out = Vec::new();
     for _ in 0..100 {
         now += Duration::from_millis(50);
         replica.step(now, Input::Wake, &mut out);

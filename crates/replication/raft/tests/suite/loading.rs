@@ -87,7 +87,8 @@ impl Server {
         let limits = Limits { apply_bytes: 3, ..Limits::default() };
         let config = Config { limits, ..Config::new(ME, [NodeId(1), ME]) };
         let snapshot = snapshot(10);
-        let (base, last) = (snapshot.last, snapshot.last);
+        let base = snapshot.last;
+        let last = snapshot.last;
         let recovered =
             Recovered { base, last, snapshot: Some((snapshot, 7)), ..Recovered::default() };
         let replica = Replica::new(config, recovered, Text::default(), Silent, 1);
@@ -102,7 +103,8 @@ impl Server {
     }
 
     fn load(&mut self, index: u64, text: &'static str) {
-        let (meta, reader) = (snapshot(index), Box::new(text.as_bytes()));
+        let meta = snapshot(index);
+        let reader = Box::new(text.as_bytes());
         self.step(Input::Snapshot(SnapshotInput::Loaded { meta, reader }));
     }
 

@@ -24,7 +24,9 @@ impl Leader {
         let mut config = Config::new(servers[0], servers);
         config.limits.uncommitted_bytes = 1_000;
         let raft = Raft::new(config, Recovered::default(), 1);
-        let (hangs, refuses, successor) = (false, false, None);
+        let hangs = false;
+        let refuses = false;
+        let successor = None;
         let mut leader = Self { raft, now: Time::ZERO, hangs, refuses, successor };
         while !leader.raft.is_leader() {
             leader.rest();

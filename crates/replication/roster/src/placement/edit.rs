@@ -235,8 +235,10 @@ pub(super) mod tests {
     /// Voter 1, worker 4 and the removed worker 5.
     fn cluster() -> (List, Table) {
         let voter = Member { votes: true, address: "host1:7400".into(), ..Member::default() };
-        let (members, mut table) = (List::from([(NodeId(1), voter)]), Table::default());
-        let (node, registration) = (NodeId(1), Box::new(registration(1, 1)));
+        let members = List::from([(NodeId(1), voter)]);
+        let mut table = Table::default();
+        let node = NodeId(1);
+        let registration = Box::new(registration(1, 1));
         let first = TableEdit::RegisterMember { node, registration, groups: BTreeMap::new() };
         let edits = [first, worker(4), worker(5), TableEdit::RemoveWorker(NodeId(5))];
         for (at, edit) in (1..).zip(edits) {

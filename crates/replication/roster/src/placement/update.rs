@@ -73,9 +73,11 @@ mod tests {
     /// Voters lag by different amounts, so an update may begin before the copy's version.
     #[test]
     fn any_update_that_covers_a_copy_gives_the_newer_table() {
-        let (mut random, mut tables) = (Random::new(1), vec![Table::default()]);
+        let mut random = Random::new(1);
+        let mut tables = vec![Table::default()];
         for at in 1..40 {
-            let (id, mut table) = (random.between(1, 5), tables[tables.len() - 1].clone());
+            let id = random.between(1, 5);
+            let mut table = tables[tables.len() - 1].clone();
             let edit = match random.between(0, 3) {
                 0 => TableEdit::RemoveWorker(NodeId(id)),
                 1 => TableEdit::Drain(NodeId(id), at % 2 == 0),
@@ -97,7 +99,8 @@ mod tests {
     /// One entry can remove two members, and the table then forgets one of them before the other.
     #[test]
     fn a_copy_forgets_the_same_removals_as_the_table() {
-        let (mut table, nobody) = (Table::default(), List::new());
+        let mut table = Table::default();
+        let nobody = List::new();
         let register = |table: &mut Table, at, id| {
             let edit = TableEdit::RegisterWorkers([(NodeId(id), registration(id, id))].into());
             table.apply(LogIndex(at), &nobody, edit).unwrap();

@@ -198,7 +198,8 @@ fn waiting_for_disk_space_does_not_busy_loop() {
     let options = StorageOptions { reserve_bytes: 0, ..KEPT };
     let mut bench = Bench::new(options);
     run_until_idle(&mut bench, u64::MAX);
-    let (mut mark, mut now) = (0, Time::ZERO);
+    let mut mark = 0;
+    let mut now = Time::ZERO;
     while bench.durable(G1) == mark {
         mark += 1;
         write(&mut bench, mark, append(mark..=mark, 1), 1);

@@ -90,7 +90,8 @@ fn the_tails_of_all_groups_share_one_bound() {
     let options = StorageOptions { tail_bytes: 4_000, ..LARGE };
     let (_, groups) = bench.reopen(options).expect("it opens");
     let sizes = groups.values().flat_map(|group| &group.tail).map(|entry| entry.data.len() + 64);
-    let (sum, count) = (sizes.clone().sum::<usize>(), sizes.count());
+    let sum = sizes.clone().sum::<usize>();
+    let count = sizes.count();
     assert!(sum <= 4_000, "{sum} bytes in {count} entries");
     assert!(count > 40, "{count} entries: the bound is used");
     for group in groups.values() {

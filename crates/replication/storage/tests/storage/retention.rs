@@ -44,7 +44,8 @@ fn the_log_stays_bounded_with_an_idle_group_across_many_restarts() {
     let mut bench = Bench::new(LARGE);
     bench.write(G2, 1, append(1..=3, 1));
     let mut last = BTreeMap::from([(G1, 0), (G2, 3)]);
-    let (mut reported, mut most) = (BTreeMap::new(), (0, 0));
+    let mut reported = BTreeMap::new();
+    let mut most = (0, 0);
     for generation in 0..200 {
         let next = last[&G1] + 1;
         bench.write(G1, next, append(next..=next + 19, 1));
@@ -70,7 +71,8 @@ fn log_retention_scales_with_the_size_of_the_state() {
     bench.write(G2, 1, append(1..=3, 1));
     let piece = &*"x".repeat(1 << 19).leak();
     snapshot(&mut bench, G2, id(2, 1), &[piece]);
-    let (mut last, mut held) = (0, 0);
+    let mut last = 0;
+    let mut held = 0;
     let reported = |bench: &Bench, of| {
         let to = |event: &StorageEvent| matches!(event, StorageEvent::CompactionRequest { group, .. } if *group == of);
         bench.events.iter().any(to)

@@ -115,10 +115,12 @@ fn a_snapshot_piece_is_read_for_a_member_at_the_requested_offset() {
 fn a_piece_larger_than_the_read_limit_is_sent_in_parts() {
     let mut bench = Bench::new(LARGE);
     take(&mut bench, 4, &["one ", "piece that is longer than the others", "."]);
-    let (mut content, mut parts) = (Vec::new(), 0);
+    let mut content = Vec::new();
+    let mut parts = 0;
     loop {
         bench.events.clear();
-        let (offset, to) = (content.len() as u64, NodeId(3));
+        let offset = content.len() as u64;
+        let to = NodeId(3);
         let read = SnapshotOutput::Read { offset, bytes_max: 10, to };
         bench.storage.snapshot(G1, read, &mut bench.events);
         bench.run_until_idle();

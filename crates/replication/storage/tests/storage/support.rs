@@ -80,7 +80,8 @@ impl TestDisk {
             Operation::Write { name, offset, data, .. } => {
                 let file = files.get_mut(name).ok_or(io::ErrorKind::NotFound)?;
                 let data = &data[..data.len().min(bytes_max)];
-                let (start, end) = (*offset as usize, *offset as usize + data.len());
+                let start = *offset as usize;
+                let end = *offset as usize + data.len();
                 file.resize(file.len().max(end), 0);
                 file[start..end].copy_from_slice(data);
             }

@@ -53,7 +53,8 @@ pub(super) struct Broadcaster {
 impl Broadcaster {
     /// Starts the hub's task, which runs until the node stops.
     pub(super) fn start(admin: AdminHandle, by: u64) -> Arc<Self> {
-        let (latest, opened) = (watch::Sender::default(), Notify::new());
+        let latest = watch::Sender::default();
+        let opened = Notify::new();
         let broadcaster = Arc::new(Self {
             latest,
             cluster: Mutex::new(ClusterState::new(by)),
@@ -109,7 +110,8 @@ impl Broadcaster {
         mut latest: watch::Receiver<Patch>,
         page: mpsc::Sender<Bytes>,
     ) {
-        let (mut piece, mut known) = (Bytes::from_static(HELLO.as_bytes()), None);
+        let mut piece = Bytes::from_static(HELLO.as_bytes());
+        let mut known = None;
         while page.send(piece).await.is_ok() {
             tokio::select! {
                 changed = latest.changed() => if changed.is_err() { return },

@@ -120,7 +120,8 @@ impl Logins {
     }
 
     fn set_cookie(&self, secret: &str, lifetime: Duration, body: Value) -> Response {
-        let (name, seconds) = (&self.cookie, lifetime.as_secs());
+        let name = &self.cookie;
+        let seconds = lifetime.as_secs();
         let secure = if self.has_tls { "; Secure" } else { "" };
         let cookie = format!(
             "{name}={secret}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}"
@@ -132,7 +133,9 @@ impl Logins {
     /// precedence. A session opens reads and edits, and with its key also changes, but never the
     /// data of backups or a further session.
     fn restore(&self, request: &mut Request) {
-        let (headers, path, now) = (request.headers(), request.uri().path(), boot_clock());
+        let headers = request.headers();
+        let path = request.uri().path();
+        let now = boot_clock();
         let is_read = request.method().is_safe() && !path.starts_with("/backup");
         let is_closed = matches!(path, LINKS_PATH | SESSION_PATH)
             || path.starts_with("/backup") && !path.starts_with("/backup/schedule");
@@ -215,7 +218,8 @@ pub(crate) async fn with_session(
     next: Next,
 ) -> Response {
     logins.restore(&mut request);
-    let (headers, path) = (request.headers(), request.uri().path());
+    let headers = request.headers();
+    let path = request.uri().path();
     let is_dashboard = path == "/" || path.starts_with("/dashboard");
     let accept = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let wants_page = is_dashboard && request.method().is_safe() && accept.contains("text/html");

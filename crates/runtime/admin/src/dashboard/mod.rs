@@ -81,8 +81,9 @@ pub(crate) fn router(
     backups: bool,
 ) -> Router {
     let broadcaster = Broadcaster::start(admin.clone(), config.node);
-    let (data, edits, guarded) =
-        (config.dashboard_data, config.dashboard_edits, config.admin_asks_for_credentials());
+    let data = config.dashboard_data;
+    let edits = config.dashboard_edits;
+    let guarded = config.admin_asks_for_credentials();
     let has_users = config.managed;
     let has_tls = config.admin_tls.is_some();
     let of_services = web.iter().map(|web| (web.dashboard_routes)());
@@ -146,7 +147,8 @@ async fn give_rights(
     Extension(caller): Extension<Caller>,
     session: Option<Extension<login::InSession>>,
 ) -> Response {
-    let (on, is_admin) = (dashboard.may_edit(), caller.role == Role::Admin);
+    let on = dashboard.may_edit();
+    let is_admin = caller.role == Role::Admin;
     let rights = json!({
         "name": caller.name, "role": caller.role, "in_session": session.is_some(),
         "edits": on && is_admin, "sign_in": on && !is_admin,

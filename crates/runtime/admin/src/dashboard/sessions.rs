@@ -40,7 +40,8 @@ impl<C> Sessions<C> {
         } else if self.entries.len() >= ENTRIES_MAX {
             self.entries.pop_front();
         }
-        let (user, until) = (user.to_owned(), now + self.lifetime);
+        let user = user.to_owned();
+        let until = now + self.lifetime;
         self.entries.push_back(Entry { secret, user, credential, until });
     }
 
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn a_secret_works_until_it_expires_or_is_removed() {
-        let (now, mut sessions) = (Time::ZERO, Sessions::new(MINUTE));
+        let now = Time::ZERO;
+        let mut sessions = Sessions::new(MINUTE);
         sessions.insert(now, secret(1), "ann", 'a');
         assert_eq!(sessions.get(now + MINUTE / 2, secret(1)), Some(&'a'));
         assert_eq!(sessions.get(now, secret(2)), None);
@@ -80,7 +82,8 @@ mod tests {
 
     #[test]
     fn one_user_displaces_only_its_own_sessions_and_all_are_bounded() {
-        let (now, mut sessions) = (Time::ZERO, Sessions::new(MINUTE));
+        let now = Time::ZERO;
+        let mut sessions = Sessions::new(MINUTE);
         sessions.insert(now, secret(0), "ann", ());
         (1..=ENTRIES_MAX).for_each(|at| sessions.insert(now, secret(at), "bob", ()));
         assert!(sessions.get(now, secret(0)).is_some());

@@ -48,8 +48,10 @@ impl ClusterState {
 
     /// Stores the members' responses, and returns the patch to send to open pages.
     pub(super) fn take(&mut self, at_ms: u64, gathered: ClusterAnswers, health: &Value) -> Value {
-        let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
-        let (mut links, mut points) = (BTreeMap::new(), BTreeMap::new());
+        let mut nodes = Vec::new();
+        let mut unreachable = Vec::new();
+        let mut links = BTreeMap::new();
+        let mut points = BTreeMap::new();
         for (id, answer) in gathered.answers {
             let Some(mut update) = answer else {
                 unreachable.push(id);

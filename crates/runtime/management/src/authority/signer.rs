@@ -126,7 +126,8 @@ impl Signer {
         let pair = KeyPair::from_pem(key).map_err(|_| {
             io::Error::other("the key must be unencrypted PKCS #8; `openssl pkey` converts it")
         })?;
-        let (certificate, parents) = (pem(own), parents.iter().map(|it| pem(it)).collect());
+        let certificate = pem(own);
+        let parents = parents.iter().map(|it| pem(it)).collect();
         let signer = Self { certificate, key: pair.serialize_pem(), parents, cross: String::new() };
         let probe = signer.sign("probe", &[], &[], &pair, Term::from_now(SLACK))?;
         let now = ASN1Time::from_timestamp((unix_ms() / 1_000).cast_signed());

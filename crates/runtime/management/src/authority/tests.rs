@@ -16,7 +16,8 @@ fn accepts(ca: &str, client: &str) -> bool {
     let parse = |text: &str| -> Vec<_> {
         CertificateDer::pem_slice_iter(text.as_bytes()).map(Result::unwrap).collect()
     };
-    let (mut roots, chain) = (RootCertStore::empty(), parse(client));
+    let mut roots = RootCertStore::empty();
+    let chain = parse(client);
     roots.add_parsable_certificates(parse(ca));
     let provider = Arc::new(rustls::crypto::wake::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
@@ -31,7 +32,8 @@ fn node(authority: &Authority) -> NodeCertificates {
 #[test]
 fn a_user_is_no_member_and_a_node_is_no_user() {
     let authority = Authority::create(None, HOUR).unwrap();
-    let (user, node) = (authority.issue_user("node 1", HOUR).unwrap(), node(&authority));
+    let user = authority.issue_user("node 1", HOUR).unwrap();
+    let node = node(&authority);
     let Trust { clients, members, .. } = &authority.trust;
     let accepted = [&user.certificate, &node.member, &node.server]
         .map(|certificate| (accepts(clients, certificate), accepts(members, certificate)));
@@ -46,7 +48,8 @@ fn a_replacement_locks_out_only_what_the_retired_authority_has_signed() {
     // A row for each signer, and a column for each verifier.
     let expected = [[true, true, false], [true, true, true], [false, true, true]];
     for (signer, expected) in steps.iter().zip(expected) {
-        let (user, node) = (signer.issue_user("ann", HOUR).unwrap(), node(signer));
+        let user = signer.issue_user("ann", HOUR).unwrap();
+        let node = node(signer);
         let verifiers = steps.each_ref();
         assert_eq!(verifiers.map(|it| accepts(&it.trust.clients, &user.certificate)), expected);
         assert_eq!(verifiers.map(|it| accepts(&it.trust.members, &node.member)), expected);
@@ -114,7 +117,8 @@ fn only_its_secret_opens_a_backups_authority_and_only_with_the_backups_users() {
 
 #[test]
 fn an_operators_ca_is_checked_and_can_take_over() {
-    let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let key = KeyPair::generate().unwrap();
+    let other = KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::default();
     let leaf = params.self_signed(&key).unwrap().pem();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0));

@@ -119,7 +119,8 @@ impl MemberClient {
 
     /// Fetches every member's status in parallel. It leaves out the workers.
     pub async fn cluster(&self) -> ClusterStatus {
-        let (began, roster) = (std::time::Instant::now(), self.members.roster());
+        let began = std::time::Instant::now();
+        let roster = self.members.roster();
         let asked: Vec<_> = roster
             .members
             .keys()
@@ -175,7 +176,8 @@ impl MemberClient {
         if asked.is_empty() {
             return Ok(format!("{to} leads every group already"));
         }
-        let (mut moved, mut failed) = (Vec::new(), Vec::new());
+        let mut moved = Vec::new();
+        let mut failed = Vec::new();
         for (name, handed) in asked {
             match handed.await.unwrap_or_else(|error| Err(error.to_string())) {
                 Ok(()) => moved.push(name),

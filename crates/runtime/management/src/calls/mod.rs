@@ -259,7 +259,8 @@ impl Calls {
     fn arrived(&mut self, now: Time, arrival: CallInput) {
         match arrival {
             CallInput::MemberRequest { to, ask, timeout, answer } => {
-                let (body, repeat) = (ask.to_bytes(), ask.repeat());
+                let body = ask.to_bytes();
+                let repeat = ask.repeat();
                 match self.caller.call(now, to, body, repeat, timeout, &mut self.out) {
                     Ok(call) => drop(self.waiting.insert(call, answer)),
                     Err(failure) => drop(answer.send(Err(failure))),
@@ -297,8 +298,9 @@ impl Calls {
     }
 
     fn run(&self, ticket: Ticket, body: &Bytes, timeout_ms: u32) {
-        let (ask, reporter, queue) =
-            (MemberRequest::from_bytes(body), self.reporter.clone(), self.queue.clone());
+        let ask = MemberRequest::from_bytes(body);
+        let reporter = self.reporter.clone();
+        let queue = self.queue.clone();
         let Handlers { roles, records, prepare } = self.handlers.clone();
         spawn_local(async move {
             let outcome = match ask {

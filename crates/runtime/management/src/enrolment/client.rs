@@ -44,7 +44,8 @@ pub fn join(
         builder.with_safe_default_protocol_versions().map_err(io::Error::other)
     };
     let unverified = builder()?.dangerous().with_custom_certificate_verifier(Arc::new(Unverified));
-    let (stream, request) = (dial(address)?, format!("GET /authority?token={}", token.id()));
+    let stream = dial(address)?;
+    let request = format!("GET /authority?token={}", token.id());
     let applicant = describe(stream.local_addr()?.ip());
     let offer: Value = ask(stream, address, unverified.with_no_client_auth().into(), &request, "")?;
     let text = |key: &str| offer[key].as_str().unwrap_or_default();
@@ -102,7 +103,8 @@ fn ask<T: DeserializeOwned>(
         let head = Head::new(request, stream.peer_addr()?).with("Connection", "close");
         let tls = ClientConnection::new(tls, name).map_err(io::Error::other)?;
         let connection = Connection::new(Box::new(StreamOwned::new(tls, stream)))?;
-        let (answer, mut text) = (connection.exchange(head, body.as_bytes())?, Vec::new());
+        let answer = connection.exchange(head, body.as_bytes())?;
+        let mut text = Vec::new();
         let status = answer.status;
         answer.take(ANSWER_BYTES_MAX).read_to_end(&mut text).map(|_| (status, text))
     };

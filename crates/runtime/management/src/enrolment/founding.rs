@@ -31,7 +31,8 @@ impl Founding {
         shape: Shape,
         applicant: Applicant,
     ) -> io::Result<Self> {
-        let (cluster, joined_unix_s) = (random_u64()?, unix_s());
+        let cluster = random_u64()?;
+        let joined_unix_s = unix_s();
         authority.check_names(&applicant.hosts)?;
         let certificates = authority.issue_node(FIRST, &applicant.public_key, &applicant.hosts)?;
         let first = Enrolled { applicant, pending: None, joined_unix_s, cluster };

@@ -63,7 +63,8 @@ impl TlsFolder {
     pub fn write(&self, new: &NodeCertificates) -> io::Result<()> {
         let NodeCertificates { trust, member, server } = new;
         let generation = &format!("{}\n", trust.generation);
-        let (clients, members) = (&trust.clients, &trust.members);
+        let clients = &trust.clients;
+        let members = &trust.members;
         [(CA, clients), (MEMBERS_CA, members), (SERVER, server), (MEMBER, member)]
             .into_iter()
             .chain([(GENERATION, generation)])

@@ -18,7 +18,8 @@ fn key() -> NodeKey {
 }
 
 fn applicant(key: &NodeKey, host: &str) -> Applicant {
-    let (address, hosts) = (format!("{host}:7400"), vec![host.to_owned()]);
+    let address = format!("{host}:7400");
+    let hosts = vec![host.to_owned()];
     Applicant { public_key: key.public_key(), address, hosts }
 }
 
@@ -37,7 +38,8 @@ fn new_cluster() -> Founding {
 #[test]
 fn a_token_survives_its_text_and_any_damage_is_noticed() {
     let token = new_cluster().invite("[fd00::1]:8080".into(), ONCE).unwrap();
-    let (text, read) = (token.text(), token.text().parse::<Token>().unwrap());
+    let text = token.text();
+    let read = token.text().parse::<Token>().unwrap();
     assert_eq!((read.text(), read.addresses), (text.clone(), token.addresses));
     for at in 0..text.len() {
         assert!(text[..at].parse::<Token>().is_err(), "the first {at} characters");
@@ -46,8 +48,10 @@ fn a_token_survives_its_text_and_any_damage_is_noticed() {
 
 #[test]
 fn a_token_vouches_only_for_its_own_cluster() {
-    let (mut own, mut other) = (new_cluster(), new_cluster());
-    let (printed, shared) = (own.invite("a:1".into(), ONCE).unwrap(), "s".repeat(32));
+    let mut own = new_cluster();
+    let mut other = new_cluster();
+    let printed = own.invite("a:1".into(), ONCE).unwrap();
+    let shared = "s".repeat(32);
     let (shared, guess) =
         (Token::shared(&shared).unwrap(), Token::shared(&"g".repeat(32)).unwrap());
     own.accept(&shared, ONCE).unwrap();

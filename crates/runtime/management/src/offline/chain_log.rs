@@ -96,7 +96,8 @@ pub(super) fn distrust_entries(directory: &Directory, node: Identity) -> Result<
 
 fn options() -> StorageOptions {
     // A reserve is left as it is, because its configured size is not known here.
-    let (segment_bytes, reserve_bytes) = (1 << 20, 0);
+    let segment_bytes = 1 << 20;
+    let reserve_bytes = 0;
     StorageOptions {
         alone: true,
         tail_bytes: 0,

@@ -157,7 +157,8 @@ impl Offline {
         group: GroupId,
         bytes: Bytes,
     ) -> Result<(), OfflineError> {
-        let (offset, length) = (self.offset, bytes.len() as u64);
+        let offset = self.offset;
+        let length = bytes.len() as u64;
         self.work(group, SnapshotOutput::Write { offset, bytes });
         self.offset += length;
         self.wait(|event| match event {

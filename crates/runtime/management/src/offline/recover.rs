@@ -183,7 +183,8 @@ impl Survivor {
     }
 
     fn check(&self, given_up: &[u64]) -> Result<(), RecoverError> {
-        let (others, named) = (self.others(), given_up.to_vec());
+        let others = self.others();
+        let named = given_up.to_vec();
         let sorted = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
         if sorted(&others) != sorted(&named) {
             return Err(RecoverError::OtherMembers { others, named });
@@ -257,7 +258,9 @@ impl Survivor {
         from: LogIndex,
         to: LogIndex,
     ) -> Result<Vec<Entry>, RecoverError> {
-        let (mut all, mut next, mut bytes) = (Vec::new(), from, 0);
+        let mut all = Vec::new();
+        let mut next = from;
+        let mut bytes = 0;
         while next <= to && bytes < PIECE_BYTES {
             let entries = self.old.read(group, next, to, PIECE_BYTES - bytes)?;
             let Some(last) = entries.last().map(|entry| entry.id.index) else {

@@ -56,8 +56,8 @@ pub fn rejoin(
     roster.version = RosterVersion(0);
 
     let io = |error| RecoverError::Io { path: config.data_dir.clone(), error };
-    let (generation, old_files) =
-        (data_dir.next_generation(cluster).map_err(io)?, data_dir.files());
+    let generation = data_dir.next_generation(cluster).map_err(io)?;
+    let old_files = data_dir.files();
     data_dir.turn_to(&generation, &roster, MemberState::worker().map_err(io)?)?;
     Ok(Recovery { cluster, old_files })
 }

@@ -36,7 +36,8 @@ pub fn from_backup(file: &mut impl BufRead) -> io::Result<Option<Records>> {
         return Ok(None);
     }
     file.consume(MAGIC.len());
-    let (mut length, mut body) = ([0; 4], Vec::new());
+    let mut length = [0; 4];
+    let mut body = Vec::new();
     file.read_exact(&mut length)?;
     file.by_ref().take(u32::from_be_bytes(length).into()).read_to_end(&mut body)?;
     decode(&body).map(Some).ok_or_else(|| io::Error::other("its users and settings are damaged"))
@@ -64,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_backup_holds_users_and_settings_but_nothing_of_the_authority() {
-        let (mut records, mut bytes) = (Records::default(), Vec::new());
+        let mut records = Records::default();
+        let mut bytes = Vec::new();
         assert!(for_backup(&records).unwrap().is_none());
         let sections = [Section::USERS, Section::SETTINGS, Section::TRUST, Section::KEYS];
         records.apply(sections.map(|it| records.put(it, "a", "b")).into()).unwrap();

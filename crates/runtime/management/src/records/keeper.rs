@@ -36,7 +36,8 @@ impl RecordsDriver {
     /// Serves this node's requests, and returns the function that answers workers.
     pub(crate) fn start(self, mut requests: Requests) -> Handler {
         let keeper = Rc::new(self);
-        let (own, slots) = (keeper.clone(), std::sync::Arc::new(Semaphore::new(QUEUE_MAX)));
+        let own = keeper.clone();
+        let slots = std::sync::Arc::new(Semaphore::new(QUEUE_MAX));
         spawn_essential("record edits", async move {
             while let (Ok(slot), Some((request, answer))) =
                 (slots.clone().acquire_owned().await, requests.recv().await)

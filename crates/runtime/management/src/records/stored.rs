@@ -54,7 +54,8 @@ pub(crate) fn store(file: &Path, records: &Records) -> io::Result<()> {
 pub(crate) async fn keep_stored(file: PathBuf, mut records: watch::Receiver<Arc<Records>>) {
     let mut has_failed = false;
     while has_failed || records.changed().await.is_ok() {
-        let (file, newest) = (file.clone(), records.borrow_and_update().clone());
+        let file = file.clone();
+        let newest = records.borrow_and_update().clone();
         let stored = spawn_blocking(move || store(&file, &newest)).await;
         let error = stored.ok().and_then(Result::err);
         if let Some(error) = error.as_ref().filter(|_| !has_failed) {

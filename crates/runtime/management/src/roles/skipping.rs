@@ -80,7 +80,8 @@ impl Roles {
         let mut has_failed = false;
         loop {
             records.mark_unchanged();
-            let (known, mut next) = (self.knowledge(), own.stored.borrow().clone());
+            let known = self.knowledge();
+            let mut next = own.stored.borrow().clone();
             let version = known.view().records.version();
             next.follow(version, skips::all(known.view()));
             next.system_stuck_at = *stuck_at.borrow_and_update();
@@ -107,7 +108,8 @@ impl Roles {
         if next == *own.stored.borrow() {
             return Ok(());
         }
-        let (path, copy) = (own.path.clone(), next.clone());
+        let path = own.path.clone();
+        let copy = next.clone();
         spawn_blocking(move || copy.write(&path)).await??;
         let before = own.stored.replace(next.clone());
         if self.is_worker {
@@ -145,7 +147,8 @@ impl Roles {
         _ = timeout(DECISION_TIMEOUT, ended).await;
         let error = match state() {
             Some(Skip::Decided) => {
-                let (index, term) = (entry.index.0, entry.term.0);
+                let index = entry.index.0;
+                let term = entry.term.0;
                 return Ok(Skipped { group: group.name.clone(), index, term });
             }
             Some(Skip::Proposed) => Unknown("not every replica has confirmed the skip yet".into()),

@@ -148,7 +148,8 @@ impl Timekeeping {
                 queue.push((from, body));
             }
         });
-        let (level, inbox) = (clock.level.clone(), inbox.clone());
+        let level = clock.level.clone();
+        let inbox = inbox.clone();
         spawn_essential("start of cluster time", async move {
             level.reached(SAFEGUARDS).await;
             inbox.push(Incoming::Requests(CLOCK));

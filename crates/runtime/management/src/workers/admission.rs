@@ -91,7 +91,8 @@ impl Admission {
                 spawn_local(self.clone().release(connection.clone(), directory));
             }
             Ok(Control::Register { registration, version }) => {
-                let (connection, registration) = (connection.clone(), *registration);
+                let connection = connection.clone();
+                let registration = *registration;
                 let worker = Worker { connection, registration, version, records: 0 };
                 self.decide(worker, &self.known.placement());
             }
@@ -101,7 +102,8 @@ impl Admission {
 
     /// Tells a former member if it may become a worker.
     async fn release(self: Rc<Self>, connection: Rc<Connection>, directory: Incarnation) {
-        let (found, placement) = (self.membership.has_converged().await, self.known.placement());
+        let found = self.membership.has_converged().await;
+        let placement = self.known.placement();
         let has_converged = found == Some((placement.roster.version, true));
         if placement.releases(connection.peer, directory, has_converged) {
             connection.send(&Control::Released(placement.roster));
@@ -111,11 +113,13 @@ impl Admission {
 
     /// Refuses a worker, lets it wait for its row, or sends it what it lacks.
     fn decide(&self, mut worker: Worker, Placement { roster, table }: &Placement) {
-        let (connection, node) = (worker.connection.clone(), worker.connection.peer);
+        let connection = worker.connection.clone();
+        let node = worker.connection.peer;
         let row = table.nodes.get(&node);
         if row.is_some_and(|row| row.registration == worker.registration) {
             self.send_records(&mut worker);
-            let (roster, update) = (roster.clone(), Box::new(table.since(worker.version)));
+            let roster = roster.clone();
+            let update = Box::new(table.since(worker.version));
             connection.send(&Control::Update { roster, table: update });
             worker.version = worker.version.max(table.version);
             self.admitted.borrow_mut().insert(node, worker);
@@ -169,7 +173,8 @@ impl Admission {
     async fn follow_table(self: Rc<Self>) {
         let mut changes = self.known.watch();
         while changes.changed().await.is_ok() {
-            let (placement, admitted) = (self.known.placement(), self.admitted.take());
+            let placement = self.known.placement();
+            let admitted = self.admitted.take();
             let pause = INTERVAL + INTERVAL_PER_WORKER * admitted.len() as u32;
             for (node, worker) in admitted {
                 // A worker whose row was removed or replaced must not register by its old message.

@@ -60,7 +60,8 @@ pub(crate) async fn keep_registered(
             due = placement.wait_for(is_due) => if due.is_err() { return },
             Ok(()) = own.changed() => continue,
         }
-        let (registration, groups) = (Box::new(registration.clone()), groups.clone());
+        let registration = Box::new(registration.clone());
+        let groups = groups.clone();
         _ = membership.edit_table(TableEdit::RegisterMember { node, registration, groups }).await;
         tokio::time::sleep(RETRY).await;
     }

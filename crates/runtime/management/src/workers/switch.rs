@@ -67,7 +67,8 @@ impl Switch {
 
     fn to_ask(&self) -> BTreeMap<NodeId, String> {
         let own = self.connector.identity().node;
-        let (mut members, connected) = (self.known.roster().members, self.known.connected());
+        let mut members = self.known.roster().members;
+        let connected = self.known.connected();
         let has_left = members.remove(&own).is_none();
         members.retain(|id, _| has_left || !connected.contains(id));
         let is_alone = connected.is_empty() && !members.is_empty();
@@ -78,7 +79,8 @@ impl Switch {
 
 /// Returns a member's roster if that member releases this node.
 async fn ask(connector: Connector, member: NodeId, address: String) -> Option<Roster> {
-    let (channel, mut rejection) = (connector.connect(member, &address).await.ok()?, [0]);
+    let channel = connector.connect(member, &address).await.ok()?;
+    let mut rejection = [0];
     channel.read_exact(&mut rejection).await.ok().filter(|()| rejection == [0])?;
     let connection = Connection::new(member, channel);
     let released = Cell::new(None);

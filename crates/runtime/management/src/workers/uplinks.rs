@@ -37,7 +37,8 @@ pub(crate) struct Uplinks {
 impl Uplinks {
     /// Dials each voter of the newest known roster.
     pub(crate) async fn run(self) {
-        let (uplinks, mut dialled) = (Rc::new(self), BTreeMap::<_, JoinHandle<()>>::new());
+        let uplinks = Rc::new(self);
+        let mut dialled = BTreeMap::<_, JoinHandle<()>>::new();
         let mut changes = uplinks.known.watch();
         loop {
             let roster = uplinks.known.roster();

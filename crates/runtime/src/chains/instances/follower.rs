@@ -203,7 +203,8 @@ impl Follower {
         let observer = self.service.observer(name, instance, shard);
         let supervisor =
             Rc::new(self.own().sibling(&chain, start, self.inbox.requests(GROUP), observer));
-        let (running, records) = (supervisor.clone(), self.chains.records.clone());
+        let running = supervisor.clone();
+        let records = self.chains.records.clone();
         spawn_essential("instance supervisor", async move {
             running.clone().supervise().await;
             if Instances::read(&records.current()).is_deleted(&chain) {
@@ -254,7 +255,8 @@ impl Follower {
         let Some(planned) = planned else { return };
         let edits = planned.edits(records);
         let before = self.instances.clone();
-        let (records, is_editing) = (self.chains.records.clone(), self.is_editing.clone());
+        let records = self.chains.records.clone();
+        let is_editing = self.is_editing.clone();
         is_editing.set(true);
         spawn_essential("instance placement edit", async move {
             if records.commit(edits).await.is_ok() {

@@ -297,7 +297,8 @@ fn in_order(chains: Vec<Chain>) -> Contradiction<Vec<Place>> {
         places.sort_by_key(|i| key(&chains[*i]));
         Left { places, next: 0 }
     };
-    let (mut by_call, mut by_return) = (by(|c| c.last_call), by(|c| c.first_return));
+    let mut by_call = by(|c| c.last_call);
+    let mut by_return = by(|c| c.first_return);
     let mut placed = vec![false; chains.len()];
     let mut order = vec![0];
     while order.len() <= chains.len() {

@@ -145,7 +145,8 @@ fn micros(value: &Value) -> Result<Vec<(Micro, Value)>, String> {
     list.iter()
         .map(|micro| {
             let Some([f, key, value]) = micro.as_list() else { return Err(shape()) };
-            let (key, value) = (key.as_key(), value.clone());
+            let key = key.as_key();
+            let value = value.clone();
             let micro = match f.as_text() {
                 Some("r") => Micro::Read(key),
                 Some("w") => Micro::Write(key, value.clone()),

@@ -281,15 +281,17 @@ impl Known {
         event: &Event,
         promise: Promise,
     ) -> Vec<(u32, OpId)> {
-        let (is_read, waited) = (event.saw.is_some(), |known: &(u32, OpId)| {
+        let is_read = event.saw.is_some();
+        let waited = |known: &(u32, OpId)| {
             key.describer.operation(known.1).precedes(key.describer.operation(event.id))
-        });
+        };
         let moved = |known: &(u32, OpId)| {
             let [before, now] =
                 [known.1, event.id].map(|id| key.describer.operation(id).server.as_deref());
             before.is_some() && now.is_some() && before != now
         };
-        let (saw, wrote) = (self.saw.into_iter(), self.wrote.into_iter());
+        let saw = self.saw.into_iter();
+        let wrote = self.wrote.into_iter();
         match promise {
             Promise::MonotonicReads if is_read => saw.filter(waited).collect(),
             Promise::ReadYourWrites if is_read => wrote.filter(waited).collect(),

@@ -36,10 +36,8 @@ fn engines_agree<M: crate::generate::Generate>(model: M, again: M) {
     for seed in 0..3000 {
         let mut rng = Rng::new(seed);
         let history = history(&model, &mut rng, 5 + seed % 4);
-        let (one, other) = (
-            check(&model, &history, &Limits::default()),
-            check(&plain, &history, &Limits::steps(2_000_000)),
-        );
+        let one = check(&model, &history, &Limits::default());
+        let other = check(&plain, &history, &Limits::steps(2_000_000));
         chained += u32::from(one.parts[0].engine == Engine::Chains);
         assert_ne!(one.answer, Answer::Unknown, "seed {seed}");
         assert_eq!(other.answer, one.answer, "seed {seed}");

@@ -44,12 +44,14 @@ pub(crate) fn history<M: Generate>(
     operations: u64,
 ) -> History<M::Input, M::Output> {
     let clients = 1 + rng.below(4);
-    let (lies, losses) = ([0, 10, 40][rng.below(3) as usize], [0, 10, 40][rng.below(3) as usize]);
+    let lies = [0, 10, 40][rng.below(3) as usize];
+    let losses = [0, 10, 40][rng.below(3) as usize];
     let mut history = History::new();
     let mut state = model.initial();
     // The pending operations, with their inputs and, once they take effect, their outputs.
     let mut open: BTreeMap<u64, Started<M>> = BTreeMap::new();
-    let (mut time, mut begun) = (0, 0);
+    let mut time = 0;
+    let mut begun = 0;
     while begun < operations || !open.is_empty() {
         time += 1;
         let client = rng.below(clients);
@@ -104,7 +106,8 @@ pub(crate) fn well_behaved(
     keys: u64,
     unique: bool,
 ) -> HistoryOf<Kv> {
-    let (mut rng, mut history) = (Rng::new(7), History::new());
+    let mut rng = Rng::new(7);
+    let mut history = History::new();
     let mut values = vec![Value::Nil; keys as usize];
     let mut open = vec![None; clients as usize];
     for number in 0..2 * operations as u64 {

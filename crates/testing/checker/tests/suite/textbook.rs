@@ -74,7 +74,8 @@ fn history(drawing: &str) -> HistoryOf<Register> {
     let mut history = History::new();
     let mut ids = vec![None; bars.len()];
     for (column, is_call, i) in events {
-        let (at, (input, output)) = (Nanos(column as u64 * COLUMN_NS), operation(&bars[i].3));
+        let at = Nanos(column as u64 * COLUMN_NS);
+        let (input, output) = operation(&bars[i].3);
         match ids[i] {
             None if is_call => ids[i] = Some(history.invoke(ClientId(bars[i].0), at, input)),
             Some(id) => history.returned(id, at, output),

@@ -187,7 +187,8 @@ impl Clients {
             Ask::Read { key, .. } => Some(kv::Input::new(&name(key), Input::Read)),
             Ask::Do { key, op, .. } => Some(kv::Input::new(&name(key), to_input(op))),
         };
-        let (caller, at) = (quorate_checker::ClientId(client as u64), Nanos(now.as_nanos()));
+        let caller = quorate_checker::ClientId(client as u64);
+        let at = Nanos(now.as_nanos());
         let op = input.map(|input| self.history.invoke(caller, at, input));
         PendingCall { ask, op, ticket: 0, asked_at: now, since: now }
     }

@@ -89,7 +89,8 @@ struct OnRaft(World<RegisterService>);
 
 impl OnRaft {
     fn new(seed: u64) -> Self {
-        let (sync_min, sync_max) = (Duration::from_nanos(1), Duration::from_millis(4));
+        let sync_min = Duration::from_nanos(1);
+        let sync_max = Duration::from_millis(4);
         let store = StoreOptions { sync_min, sync_max, ..StoreOptions::default() };
         let options = WorldOptions { store, trace: true, ..WorldOptions::default() };
         Self(World::new(seed, options, |node, seed| {
@@ -241,7 +242,8 @@ impl<C: Protocol> Client<C> {
                 break id;
             }
         };
-        let (began, before) = (client.carrier.now(), client.carrier.messages());
+        let began = client.carrier.now();
+        let before = client.carrier.messages();
         while client.carrier.now().since(began) < Duration::from_secs(5) {
             client.pass();
         }
@@ -270,7 +272,8 @@ impl<C: Protocol> Client<C> {
 
     fn write(&mut self, node: NodeId) -> Ticket {
         self.number += 1;
-        let (client, number) = (self.id, self.number);
+        let client = self.id;
+        let number = self.number;
         self.ask(node, Ask::Do { client, number, key: BUSY, op: Op::Write(number) })
     }
 
@@ -288,7 +291,8 @@ impl<C: Protocol> Client<C> {
 
     /// Returns the mean latency and message count of sequential calls.
     fn mean(&mut self, mut call: impl FnMut(&mut Self) -> Ticket) -> (Duration, f64) {
-        let (began, before) = (self.carrier.now(), self.carrier.messages());
+        let began = self.carrier.now();
+        let before = self.carrier.messages();
         let mut took = Duration::ZERO;
         for _ in 0..CALLS {
             let ticket = call(self);
@@ -302,7 +306,8 @@ impl<C: Protocol> Client<C> {
     fn latencies(&mut self) -> Vec<(String, String)> {
         let orders = self.carrier.orders().expect("it is whole");
         let other = self.another(orders);
-        let (before, idle) = (self.carrier.syncs(), self.idle);
+        let before = self.carrier.syncs();
+        let idle = self.idle;
         let (own, messages) = self.mean(|client| client.write(orders));
         let syncs = (self.carrier.syncs() - before) as f64 / f64::from(CALLS);
         let (away, _) = self.mean(|client| client.write(other));
@@ -330,7 +335,8 @@ impl<C: Protocol> Client<C> {
 
     fn pipeline(&mut self) -> Vec<(String, String)> {
         let orders = self.carrier.orders().expect("it is whole");
-        let (messages, syncs) = (self.carrier.messages(), self.carrier.syncs());
+        let messages = self.carrier.messages();
+        let syncs = self.carrier.syncs();
         let took: Duration = (0..BURSTS)
             .map(|_| {
                 let writes: Vec<Ticket> = (0..1_000).map(|_| self.write(orders)).collect();
@@ -354,7 +360,8 @@ impl<C: Protocol> Client<C> {
         let mut notes = vec![(self.wait(write), self.carrier.now(), "a write took")];
         let read = self.read(self.another(leader), BUSY);
         notes.push((self.wait(read), self.carrier.now(), "a read at another node took"));
-        let (died, (writes, reads)) = (self.carrier.now(), self.death(Victim::Leader));
+        let died = self.carrier.now();
+        let (writes, reads) = self.death(Victim::Leader);
         notes.push((reads, died + reads, "reads resumed after"));
         notes.push((writes, died + writes, "writes resumed after"));
         // Keep running for a while, so that the trace shows the recovered cluster.

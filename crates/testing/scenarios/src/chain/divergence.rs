@@ -147,7 +147,8 @@ impl Script {
 
     /// Writes for a while, and then waits until the chain has settled.
     fn converge(&mut self) -> Result<(), Failure> {
-        let (began, writes) = (self.run.peers.now(), self.run.clients.writes);
+        let began = self.run.peers.now();
+        let writes = self.run.clients.writes;
         self.run.clients.is_stopped = false;
         while !self.run.clients.is_stopped || !self.is_settled() {
             let waited = self.run.peers.now().since(began);
@@ -165,7 +166,8 @@ impl Script {
 
     fn final_round(&mut self) -> Result<(), Failure> {
         let nodes: Vec<NodeId> = self.run.setting.members().collect();
-        let (mut errors, before) = (self.errors(), self.incarnations());
+        let mut errors = self.errors();
+        let before = self.incarnations();
         for (node, error) in tally::draw_errors(&mut self.random, &nodes) {
             self.run.command(node, Command::Client(Request::Corrupt(error)));
             nodes

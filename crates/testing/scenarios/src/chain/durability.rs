@@ -54,7 +54,8 @@ impl Script<'_> {
     fn event(&mut self) {
         let line = self.fixture.line();
         let at = self.random.below(line.len() as u64) as usize;
-        let (node, other) = (line[at], line[(at + 1) % line.len()]);
+        let node = line[at];
+        let other = line[(at + 1) % line.len()];
         let load = self.random_pause(3_000);
         self.write_for(other, load);
         let durability = self.fixture.run.profile.durability;
@@ -93,9 +94,11 @@ impl Script<'_> {
 
     /// Appends numbers, one at a time. Returns the longest time that a write has waited.
     fn write_for(&mut self, node: NodeId, duration: Duration) -> Duration {
-        let (end, mut longest) = (self.fixture.now() + duration, Duration::ZERO);
+        let end = self.fixture.now() + duration;
+        let mut longest = Duration::ZERO;
         while self.fixture.now() < end {
-            let (write, sent_at) = (self.fixture.write(node), self.fixture.now());
+            let write = self.fixture.write(node);
+            let sent_at = self.fixture.now();
             let is_over = |it: &Fixture| it.is_answered(write) || it.now() >= end;
             longest = longest.max(self.fixture.until("a write", Duration::MAX, is_over));
             if let Some((_, Answer::Completed(CallResult::Done(_)))) =

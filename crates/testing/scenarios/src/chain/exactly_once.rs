@@ -157,7 +157,8 @@ where
         }
         let mut length = [0; 4];
         from.read_exact(&mut length)?;
-        let (mut table, length) = (Vec::new(), u64::from(u32::from_be_bytes(length)));
+        let mut table = Vec::new();
+        let length = u64::from(u32::from_be_bytes(length));
         if from.take(length).read_to_end(&mut table)? as u64 != length {
             return Err(BadSnapshot::Malformed("the table of clients ends early"));
         }
@@ -192,7 +193,8 @@ where
         const CLIENT_BYTES_MIN: usize = 25;
         let mut input = WireReader::new(table);
         for _ in 0..input.count(CLIENT_BYTES_MIN)? {
-            let (id, number) = (ClientId(LogIndex(input.u64()?)), input.u64()?);
+            let id = ClientId(LogIndex(input.u64()?));
+            let number = input.u64()?;
             let called_at = LogIndex(input.u64()?);
             let result = if input.bool()? { Some(M::Outcome::decode(&mut input)?) } else { None };
             self.clients.insert(id, Client { number, result, called_at });
@@ -222,7 +224,8 @@ impl<'a> Call<'a> {
         match input.u8()? {
             1 => Ok(Self::Open),
             2 => {
-                let (client, number) = (ClientId(LogIndex(input.u64()?)), input.u64()?);
+                let client = ClientId(LogIndex(input.u64()?));
+                let number = input.u64()?;
                 Ok(Self::Do { client, number, command: input.rest() })
             }
             _ => Err(Malformed("unknown call")),
@@ -321,7 +324,8 @@ mod tests {
             CallResult::Opened(client) => client,
             other => panic!("{other:?}"),
         };
-        let (first, second) = (open(&mut once, 1), open(&mut once, 2));
+        let first = open(&mut once, 1);
+        let second = open(&mut once, 2);
         let add = |client| Call::Do { client, number: 1, command: &[5] };
         apply(&mut once, 3, &add(first));
         (0..CLIENTS_MAX as u64 - 1).for_each(|more| _ = open(&mut once, 4 + more));

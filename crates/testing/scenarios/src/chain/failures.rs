@@ -38,7 +38,8 @@ impl Fixture {
     fn outage(&mut self, fail: impl Fn(&mut Run, NodeId), victim: NodeId) -> (Duration, Duration) {
         let others: Vec<NodeId> = self.line().into_iter().filter(|node| *node != victim).collect();
         fail(&mut self.run, victim);
-        let (began, mut reads) = (self.now(), Vec::new());
+        let began = self.now();
+        let mut reads = Vec::new();
         let write = self.write(others[0]);
         let wrote = loop {
             reads.extend(
@@ -133,11 +134,13 @@ fn without_the_configuration_service_the_chain_stops_with_its_leases() {
     let mut fixture = Fixture::new(4);
     let line = fixture.line();
     fixture.run.crash(VIEW_SERVER);
-    let (write, read) = (fixture.write(line[1]), fixture.read(line[1], QUIET));
+    let write = fixture.write(line[1]);
+    let read = fixture.read(line[1], QUIET);
     fixture.pass(LEASE / 2);
     assert!(fixture.is_answered(write) && fixture.is_answered(read));
     fixture.pass(LEASE);
-    let (write, read) = (fixture.write(line[1]), fixture.read(line[1], QUIET));
+    let write = fixture.write(line[1]);
+    let read = fixture.read(line[1], QUIET);
     fixture.pass(LEASE);
     assert!(!fixture.is_answered(write) && !fixture.is_answered(read));
     fixture.run.restart(VIEW_SERVER);
@@ -201,7 +204,8 @@ fn a_newcomer_joins_without_stopping_writes() {
     let victim = fixture.line()[0];
     fixture.outage(Run::crash, victim);
     fixture.run.restart(victim);
-    let (mut longest, began) = (Duration::ZERO, fixture.now());
+    let mut longest = Duration::ZERO;
+    let began = fixture.now();
     while fixture.line().len() < 3 || fixture.now().since(began) < LEASE {
         let head = fixture.line()[0];
         let write = fixture.write(head);
@@ -230,7 +234,8 @@ fn a_thousand_writes_are_a_thousand_updates_in_flight() {
 #[test]
 fn the_head_decides_what_depends_on_time() {
     let mut fixture = Fixture::new(11);
-    let (line, client) = (fixture.line(), fixture.clients[MAIN]);
+    let line = fixture.line();
+    let client = fixture.clients[MAIN];
     let stamp = fixture.ask(MAIN, line[2], Ask::Do { client, number: 1, key: 1, op: Op::Stamp(0) });
     fixture.until("the stamp", LEASE, |fixture| fixture.is_answered(stamp));
     let seen: Vec<_> = line.iter().map(|node| fixture.list(*node)).collect();

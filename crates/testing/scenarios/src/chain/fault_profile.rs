@@ -73,11 +73,19 @@ impl FaultProfile {
     pub(super) fn of_seed(seed: u64) -> Self {
         let random = &mut Random::new(seed).derive("weather");
         let mut some = |ppm_max| some_of(random, ppm_max);
-        let (loss_ppm, duplicate_ppm, late_ppm) = (some(100_000), some(100_000), some(200_000));
-        let (drift_ppm, jump_ppm) = (some(200_000), some(10_000));
-        let (crash_ppm, blackout_ppm, pause_ppm) = (some(20_000), some(3_000), some(20_000));
-        let (partition_ppm, one_way_ppm) = (some(20_000), some(20_000));
-        let (slow_disk_ppm, full_disk_ppm, remove_ppm) = (some(10_000), some(10_000), some(20_000));
+        let loss_ppm = some(100_000);
+        let duplicate_ppm = some(100_000);
+        let late_ppm = some(200_000);
+        let drift_ppm = some(200_000);
+        let jump_ppm = some(10_000);
+        let crash_ppm = some(20_000);
+        let blackout_ppm = some(3_000);
+        let pause_ppm = some(20_000);
+        let partition_ppm = some(20_000);
+        let one_way_ppm = some(20_000);
+        let slow_disk_ppm = some(10_000);
+        let full_disk_ppm = some(10_000);
+        let remove_ppm = some(20_000);
         Self {
             nodes: [3, 3, 3, 2, 4, 5][random.below(6) as usize],
             workers: 0,
@@ -126,7 +134,8 @@ impl FaultProfile {
     /// Creates settings for three voters and two to four workers.
     pub(super) fn with_workers(seed: u64) -> Self {
         let mut random = Random::new(seed).derive("workers");
-        let (workers, has_death) = (random.between(2, 4), random.chance_ppm(600_000));
+        let workers = random.between(2, 4);
+        let has_death = random.chance_ppm(600_000);
         let view_store = ViewStore::RaftGroup;
         let mut profile =
             Self { nodes: 3 + workers, workers, has_death, view_store, ..Self::of_seed(seed) };

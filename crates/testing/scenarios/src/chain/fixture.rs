@@ -103,7 +103,8 @@ impl Fixture {
     /// Appends the next number to a chain's list.
     pub(super) fn append(&mut self, chain: usize, node: NodeId) -> Ticket {
         self.number += 1;
-        let (client, number) = (self.clients[chain], self.number);
+        let client = self.clients[chain];
+        let number = self.number;
         self.ask(chain, node, Ask::Do { client, number, key: LIST, op: Op::Append(number) })
     }
 

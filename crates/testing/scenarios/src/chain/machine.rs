@@ -158,7 +158,8 @@ impl<W: Workload> ChainEnvironment for Machine<W> {
 
     fn open_directory(&mut self) -> io::Result<LogDirectory<SimDisk>> {
         (self.busy_until, self.completions) = Default::default();
-        let (mut volume, node) = (self.volume.borrow_mut(), self.config.node);
+        let mut volume = self.volume.borrow_mut();
+        let node = self.config.node;
         volume.has_files = true;
         let identity = Identity { cluster: ClusterId(1), node, incarnation: volume.incarnation };
         Ok(LogDirectory { disk: volume.disk.clone(), identity, path: node.to_string() })

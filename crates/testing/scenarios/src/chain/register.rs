@@ -74,7 +74,8 @@ impl Registers {
 
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut input = WireReader::from_slice(bytes);
-        let (at, digest) = (LogIndex(input.u64()?), input.u64()?);
+        let at = LogIndex(input.u64()?);
+        let digest = input.u64()?;
         let mut keys = BTreeMap::new();
         for _ in 0..input.count(5)? {
             let key = input.u8()?;
@@ -160,7 +161,10 @@ fn encode(key: Key, op: Op) -> Vec<u8> {
 
 fn decode(command: &[u8]) -> Result<(Key, Op), Malformed> {
     let mut input = WireReader::from_slice(command);
-    let (key, kind, first, second) = (input.u8()?, input.u8()?, input.u64()?, input.u64()?);
+    let key = input.u8()?;
+    let kind = input.u8()?;
+    let first = input.u64()?;
+    let second = input.u64()?;
     let op = match kind {
         0 => Op::Write(first),
         1 => Op::Append(first),
@@ -250,7 +254,8 @@ impl RegisterService {
         };
         let mut bytes = WireWriter::default();
         call.encode(&mut bytes);
-        let (again_at, until) = (now + AGAIN, now + 10 * AGAIN);
+        let again_at = now + AGAIN;
+        let until = now + 10 * AGAIN;
         let proposed = Proposed { ticket, call: bytes.finish().to_vec(), again_at, until };
         out.push(self.proposal(id, &proposed));
         self.proposed.insert(id, proposed);

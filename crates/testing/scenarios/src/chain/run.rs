@@ -78,7 +78,8 @@ pub(super) struct Run<W: Workload = Clients> {
 impl<W: Workload> Run<W> {
     pub(super) fn new(seed: u64, profile: FaultProfile) -> Self {
         let random = Random::new(seed);
-        let (setting, starts) = (profile.setting(), Cell::new(0));
+        let setting = profile.setting();
+        let starts = Cell::new(0);
         let mut disks = random.derive("volumes");
         let mut volume = |_| Volume::new(Random::new(disks.next_u64()));
         let volumes: BTreeMap<_, Vec<_>> = setting
@@ -396,7 +397,8 @@ impl<W: Workload> Run<W> {
             volume.slower_by = Duration::ZERO;
             volume.disk.set_faults(DiskFaults::default());
         }
-        let (end, writes) = (self.peers.now() + CALM_MAX, self.clients.writes());
+        let end = self.peers.now() + CALM_MAX;
+        let writes = self.clients.writes();
         while !self.stopping.is_empty() || !self.is_whole() || self.clients.writes() < writes + 20 {
             if self.peers.now() >= end {
                 return Err(Failure::liveness("the chain heals", self.describe()));

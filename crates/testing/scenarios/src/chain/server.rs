@@ -190,7 +190,8 @@ impl Host {
     fn step<W: Workload>(&mut self, now: Time, input: Input<Server<W>>, out: &mut Outputs<W>) {
         if !self.started {
             self.started = true;
-            let (leader, term) = (Some(VIEW_SERVER), Term(self.mark.0 + 1));
+            let leader = Some(VIEW_SERVER);
+            let term = Term(self.mark.0 + 1);
             self.serve(now, ServiceInput::Leader { leader, term }, out);
         }
         match input {
@@ -208,7 +209,8 @@ impl Host {
             let proposal = written.remove();
             self.applied = self.applied.next();
             let outcome = self.views.apply(self.applied, proposal.command(), &mut Vec::new());
-            let (at, id) = (EntryId::new(self.applied, Term(1)), Some(proposal.id()));
+            let at = EntryId::new(self.applied, Term(1));
+            let id = Some(proposal.id());
             self.serve(now, ServiceInput::Applied { at, id, outcome, events: &[] }, out);
         }
     }

@@ -58,7 +58,8 @@ fn neighbour_epoch(fixture: &Fixture) -> Option<Epoch> {
 
 /// Keeps a replica in one round for some ticks of its watchdog.
 fn keep_busy(fixture: &mut Fixture, victim: NodeId, other: NodeId, ticks: u64) {
-    let (epoch, line) = (fixture.view(MAIN).epoch, fixture.line());
+    let epoch = fixture.view(MAIN).epoch;
+    let line = fixture.line();
     fixture.run.command(victim, Command::Hold(Hold::Everything));
     fixture.write(other);
     for _ in 0..ticks {
@@ -80,7 +81,8 @@ fn keep_busy(fixture: &mut Fixture, victim: NodeId, other: NodeId, ticks: u64) {
 /// Makes a replica end, stall, or miss its removal. In the last case, its watchdog may report it as
 /// busy, so that the node asks in its place.
 fn disturb(fixture: &mut Fixture, victim: NodeId, other: NodeId, random: &mut Random) {
-    let (fault, mut pause_max) = (random.below(4), 2 * LEASE);
+    let fault = random.below(4);
+    let mut pause_max = 2 * LEASE;
     match fault {
         0 => {
             if fixture.line().len() > 2 {
@@ -95,7 +97,9 @@ fn disturb(fixture: &mut Fixture, victim: NodeId, other: NodeId, random: &mut Ra
             fixture.until("the removal", LEASE, |fixture| !fixture.line().contains(&victim));
         }
     }
-    let (write, number, began) = (fixture.write(other), fixture.number, fixture.now());
+    let write = fixture.write(other);
+    let number = fixture.number;
+    let began = fixture.now();
     while !fixture.is_answered(write) {
         let waited = fixture.now().since(began);
         assert!(waited < pause_max, "the chain heals: it has waited {waited:?} for {victim}");

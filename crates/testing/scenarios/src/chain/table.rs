@@ -23,7 +23,8 @@ pub(super) struct SimTable {
 impl SimTable {
     /// Registers all nodes. Most runs have racks.
     pub(super) fn new(setting: &Setting, random: &mut Random) -> Self {
-        let (mut placement, mut table) = (Placement::default(), Table::default());
+        let mut placement = Placement::default();
+        let mut table = Table::default();
         let racks = random.below(5);
         for node in setting.members() {
             let mut row = NodeRow { may_work: true, ..NodeRow::default() };

@@ -98,7 +98,8 @@ impl ViewsGroup {
     pub(super) fn slow_disk(&mut self, node: NodeId, by: Duration) {
         if self.shares_disk {
             let normal = StoreOptions::default();
-            let (sync_min, sync_max) = (normal.sync_min + by, normal.sync_max + by);
+            let sync_min = normal.sync_min + by;
+            let sync_max = normal.sync_max + by;
             self.world.make_disk(node, StoreOptions { sync_min, sync_max, ..normal });
         }
     }

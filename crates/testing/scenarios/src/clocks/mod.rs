@@ -105,7 +105,8 @@ impl Run {
         let count = [1, 2, 3, 3, 3, 4, 5][random.below(7) as usize];
         let voters: BTreeSet<NodeId> = (1..=count).map(NodeId).collect();
         let machines = Rc::new(RefCell::new(BTreeMap::<NodeId, Machine>::new()));
-        let (shared, listed) = (machines.clone(), voters.clone());
+        let shared = machines.clone();
+        let listed = voters.clone();
         let start = move |node: NodeId, records: &[Stored]| {
             let mut machines = shared.borrow_mut();
             let machine = machines.entry(node).or_default();

@@ -115,7 +115,8 @@ impl Run {
     }
 
     fn check(&mut self) -> Result<(), Failure> {
-        let (now, ids) = (self.world.now(), self.world.ids());
+        let now = self.world.now();
+        let ids = self.world.ids();
         for replica in self.world.up() {
             self.witness.record(replica.raft().node(), replica.machine());
         }

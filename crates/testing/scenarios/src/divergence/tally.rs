@@ -50,7 +50,8 @@ impl StateMachine for Tally {
 
     /// The replicas compare this digest, which takes up to four slices.
     fn begin_digest(&self) -> PendingDigest {
-        let (digest, mut slices) = (self.hash ^ self.error(), 0..self.hash % 4);
+        let digest = self.hash ^ self.error();
+        let mut slices = 0..self.hash % 4;
         Box::new(move || slices.next().is_none().then_some(digest))
     }
 
@@ -166,8 +167,10 @@ impl Witness {
 /// Picks some replicas, and a new error for each. Two of them may get the same error.
 pub(crate) fn draw_errors(random: &mut Random, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
     let size = nodes.len() as u64;
-    let (first, count) = (random.below(size), 1 + random.below(size.div_ceil(2)));
-    let (base, kinds) = (random.next_u64() >> 1, random.between(1, size));
+    let first = random.below(size);
+    let count = 1 + random.below(size.div_ceil(2));
+    let base = random.next_u64() >> 1;
+    let kinds = random.between(1, size);
     let victims = nodes.iter().cycle().skip(first as usize).zip(0..count);
     victims.map(|(node, nth)| (*node, base + nth % kinds)).collect()
 }

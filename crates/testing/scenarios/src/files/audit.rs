@@ -26,7 +26,8 @@ pub(super) fn holders(site: &Deployment, range: Extent) -> Vec<NodeId> {
 
 /// Returns the chunks on a node that have the full length but fail verification.
 fn damaged(site: &mut Deployment, node: NodeId) -> Vec<Extent> {
-    let (mut ranges, host) = (committed(site), site.host(node));
+    let mut ranges = committed(site);
+    let host = site.host(node);
     ranges.retain(|range| host.has_durably(range.chunk, range.length));
     host.unreadable(ranges)
 }

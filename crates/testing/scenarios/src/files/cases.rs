@@ -48,7 +48,8 @@ impl Case {
 
     /// Advances operations until all have ended or the time is up.
     pub(super) fn drive(&mut self, operations: &mut [Operation], ms: u64) -> Vec<Ending> {
-        let (end, mut endings) = (self.site.world.now() + Duration::from_millis(ms), Vec::new());
+        let end = self.site.world.now() + Duration::from_millis(ms);
+        let mut endings = Vec::new();
         while self.site.world.now() < end && endings.len() < operations.len().max(1) {
             self.site.run_until(end).unwrap();
             for (id, response) in std::mem::take(&mut self.site.responses) {
@@ -361,8 +362,9 @@ fn repair_prioritizes_chunks_with_one_replica_and_obeys_its_rate_limit() {
         Case::with(&[0, 1, 1, 1, 1, 1], &Config { repair_rate: 200_000, ..quick_config() });
     case.put("/a", 8_000_000);
     [5, 6].into_iter().for_each(|node| case.site.world.crash(NodeId(node), true));
-    let (urgent, complete, began) =
-        (case.chunks_with(1), case.chunks_with(3), case.site.world.now());
+    let urgent = case.chunks_with(1);
+    let complete = case.chunks_with(3);
+    let began = case.site.world.now();
     assert!(urgent > 6);
     let before = case.total(|it| it.copied_bytes);
     while case.chunks_with(1) > 0 {
@@ -372,7 +374,8 @@ fn repair_prioritizes_chunks_with_one_replica_and_obeys_its_rate_limit() {
     }
     // Some less urgent chunks may be copied early, by a server that already holds all the urgent
     // ones.
-    let (others_done, others) = (case.chunks_with(3) - complete, 40 - urgent - complete);
+    let others_done = case.chunks_with(3) - complete;
+    let others = 40 - urgent - complete;
     assert!(others_done < others / 2, "{others_done} of {others} came before {urgent} urgent ones");
     assert!(case.health().repair_estimate.is_some());
     case.wait(30_000);

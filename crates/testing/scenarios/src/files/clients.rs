@@ -129,7 +129,8 @@ impl Clients {
                 operation.write(site, &write.file.path(), change, write.body.clone());
             }
         }
-        let (generation, began) = (site.hosts[&node].generation, site.world.now());
+        let generation = site.hosts[&node].generation;
+        let began = site.world.now();
         self.running.push(Running { task, operation, generation, began });
     }
 

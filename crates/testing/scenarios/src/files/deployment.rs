@@ -329,7 +329,8 @@ impl Deployment {
     }
 
     fn start(&mut self, node: NodeId, generation: u64) {
-        let (seed, topology) = (self.random.next_u64(), self.topology.clone());
+        let seed = self.random.next_u64();
+        let topology = self.topology.clone();
         let host = self.host(node);
         let mut data = DataNode::new(node, host.config.clone(), host.volumes.len(), seed);
         data.resume_scrub(host.scrub);
@@ -352,7 +353,8 @@ impl Deployment {
     }
 
     fn happen(&mut self, node: NodeId, generation: u64, event: Event) -> Result<(), Failure> {
-        let (now, host) = (self.world.now(), self.host(node));
+        let now = self.world.now();
+        let host = self.host(node);
         let resumes = host.paused_until;
         match event {
             _ if host.driver.is_none() || host.generation != generation => {}
@@ -360,7 +362,8 @@ impl Deployment {
             Event::Master(request) => self.ask_master(node, request)?,
             Event::Link(event) => self.on_link(node, event)?,
             Event::Topology => {
-                let (is_worker, topology) = (host.is_worker, self.topology.clone());
+                let is_worker = host.is_worker;
+                let topology = self.topology.clone();
                 self.drive(node, |driver, _| driver.set_topology(topology.clone()));
                 if !is_worker {
                     self.ask_master(node, Request::Topology(topology))?;
@@ -388,7 +391,8 @@ impl Deployment {
             }
             Event::Disk(id) => {
                 let job = host.jobs.remove(&id).expect("a job completes once");
-                let (disk, stock) = (job.disk(), host.stock.as_mut());
+                let disk = job.disk();
+                let stock = host.stock.as_mut();
                 let done = match stock {
                     Some(stock) => job.run(stock),
                     None => job.run(&mut host.volumes[disk]),
@@ -416,7 +420,8 @@ impl Deployment {
             Effect::Voter(voter, message) => self.send_to_voter(node, voter, &message),
             Effect::Disk(job) => {
                 let end = self.after(if job.is_read() { 2 } else { 30 });
-                let (id, stalled) = (self.serial, self.host(node).disks_stalled_until);
+                let id = self.serial;
+                let stalled = self.host(node).disks_stalled_until;
                 self.host(node).jobs.insert(id, job);
                 self.schedule(end.max(stalled), node, Event::Disk(id));
             }

@@ -69,8 +69,8 @@ pub(super) struct Faults {
 impl Faults {
     pub(super) fn draw(mut random: Random, site: &Deployment) -> Self {
         let servers = || site.hosts.iter().filter(|(_, host)| !host.volumes.is_empty());
-        let (chunkservers, has_workers) =
-            (servers().count() as u64, servers().any(|(_, it)| it.is_worker));
+        let chunkservers = servers().count() as u64;
+        let has_workers = servers().any(|(_, it)| it.is_worker);
         let chance = |(fault, ppm_max)| (fault, (random.below(2) * random.below(ppm_max)) as u32);
         let chances = FAULTS
             .into_iter()
@@ -102,7 +102,8 @@ impl Faults {
     }
 
     fn inject(&mut self, site: &mut Deployment, node: NodeId, fault: Fault) {
-        let (now, host) = (site.world.now(), site.host(node));
+        let now = site.world.now();
+        let host = site.host(node);
         let disk = self.random.below(host.volumes.len().max(1) as u64) as usize;
         match fault {
             Fault::Rot => self.rot(node, &mut host.volumes[disk]),

@@ -72,7 +72,8 @@ impl Host {
     }
 
     pub(super) fn has_durably(&self, chunk: ChunkId, length: u32) -> bool {
-        let (name, size) = (file_name(chunk), HEADER_BYTES + u64::from(length));
+        let name = file_name(chunk);
+        let size = HEADER_BYTES + u64::from(length);
         self.volumes.iter().any(|volume| volume.durable_size(&name) >= size)
     }
 
@@ -80,7 +81,8 @@ impl Host {
     /// machine's disks.
     pub(super) fn unreadable(&mut self, mut ranges: Vec<Extent>) -> Vec<Extent> {
         for volume in &mut self.volumes {
-            let (fuse, descriptors) = (volume.fuse.replace(0), volume.descriptors.take());
+            let fuse = volume.fuse.replace(0);
+            let descriptors = volume.descriptors.take();
             let is_unmounted = std::mem::take(&mut volume.is_unmounted);
             let mut node = DataNode::new(NodeId(1), Config::default(), 1, 0);
             step_alone(&mut node, volume, Input::Wake);

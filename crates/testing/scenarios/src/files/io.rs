@@ -80,7 +80,9 @@ impl DataIo for SimIo {
     type Client = u64;
 
     fn connect(&mut self, to: NodeId, address: &str, delay: Duration) -> Writer {
-        let (from, has_writer, address) = (self.node, true.into(), address.to_owned());
+        let from = self.node;
+        let has_writer = true.into();
+        let address = address.to_owned();
         let connection = Rc::new(Connection { from, to, has_writer, ..Connection::default() });
         self.effects.push(Effect::Connect { connection: connection.clone(), address, delay });
         Writer(connection)

@@ -19,7 +19,8 @@ pub(super) const BODY_BYTES_MAX: u64 = 250_000;
 
 /// Returns pseudorandom bytes.
 pub(super) fn noise(length: usize) -> Bytes {
-    let (mut random, mut bytes) = (Random::new(0), Vec::new());
+    let mut random = Random::new(0);
+    let mut bytes = Vec::new();
     while bytes.len() < length {
         bytes.extend_from_slice(&random.next_u64().to_le_bytes());
     }
@@ -134,7 +135,8 @@ impl Model {
 
     /// Splits a file's content into complete writes, keyed by offset.
     fn parse(&self, file: File, content: &[u8]) -> Result<BTreeMap<u64, usize>, Failure> {
-        let (mut found, mut offset) = (BTreeMap::new(), 0);
+        let mut found = BTreeMap::new();
+        let mut offset = 0;
         while let rest @ [_, ..] = &content[offset..] {
             let number =
                 rest.first_chunk().map_or(usize::MAX, |it| u32::from_be_bytes(*it) as usize);

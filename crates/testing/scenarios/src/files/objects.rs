@@ -113,11 +113,10 @@ impl Running {
         target: Target,
         content: Option<Content>,
     ) {
-        let (id, is_upload) = (self.operation.id, content.is_none());
-        let (content, digest) = (
-            content.unwrap_or(Content::Uploaded(Vec::new())),
-            Digest { etag: etag(id), ..Digest::default() },
-        );
+        let id = self.operation.id;
+        let is_upload = content.is_none();
+        let content = content.unwrap_or(Content::Uploaded(Vec::new()));
+        let digest = Digest { etag: etag(id), ..Digest::default() };
         let change =
             ObjectChange::Write(Write { key, target, content, digest, replication: 3 }.into());
         match is_upload {
@@ -136,8 +135,9 @@ impl Running {
 
     /// Sends the request of a step that needs no earlier answer.
     fn send(&mut self, site: &mut Deployment, step: Step) {
-        let (key, upload, attributes) =
-            (KEYS[self.key].to_owned(), self.name(), Attributes::default());
+        let key = KEYS[self.key].to_owned();
+        let upload = self.name();
+        let attributes = Attributes::default();
         self.step = step;
         match step {
             Step::CreateBucket => {
@@ -208,8 +208,8 @@ impl Objects {
         let last = self.unread.pop();
         let key = last.unwrap_or(self.random.below(KEYS.len() as u64) as usize);
         let expected = (self.random.below(8) > 0).then(|| self.seen[key].clone());
-        let (operation, generation) =
-            (Operation::new(self.last_id, node), site.hosts[&node].generation);
+        let operation = Operation::new(self.last_id, node);
+        let generation = site.hosts[&node].generation;
         let mut it =
             Running { step: Step::Change, key, expected, operation, generation, recorded: None };
         match last.map_or(self.random.below(12), |_| 0) {
@@ -282,7 +282,9 @@ impl Objects {
                 it.operation.download(site, opened.slice);
             }
             (Step::OpenSource, Ending::Answered(ObjectAnswer::Opened(opened))) => {
-                let (path, key, version) = (BUCKET.into(), it.name(), opened.object.version);
+                let path = BUCKET.into();
+                let key = it.name();
+                let version = opened.object.version;
                 self.write(
                     site,
                     &mut it,

@@ -85,7 +85,8 @@ impl Operation {
     }
 
     pub(super) fn write(&mut self, site: &mut Deployment, path: &str, change: Change, body: Bytes) {
-        let (caller, path) = (Caller::superuser("u"), path.to_owned());
+        let caller = Caller::superuser("u");
+        let path = path.to_owned();
         self.edit = Some(Box::new(Edit { id: None, unix_ms: 0, caller, path, change }));
         self.unsent = body;
         self.begin_transfer(site);
@@ -110,7 +111,8 @@ impl Operation {
     }
 
     fn send(&mut self, site: &mut Deployment) {
-        let (bytes, replication) = (self.unsent.split_to(self.unsent.len().min(PART_BYTES)), 3);
+        let bytes = self.unsent.split_to(self.unsent.len().min(PART_BYTES));
+        let replication = 3;
         let edit = self.edit.take_if(|_| self.unsent.is_empty());
         self.input(site, |id| match edit {
             Some(edit) => Input::Commit { id, replication, bytes, edit },

@@ -54,7 +54,8 @@ fn draw_config(random: &mut Random) -> Config {
 impl Run {
     pub(super) fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("files");
-        let (config, racks) = (draw_config(&mut random), 1 + random.below(3));
+        let config = draw_config(&mut random);
+        let racks = 1 + random.below(3);
         let members = script.profile.nodes;
         let has_objects = script.name == super::OBJECTS;
         let has_workers = script.name == super::WORKERS || (has_objects && script.seed % 2 == 1);
@@ -139,7 +140,8 @@ impl Run {
 
     fn harm(&mut self, action: &Action) -> Result<(), Failure> {
         if let Action::Stop { node, duration } = *action {
-            let (end, host) = (self.now() + duration, self.site.host(node));
+            let end = self.now() + duration;
+            let host = self.site.host(node);
             host.paused_until = host.paused_until.max(end);
         }
         // Skip Raft membership changes, which the `roster` scenario tests.
@@ -187,7 +189,8 @@ impl Run {
 
     /// Checks that a master is up to date and considers every disk healthy.
     fn sees_all(&self, node: NodeId) -> Result<(), String> {
-        let (world, host) = (&self.site.world, &self.site.hosts[&node]);
+        let world = &self.site.world;
+        let host = &self.site.hosts[&node];
         let master = if host.is_worker { OBSERVER } else { node };
         let is_current = world
             .replica(master)

@@ -172,7 +172,8 @@ fn create_files(site: &mut Deployment, chunks: u64) -> Result<(), Failure> {
         let extents =
             ids.iter().map(|&chunk| Extent { chunk, offset: 0, length: CHUNK_BYTES }).collect();
         let change = Change::Create { options: CreateOptions::default(), extents };
-        let (caller, path) = (Caller::superuser("u"), format!("/{first}"));
+        let caller = Caller::superuser("u");
+        let path = format!("/{first}");
         apply(site, vec![Command::Allocate { replication: 3 }; ids.len()])?;
         apply(site, vec![Edit { id: None, unix_ms: 0, caller, path, change }.into()])?;
         apply(site, vec![Command::Seal { chunks: ids }])?;
@@ -181,7 +182,8 @@ fn create_files(site: &mut Deployment, chunks: u64) -> Result<(), Failure> {
 }
 
 fn apply(site: &mut Deployment, commands: Vec<Command>) -> Result<(), Failure> {
-    let (mut left, world) = (commands.len(), &mut site.world);
+    let mut left = commands.len();
+    let world = &mut site.world;
     let leader = world.leader().unwrap_or(NodeId(1));
     for command in commands {
         world.request(leader, Request::Change(0, command))?;
@@ -313,7 +315,8 @@ fn measure(seed: u64, size: Size) -> Result<Figures, Failure> {
     require(copies.0 >= share / 4 && copies.1 <= share * 2 + 4, "all workers repair", || {
         format!("each should copy about {share} chunks, and they have copied from {copies:?}")
     })?;
-    let (loading, connections) = (loaded.since(started), run.connections);
+    let loading = loaded.since(started);
+    let connections = run.connections;
     Ok(Figures {
         size,
         namespace_bytes,

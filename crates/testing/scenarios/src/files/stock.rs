@@ -43,7 +43,8 @@ impl Volume for Stock {
     }
 
     fn write(&mut self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()> {
-        let (file, bytes) = (self.staged.get_mut(name).ok_or(ErrorKind::NotFound)?, parts.concat());
+        let file = self.staged.get_mut(name).ok_or(ErrorKind::NotFound)?;
+        let bytes = parts.concat();
         file.resize(file.len().max(offset as usize + bytes.len()), 0);
         file[offset as usize..][..bytes.len()].copy_from_slice(&bytes);
         Ok(())

@@ -138,7 +138,9 @@ impl Volume for SimVolume {
 
     fn write(&mut self, name: &str, offset: u64, parts: &[Bytes]) -> io::Result<()> {
         self.change()?;
-        let (is_full, bytes, at) = (self.is_full, parts.concat(), offset as usize);
+        let is_full = self.is_full;
+        let bytes = parts.concat();
+        let at = offset as usize;
         let cached = &mut self.file(name)?.cached;
         let (inside, beyond) = bytes.split_at(bytes.len().min(cached.len() - at));
         cached[at..][..inside.len()].copy_from_slice(inside);

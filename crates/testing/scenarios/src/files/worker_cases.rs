@@ -178,7 +178,8 @@ fn new_workers_receive_their_share_at_the_limited_rate_and_then_balancing_stops(
     let counts = case.replica_counts();
     assert!(counts[4..].iter().all(|count| (5..=22).contains(count)), "{counts:?}");
     case.wait(40_000);
-    let (counts, copied) = (case.replica_counts(), case.total(|it| it.copied_bytes));
+    let counts = case.replica_counts();
+    let copied = case.total(|it| it.copied_bytes);
     assert!(counts.iter().all(|count| (35..=45).contains(count)), "{counts:?}");
     case.run_until_idle();
     assert_eq!(case.total(|it| it.copied_bytes), copied);

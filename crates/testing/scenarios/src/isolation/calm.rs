@@ -92,10 +92,12 @@ impl Run {
     /// The neighbour continues, and the log shrinks, also across a restart of all servers.
     fn check_parked(&mut self) -> Result<(), Failure> {
         let first = self.segments(NodeId(1)).last().copied();
-        let (from, last) = (self.last_value, self.cluster.leading(FRAGILE).map(|it| it.last()));
+        let from = self.last_value;
+        let last = self.cluster.leading(FRAGILE).map(|it| it.last());
         self.until("a parked group pins no log", |run| {
             for _ in 0..5 {
-                let (node, value) = (run.any_node(), run.new_value());
+                let node = run.any_node();
+                let value = run.new_value();
                 run.cluster.request(&run.neighbour, node, Ask::Write(value))?;
             }
             let Some(first) = first else { return Ok(None) };
@@ -172,7 +174,8 @@ impl Run {
     fn check_lone_failure(&mut self) -> Result<(), Failure> {
         self.pass(QUIET)?;
         let Some(leader) = self.cluster.leader_of(FRAGILE) else { return Ok(()) };
-        let (value, bugs) = (self.new_value(), self.bugs[&leader].clone());
+        let value = self.new_value();
+        let bugs = self.bugs[&leader].clone();
         let other = NodeId(leader.0 % self.bugs.len() as u64 + 1);
         self.write_fragile(other, value)?;
         self.within(QUIET, "a failed leader hands over", |run| {

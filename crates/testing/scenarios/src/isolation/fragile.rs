@@ -112,8 +112,9 @@ impl StateMachine for Fragile {
     }
 
     fn begin_digest(&self) -> PendingDigest {
-        let (digest, bugs, has_panicked) =
-            (self.digest(), self.bugs.clone(), self.has_panicked.clone());
+        let digest = self.digest();
+        let bugs = self.bugs.clone();
+        let has_panicked = self.has_panicked.clone();
         let mut slices = 0..digest % 3;
         Box::new(move || {
             bugs.strike(Place::Digest, &has_panicked);
@@ -200,7 +201,8 @@ impl Service for FragileClerk {
         machine: &Fragile,
         out: &mut Vec<ServiceOutput<Self>>,
     ) {
-        let (bugs, length) = (&self.bugs, machine.ledger.values().len());
+        let bugs = &self.bugs;
+        let length = machine.ledger.values().len();
         bugs.check(
             !machine.has_panicked.get(),
             "what has panicked is not used",

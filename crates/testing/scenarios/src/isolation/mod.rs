@@ -73,7 +73,8 @@ impl Run {
         let bugs: BTreeMap<NodeId, Rc<Bugs>> = ids.clone().map(|id| (id, Rc::default())).collect();
         let mut memory = Random::new(script.seed).derive("memory");
         bugs.values().for_each(|it| it.is_short_of_memory.set(memory.chance_ppm(300_000)));
-        let (mut groups, all) = (Groups::default(), bugs.clone());
+        let mut groups = Groups::default();
+        let all = bugs.clone();
         let fragile = groups.add(FRAGILE, move |node, seed| all[&node].start(node, seed));
         let neighbour =
             groups.add(NEIGHBOUR, |node, seed| (Ledger::default(), Clerk::new(node, seed)));
@@ -83,7 +84,9 @@ impl Run {
         let mut random = Random::new(script.seed).derive("isolation");
         let poison_at = Time::ZERO + Duration::from_millis(random.below(STORM.as_millis() as u64));
         let mut some = |ppm| if random.chance_ppm(500_000) { ppm } else { 0 };
-        let (panic_ppm, fix_ppm, skip_ppm) = (some(10_000), some(2_000), some(50_000));
+        let panic_ppm = some(10_000);
+        let fix_ppm = some(2_000);
+        let skip_ppm = some(50_000);
         Self {
             poison_at: random.chance_ppm(750_000).then_some(poison_at),
             script,
@@ -145,7 +148,8 @@ impl Run {
     }
 
     fn act(&mut self) -> Result<(), Failure> {
-        let (node, value) = (self.any_node(), self.new_value());
+        let node = self.any_node();
+        let value = self.new_value();
         if self.poison_at.is_some_and(|at| at <= self.cluster.now())
             && self.write_fragile(node, POISON)?
         {

@@ -68,7 +68,8 @@ impl Run {
         let registry =
             cluster.replica(&self.registry, node).filter(|_| cluster.is_awake(node))?.machine();
         let placement = Placement { roster: cluster.roster(node), table: registry.table().clone() };
-        let (records, unix_s) = (&**registry.records(), cluster.now().as_nanos() / 1_000_000_000);
+        let records = &**registry.records();
+        let unix_s = cluster.now().as_nanos() / 1_000_000_000;
         let view = View {
             node,
             cluster: ClusterId(1),

@@ -55,7 +55,8 @@ impl Harness {
         let nodes = (slots.len() + workers.len()) as u64;
         let workers = Workers::new(slots.len() as u64, workers, random.derive("workers"));
         let world = World::new(seed, options, move |node, session| {
-            let (slots, worker_timeout) = (slots[node.0 as usize - 1], Duration::from_secs(3));
+            let slots = slots[node.0 as usize - 1];
+            let worker_timeout = Duration::from_secs(3);
             (Jobs::default(), Server::new(Config { node, session, slots, worker_timeout }))
         });
         let (table, holdings, clients, generations) = Default::default();
@@ -159,7 +160,8 @@ impl Harness {
     }
 
     fn call(&mut self, number: usize) -> Result<(), Failure> {
-        let (now, client) = (self.world.now(), &mut self.clients[number]);
+        let now = self.world.now();
+        let client = &mut self.clients[number];
         if client.result.is_some() || now < client.call_at {
             return Ok(());
         }

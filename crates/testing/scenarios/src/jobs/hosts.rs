@@ -149,7 +149,8 @@ impl Hosts {
     }
 
     fn start(&mut self, now: Time, node: u64, work: Assignment) {
-        let (id, ends) = (work.id, now + self.duration(node, &work));
+        let id = work.id;
+        let ends = now + self.duration(node, &work);
         assert!(self.started.insert(id), "an attempt runs once: {id} started again on n{node}");
         let reports = if self.program(&work).is_silent { ends } else { now + REPORT_INTERVAL };
         let processes = &mut self.host(node).processes;
@@ -166,7 +167,8 @@ impl Hosts {
     /// Returns how long an attempt will run. All attempts of a task take the same time, unless the
     /// attempt hangs or its node is slow.
     fn duration(&mut self, node: u64, work: &Assignment) -> Duration {
-        let (program, id) = (self.program(work), work.id);
+        let program = self.program(work);
+        let id = work.id;
         if !id.kind.takes_slot() || self.broken == Some(node) {
             return Duration::from_millis(self.random.between(2, 20));
         }
@@ -210,7 +212,9 @@ impl Hosts {
     }
 
     fn finish(&mut self, node: u64, process: &Process) -> Result<Ending, Ending> {
-        let (work, id, program) = (&process.work, process.work.id, self.program(&process.work));
+        let work = &process.work;
+        let id = process.work.id;
+        let program = self.program(&process.work);
         let input = self.host(node).inputs.remove(&id).unwrap_or_default();
         if id.kind == if work.reduces == 0 { Kind::Map } else { Kind::Reduce } {
             // Even an attempt that fails leaves a file.

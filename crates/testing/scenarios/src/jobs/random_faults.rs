@@ -51,7 +51,8 @@ fn sometimes(random: &mut Random, ppm: u32) -> u32 {
 }
 
 fn draw_program(random: &mut Random) -> Program {
-    let (maps, reduces) = (random.between(1, 12), random.below(8) as u32);
+    let maps = random.between(1, 12);
+    let reduces = random.below(8) as u32;
     let task_ms = (5, random.between(10, 800));
     let mut program =
         Program::new(maps as u32, reduces, task_ms).unreliable(sometimes(random, 150_000));
@@ -71,7 +72,8 @@ impl Storm {
     fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("programs");
         let slots = (0..script.profile.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
-        let (mut slots, mut workers): (Vec<_>, _) = (slots.collect(), Vec::new());
+        let mut slots: Vec<_> = slots.collect();
+        let mut workers = Vec::new();
         if script.name == ON_WORKERS {
             let on_members = random.below(2) as u32;
             slots.iter_mut().for_each(|slots| *slots = on_members.min(*slots));

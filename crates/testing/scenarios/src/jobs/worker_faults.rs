@@ -45,16 +45,18 @@ pub(super) struct WorkerFaults {
 impl WorkerFaults {
     /// Puts the workers into racks, and draws their faults.
     pub(super) fn draw(harness: &mut Harness) -> Self {
-        let (workers, members) = (harness.workers.ids(), harness.world.ids().len() as u64);
-        let (mut random, mut plan) = (harness.random.derive("worker faults"), Vec::new());
+        let workers = harness.workers.ids();
+        let members = harness.world.ids().len() as u64;
+        let mut random = harness.random.derive("worker faults");
+        let mut plan = Vec::new();
         for &node in &workers {
             harness.edit_table(node.0, |it| it.rack = format!("r{}", node.0 % RACKS));
             harness.hosts.deferral_ppm = 50_000;
             for _ in 0..random.below(30) {
                 let at = Time::from_millis(random.below(STORM.as_millis() as u64));
                 let period = Duration::from_millis(random.between(10, 3_900));
-                let (member, is_noticed) =
-                    (NodeId(random.between(1, members)), random.below(2) == 0);
+                let member = NodeId(random.between(1, members));
+                let is_noticed = random.below(2) == 0;
                 let (fault, ending) = match random.below(100) {
                     0 => (Fault::LoseRack, None),
                     1..15 => (Fault::Crash { is_noticed }, Some(Fault::Restart)),

@@ -99,7 +99,8 @@ impl Workers {
         let slots = (members + 1..).map(NodeId).zip(slots.iter().copied()).collect();
         let (running, paused, members, connected, blocked, redial_at, messages) =
             Default::default();
-        let (up, down) = (Pipes::new(), Pipes::new());
+        let up = Pipes::new();
+        let down = Pipes::new();
         let mut workers = Self {
             slots,
             running,
@@ -123,7 +124,8 @@ impl Workers {
 
     /// Starts a worker if it is down.
     pub(super) fn restart(&mut self, node: NodeId) {
-        let (session, worker_timeout) = (self.random.next_u64(), Duration::from_secs(3));
+        let session = self.random.next_u64();
+        let worker_timeout = Duration::from_secs(3);
         let config = Config { node, session, slots: self.slots[&node], worker_timeout };
         self.running.entry(node).or_insert_with(|| RemoteWorker::new(config));
     }

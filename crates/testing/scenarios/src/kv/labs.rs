@@ -576,7 +576,8 @@ impl Lab {
         self.put_and_wait(0, "1", "13")?;
         let leader = self.leader()?;
         let others: Vec<NodeId> = self.world.ids().into_iter().filter(|id| *id != leader).collect();
-        let (minority, majority) = (vec![leader, others[0]], others[1..].to_vec());
+        let minority = vec![leader, others[0]];
+        let majority = others[1..].to_vec();
         self.split(&minority, &majority);
         self.clients.cut.extend(minority.iter().map(|node| (0, *node)));
         for clerk_index in [1, 2] {
@@ -584,7 +585,8 @@ impl Lab {
         }
         self.put_and_wait(0, "1", "14")?;
         self.must_read(0, "1", "14")?;
-        let (put, get) = (self.put(1, "1", "15"), self.get(2, "1"));
+        let put = self.put(1, "1", "15");
+        let get = self.get(2, "1");
         self.pass(Duration::from_secs(1))?;
         if self.is_answered(put) || self.is_answered(get) {
             return Err(Failure::safety("a minority answers nothing", "it did".to_string()));
@@ -668,7 +670,8 @@ fn key_of(number: u64) -> String {
 }
 
 fn put(key: &str, value: &str) -> Request {
-    let (key, value) = (key.to_string().into(), value.to_string().into());
+    let key = key.to_string().into();
+    let value = value.to_string().into();
     Request::Put(pb::PutRequest { key, value, ..Default::default() })
 }
 

@@ -81,9 +81,11 @@ impl LeaseOwners {
 
     fn renew(&mut self, at: usize, id: i64, world: &mut World<Server>) -> Result<(), Violation> {
         self.next += 1;
-        let (stream, node) = (StreamId(self.next), NodeId(1 + self.random.below(self.nodes)));
+        let stream = StreamId(self.next);
+        let node = NodeId(1 + self.random.below(self.nodes));
         self.asked.insert(stream, (at, world.now()));
-        let (context, request) = (Context::default(), pb::LeaseKeepAliveRequest { id });
+        let context = Context::default();
+        let request = pb::LeaseKeepAliveRequest { id };
         world.request(node, ClientRequest::KeepAlive { stream, context, request })?;
         Ok(())
     }
@@ -135,7 +137,8 @@ impl LeaseOwners {
         let Answer::Done(response) = &reply.answer else { return true };
         match (doing, &**response) {
             (Activity::Grant, Response::LeaseGrant(granted)) => {
-                let (key, value) = (format!("leased/{}", granted.id).into(), "kept".into());
+                let key = format!("leased/{}", granted.id).into();
+                let value = "kept".into();
                 let put = pb::PutRequest { key, value, lease: granted.id, ..Default::default() };
                 let doing = Activity::Put(LeaseId(granted.id));
                 self.ask(now, at, doing, Request::Put(put), clients);

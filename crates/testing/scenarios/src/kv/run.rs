@@ -89,7 +89,8 @@ impl Run {
 
     /// Creates a run on servers that were built with [`service`].
     pub(crate) fn over(script: Script, world: World<Server>) -> Self {
-        let (random, client_idle_ms) = (Random::new(script.seed), client_idle_ms(script.seed));
+        let random = Random::new(script.seed);
+        let client_idle_ms = client_idle_ms(script.seed);
         let mut draws = random.derive("clients");
         let count = draws.between(2, 8) as usize;
         let loss_ppm = if draws.chance_ppm(500_000) { draws.below(100_000) as u32 } else { 0 };

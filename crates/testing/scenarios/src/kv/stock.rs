@@ -83,7 +83,8 @@ impl StockClients {
             return Ok(());
         }
         self.last_call += 1;
-        let (call, write) = (CallId(self.last_call), self.draw());
+        let call = CallId(self.last_call);
+        let write = self.draw();
         let generation = world.generation(node);
         let request = Box::new(write.request());
         if world

@@ -163,7 +163,8 @@ impl Work {
     }
 
     fn draw_batch(&mut self) -> (PendingOperation, Request) {
-        let (key, range_end) = ("batch/".into(), "batch0".into());
+        let key = "batch/".into();
+        let range_end = "batch0".into();
         match self.random.below(4) {
             0 => {
                 let success = (0..BATCH_KEYS).map(|n| put_op(&format!("batch/{n}"), "x")).collect();
@@ -286,9 +287,11 @@ impl Work {
     /// Moves money from one account to another, provided that neither has changed since it was
     /// read.
     fn transfer(&mut self, accounts: &[KeyValue]) -> (Transfer, Request) {
-        let (from, amount) = (self.random.below(ACCOUNTS), self.random.between(1, 100) as i64);
+        let from = self.random.below(ACCOUNTS);
+        let amount = self.random.between(1, 100) as i64;
         let to = (from + 1 + self.random.below(ACCOUNTS - 1)) % ACCOUNTS;
-        let (mut compare, mut success) = (Vec::new(), Vec::new());
+        let mut compare = Vec::new();
+        let mut success = Vec::new();
         self.next_transfer += 1;
         let transfer = self.next_transfer;
         let between = [(from, -amount), (to, amount)].map(|(number, change)| {
@@ -370,7 +373,8 @@ fn range(prefix: &str) -> Request {
 }
 
 fn put(key: &str, value: &str, lease: i64) -> Request {
-    let (key, value) = (key.to_string().into(), value.to_string().into());
+    let key = key.to_string().into();
+    let value = value.to_string().into();
     Request::Put(pb::PutRequest { key, value, lease, ..Default::default() })
 }
 

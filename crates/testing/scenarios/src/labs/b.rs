@@ -216,7 +216,8 @@ pub(super) fn count(lab: &mut Lab) -> Checked {
             values.push(value);
             match lab.start(leader, value)? {
                 Some(started) if started.term == first.term => {
-                    let (found, expected) = (started.index, first.index + i);
+                    let found = started.index;
+                    let expected = first.index + i;
                     check(found == expected, || format!("index {found}, expected {expected}"))?;
                 }
                 _ => return Ok(None),
@@ -229,7 +230,8 @@ pub(super) fn count(lab: &mut Lab) -> Checked {
         if all_terms(lab).iter().any(|term| *term != first.term) {
             return Ok(None);
         }
-        let (calls, limit) = (requests(lab) - before, (AGREEMENTS + 1 + 3) * 3);
+        let calls = requests(lab) - before;
+        let limit = (AGREEMENTS + 1 + 3) * 3;
         check(calls <= limit, || format!("{calls} calls for {AGREEMENTS} entries"))?;
         Ok(Some(()))
     })?;

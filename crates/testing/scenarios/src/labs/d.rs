@@ -37,7 +37,8 @@ fn snapshots(lab: &mut Lab, harm: LagFault) -> Checked {
     lab.one_any(3)?;
     let mut leader = lab.leader()?;
     for round in 0..30 {
-        let (mut sender, mut victim) = (leader, lab.after(leader, 1));
+        let mut sender = leader;
+        let mut victim = lab.after(leader, 1);
         if round % 3 == 1 {
             (sender, victim) = (victim, sender);
         }

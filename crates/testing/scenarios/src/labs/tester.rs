@@ -160,7 +160,8 @@ impl Lab {
             return Ok(None);
         }
         let Some(replica) = self.world.replica(node) else { return Ok(None) };
-        let (raft, applied) = (replica.raft(), replica.applied().index);
+        let raft = replica.raft();
+        let applied = replica.applied().index;
         let unapplied = (applied.0 + 1..=raft.last().index.0).map(LogIndex);
         let is_command = |index| raft.entry(index).is_some_and(|e| e.kind == EntryKind::Command);
         let index = replica.machine().len() + unapplied.filter(|i| is_command(*i)).count() as u64;
@@ -290,7 +291,8 @@ pub(crate) struct One {
 impl One {
     pub(crate) fn new(lab: &Lab, command: Command, servers: usize, retry: bool) -> Self {
         let now = lab.world.now();
-        let (ask, until) = (NodeId(1), now + ONE_MAX);
+        let ask = NodeId(1);
+        let until = now + ONE_MAX;
         Self { command, servers, retry, ask, until, started: None, at: Some(now), agreed: None }
     }
 

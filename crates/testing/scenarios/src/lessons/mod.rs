@@ -729,7 +729,8 @@ fn lost_server_comes_back(lab: &mut Lab) -> Checked {
         lab.connect([lost]);
         lab.one_any(5)?;
         lab.sleep(2 * ELECTION)?;
-        let (now, after) = (lab.leader()?, lab.term()?);
+        let now = lab.leader()?;
+        let after = lab.term()?;
         check((now, after) == (leader, before), || {
             format!("{lost} came back, and {leader} of term {before} gave way to {now} of {after}")
         })?;

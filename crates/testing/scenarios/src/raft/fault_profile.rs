@@ -73,9 +73,15 @@ impl FaultProfile {
             ["aimed", "lateness", "pieces", "sleep", "disks", "files", "room"]
                 .map(|part| random.derive(part));
         let mut some = |ppm_max| some_of(random, ppm_max);
-        let (loss_ppm, duplicate_ppm, late_ppm) = (some(200_000), some(100_000), some(50_000));
-        let (crash_ppm, stop_ppm, partition_ppm) = (some(20_000), some(10_000), some(20_000));
-        let (slow_disk_ppm, transfer_ppm, read_ppm) = (some(10_000), some(20_000), some(800_000));
+        let loss_ppm = some(200_000);
+        let duplicate_ppm = some(100_000);
+        let late_ppm = some(50_000);
+        let crash_ppm = some(20_000);
+        let stop_ppm = some(10_000);
+        let partition_ppm = some(20_000);
+        let slow_disk_ppm = some(10_000);
+        let transfer_ppm = some(20_000);
+        let read_ppm = some(800_000);
         let members_ppm = some(30_000);
         Self {
             nodes: [3, 3, 5, 5, 4, 7][random.below(6) as usize],
@@ -179,7 +185,8 @@ impl FaultProfile {
         let faults =
             DiskFaults { sync_failure_ppm: self.sync_failure_ppm, ..DiskFaults::default() };
         let disk = self.real_storage.then(|| DiskOptions { faults, ..DiskOptions::default() });
-        let (nodes, drift_ppm_max) = (self.nodes, self.drift_ppm_max);
+        let nodes = self.nodes;
+        let drift_ppm_max = self.drift_ppm_max;
         // Double the drift, because two clocks can drift in opposite directions. Add a 10% margin,
         // because the two rates compound.
         let lease = Lease { drift_ppm: 2 * drift_ppm_max as u32 * 11 / 10 };

@@ -66,10 +66,8 @@ mod tests {
     #[test]
     fn the_same_seed_gives_the_same_trace() {
         for seed in [7, 8, 9] {
-            let (first, second) = (
-                run(seed, &RunOptions::default()),
-                run(seed, &RunOptions { trace: true, ..Default::default() }),
-            );
+            let first = run(seed, &RunOptions::default());
+            let second = run(seed, &RunOptions { trace: true, ..Default::default() });
             let hash = |run: Result<Summary, _>| run.map(|summary| summary.trace_hash);
             assert_eq!(hash(first), hash(second), "seed {seed}");
         }

@@ -157,7 +157,8 @@ pub(crate) fn everybody_votes(world: &mut Cluster) -> Result<bool, Violation> {
 fn everybody_votes_in(group: GroupId, world: &mut Cluster) -> Result<bool, Violation> {
     let all: BTreeSet<NodeId> = world.ids().into_iter().collect();
     let Some(leading) = world.leading(group) else { return Ok(false) };
-    let (leader, current) = (leading.node(), leading.membership().clone());
+    let leader = leading.node();
+    let current = leading.membership().clone();
     if current.voters == all && !current.is_joint() {
         return Ok(true);
     }
@@ -242,7 +243,8 @@ pub(crate) fn draw(profile: &FaultProfile, random: &Random, end: Time) -> Vec<Pl
         ["rot", "files", "segments", "room"].map(|part| random.derive(part));
     let mut writers = random.derive("writers");
     let mut plan = Vec::new();
-    let (mut value, mut read) = (1, 1);
+    let mut value = 1;
+    let mut read = 1;
     let mut at = Time::ZERO;
     while at < end {
         nemesis.act(|action| plan.push(Planned { at, action }));
@@ -312,7 +314,8 @@ impl Nemesis<'_> {
             does(Action::Restart { node: self.node() });
         }
         if self.random.chance_ppm(stop_ppm) {
-            let (node, millis) = (self.node(), self.random.between(10, 4_000));
+            let node = self.node();
+            let millis = self.random.between(10, 4_000);
             does(Action::Stop { node, duration: Duration::from_millis(millis) });
         }
         if self.random.chance_ppm(partition_ppm) {
@@ -346,7 +349,8 @@ impl Nemesis<'_> {
     /// Picks a random set of voters and learners.
     fn members(&mut self) -> Action {
         let first = self.node();
-        let (mut voters, mut learners) = (vec![first], Vec::new());
+        let mut voters = vec![first];
+        let mut learners = Vec::new();
         for node in (1..=self.profile.nodes).map(NodeId).filter(|node| *node != first) {
             match self.random.below(10) {
                 0..=5 => voters.push(node),

@@ -109,7 +109,8 @@ mod tests {
     #[test]
     fn a_read_may_see_a_write_of_unknown_outcome_but_not_a_refused_write() {
         let mut seen = Recorder::default();
-        let (now, node) = (Time::ZERO, NodeId(1));
+        let now = Time::ZERO;
+        let node = NodeId(1);
         seen.writes(now, node, 7);
         seen.write_refused(now, 7);
         seen.reads(now, node, 1);

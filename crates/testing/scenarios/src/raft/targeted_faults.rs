@@ -57,7 +57,8 @@ impl<'a> TargetedFaults<'a> {
         if !self.profile.members_change() {
             return;
         }
-        let (mut at, mut with) = (at, with);
+        let mut at = at;
+        let mut with = with;
         for _ in 0..1 + self.random.below(3) {
             at += TICK * self.random.below(5) as u32;
             let learners = self.random.chance_ppm(500_000);

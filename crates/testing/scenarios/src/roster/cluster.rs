@@ -281,7 +281,9 @@ impl Cluster {
         let line = |id| {
             let replica = self.servers.replica(group, id)?;
             let raft = replica.raft();
-            let (term, last, commit) = (raft.term(), raft.last(), raft.commit());
+            let term = raft.term();
+            let last = raft.last();
+            let commit = raft.commit();
             let members = raft.membership();
             Some(format!("\n  {id}: term {term}, last {last}, commit {commit}, {members:?}"))
         };

@@ -180,7 +180,8 @@ impl Run {
             }
             return Ok(());
         };
-        let (at, before) = (*at, before.clone());
+        let at = *at;
+        let before = before.clone();
         let settled = self.cluster.convergence(at) >= Some(Convergence::Settled);
         match made {
             Some(version) if *version == self.cluster.roster(at).version && !settled => {
@@ -214,7 +215,8 @@ impl Run {
         let mut leaving = BTreeSet::new();
         let most = self.random.chance_ppm(200_000);
         for id in (1..=SERVERS).map(NodeId) {
-            let (votes, draw) = (self.random.chance_ppm(750_000), self.random.below(100));
+            let votes = self.random.chance_ppm(750_000);
+            let draw = self.random.below(100);
             let often = if most { 60 } else { 20 };
             match present.contains_key(&id) {
                 true if draw < often => _ = leaving.insert(id),
@@ -248,7 +250,8 @@ impl Run {
 
     /// Occasionally replaces the disk of a server that has left all groups.
     fn replace_somebody(&mut self) {
-        let (node, wanted) = (self.any_server(), self.random.chance_ppm(20_000));
+        let node = self.any_server();
+        let wanted = self.random.chance_ppm(20_000);
         if wanted && self.cluster.has_left(node) {
             self.cluster.replace(node);
         }
@@ -282,7 +285,8 @@ impl Run {
         const LAST: u64 = 1 << 40;
         let newest = self.cluster.newest();
         if newest.version < self.acknowledged {
-            let (known, reply) = (newest.version.0, self.acknowledged.0);
+            let known = newest.version.0;
+            let reply = self.acknowledged.0;
             let what = format!("list {reply} was acknowledged, and the newest one is {known}");
             return Err(Failure::safety("nothing acknowledged is lost", what));
         }

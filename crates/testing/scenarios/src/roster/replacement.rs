@@ -157,7 +157,8 @@ impl Run {
 
     /// Kills a voter, and in some runs the first candidate too.
     fn lose_a_voter(&mut self) -> Result<(), Failure> {
-        let (voter, mut kills_candidate) = (self.any_member(), self.random.chance_ppm(300_000));
+        let voter = self.any_member();
+        let mut kills_candidate = self.random.chance_ppm(300_000);
         self.site.crash(voter);
         self.run_until("the number of voters returns", |run| {
             let learner = run.site.cluster.newest().observers().first().copied();

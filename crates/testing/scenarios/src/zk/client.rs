@@ -294,7 +294,8 @@ impl Client {
 
     fn set(&mut self, floor: i64, history: &mut History) {
         self.values += 1;
-        let (path, value) = (self.any_node(), format!("{}-{}", self.id.0, self.values));
+        let path = self.any_node();
+        let value = format!("{}-{}", self.id.0, self.values);
         let asked = Asked::Set { path: path.clone(), value: value.clone() };
         let op = Op::SetData { path: &path, data: Some(value.as_bytes()), version: -1 };
         self.write(asked, floor, opcode::SET_DATA, &op);
@@ -697,7 +698,8 @@ impl Client {
         history: &mut History,
     ) -> Result<(), Failure> {
         if step == 0 {
-            let (generation, events) = (Some(value), self.ready_events);
+            let generation = Some(value);
+            let events = self.ready_events;
             self.reading = Reading { generation, events, found: Vec::new() };
             return Ok(());
         }

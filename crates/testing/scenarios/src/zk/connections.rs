@@ -108,7 +108,9 @@ impl Connections {
         self.next += 1;
         let mut secret = [0; 16];
         secret[..8].copy_from_slice(&self.random.next_u64().to_be_bytes());
-        let (peer, port, certificate) = (IpAddr::V4(Ipv4Addr::LOCALHOST), 4_000, None);
+        let peer = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let port = 4_000;
+        let certificate = None;
         let generation = world.generation(server);
         let up = VecDeque::new();
         let link = Connection { client, server, generation, up, up_at: now, down_at: now };
@@ -149,7 +151,8 @@ impl Connections {
         let delay = self.delay();
         let Some(link) = self.links.get_mut(&connection) else { return };
         link.down_at = link.down_at.max(now + delay);
-        let (at, client) = (link.down_at, link.client);
+        let at = link.down_at;
+        let client = link.client;
         self.schedule(at, InTransit::ToClient { client, connection: Some(connection), what });
     }
 

@@ -157,7 +157,8 @@ impl Run {
 
     /// Performs a client's requested actions.
     fn grant(&mut self, nth: usize) {
-        let (now, id) = (self.world.now(), ClientId(nth));
+        let now = self.world.now();
+        let id = ClientId(nth);
         for action in std::mem::take(&mut self.clients[nth].actions) {
             match action {
                 ClientAction::Connect => self.connections.want(now, id),
@@ -185,7 +186,8 @@ impl Run {
             let owned: usize =
                 tree.sessions().map(|(id, _)| tree.ephemerals_of(id, "/").len()).sum();
             if owned as u64 != tree.ephemerals() {
-                let (node, all) = (replica.raft().node(), tree.ephemerals());
+                let node = replica.raft().node();
+                let all = tree.ephemerals();
                 let what =
                     format!("{node} has {all} ephemeral znodes, of which sessions own {owned}");
                 return Err(Failure::safety("ZK-11: ephemeral znodes have owners", what));
@@ -287,7 +289,8 @@ impl Run {
     /// ZK-3: conditional writes are neither lost nor duplicated.
     fn counter_adds_up(&self) -> Result<(), Failure> {
         let Some(counter) = self.tree().and_then(|tree| tree.znode(COUNTER)) else { return Ok(()) };
-        let (version, sure) = (counter.stat().version, self.history.incremented);
+        let version = counter.stat().version;
+        let sure = self.history.incremented;
         let at_most = sure + self.history.perhaps_incremented;
         if (sure..=at_most).contains(&version) {
             return Ok(());

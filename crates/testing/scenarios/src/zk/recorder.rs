@@ -67,7 +67,8 @@ impl Recorder {
         strict: bool,
         all: bool,
     ) -> Op {
-        let (client, now) = (ClientId(client.0 as u64), self.now);
+        let client = ClientId(client.0 as u64);
+        let now = self.now;
         let input = Input::new(path, op);
         Op {
             strict: strict.then(|| self.strict.invoke(client, now, input.clone())),
@@ -102,7 +103,8 @@ impl Recorder {
     }
 
     fn returned(&mut self, op: Op, output: &Output, by: Answerer) {
-        let (now, server) = (self.now, by.server.to_string());
+        let now = self.now;
+        let server = by.server.to_string();
         self.each(op, |history, id| {
             history.returned(id, now, output.clone());
             history.served_by(id, &server);
@@ -196,7 +198,8 @@ mod tests {
     fn an_undecided_counter_does_not_hide_a_violation_of_session_guarantees() {
         let mut seen = Recorder::default();
         for version in 0..20 {
-            let (one, other) = (seen.increments(A, version), seen.increments(B, version));
+            let one = seen.increments(A, version);
+            let other = seen.increments(B, version);
             seen.swapped(one, true, by(1, 1));
             seen.swapped(other, false, by(2, 1));
         }
@@ -214,7 +217,8 @@ mod tests {
     fn two_successful_increments_from_the_same_value_are_detected() {
         for (second, fine) in [(false, true), (true, false)] {
             let mut seen = Recorder::default();
-            let (one, other) = (seen.increments(A, 0), seen.increments(B, 0));
+            let one = seen.increments(A, 0);
+            let other = seen.increments(B, 0);
             seen.swapped(one, true, by(1, 5));
             seen.swapped(other, second, by(2, 6));
             assert_eq!(broken(&seen).is_none(), fine);

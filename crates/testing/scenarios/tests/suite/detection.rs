@@ -55,8 +55,10 @@ fn a_busy_machine_or_a_slow_network_causes_no_election() {
     let far = LinkProfile { delay_min: 75 * MS, delay_max: 80 * MS, ..LinkProfile::default() };
     for seed in 0..20 {
         let network = NetworkOptions::both(if seed < 10 { LinkProfile::default() } else { far });
-        let (mut world, mut random) = (cluster(seed, network), Random::new(seed));
-        let (leader, before) = (world.leader().unwrap(), terms(&world));
+        let mut world = cluster(seed, network);
+        let mut random = Random::new(seed);
+        let leader = world.leader().unwrap();
+        let before = terms(&world);
         for _ in 0..100 {
             let node = NodeId(random.between(1, 4));
             let pause = random.below(if node == leader { 200 } else { 3_000 }) as u32 * MS;
@@ -71,7 +73,8 @@ fn a_busy_machine_or_a_slow_network_causes_no_election() {
 #[test]
 fn the_cluster_converges_on_a_leader_after_random_pauses_and_partitions() {
     for seed in 0..50 {
-        let (mut world, mut random) = (cluster(seed, NetworkOptions::default()), Random::new(seed));
+        let mut world = cluster(seed, NetworkOptions::default());
+        let mut random = Random::new(seed);
         for _ in 0..50 {
             let [a, b] = [(); 2].map(|()| NodeId(random.between(1, 4)));
             match random.below(3) {

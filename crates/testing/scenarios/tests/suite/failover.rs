@@ -56,7 +56,8 @@ fn cluster(seed: u64) -> World<Server> {
 /// Sends a write, a read and a keep-alive to each follower, and lets `fail` strike while they are
 /// on their way. Returns the time until all have succeeded.
 fn pause(seed: u64, fail: impl FnOnce(&mut World<Server>, NodeId, &mut Random)) -> Duration {
-    let (mut world, mut random) = (cluster(seed), Random::new(seed));
+    let mut world = cluster(seed);
+    let mut random = Random::new(seed);
     let leader = world.leader().unwrap();
     let followers: Vec<NodeId> = world.ids().into_iter().filter(|id| *id != leader).collect();
     let mut waiting = BTreeSet::new();

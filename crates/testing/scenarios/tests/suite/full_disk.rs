@@ -132,11 +132,14 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
 /// rejected writes never appear, and all servers converge.
 #[test]
 fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
-    let (mut refusals, mut writes) = (0, 0);
+    let mut refusals = 0;
+    let mut writes = 0;
     for seed in 0..12 {
         let mut random = Random::new(seed);
         let mut world = cluster(seed);
-        let (mut next, mut acknowledged, mut turned_away) = (1, BTreeSet::new(), BTreeSet::new());
+        let mut next = 1;
+        let mut acknowledged = BTreeSet::new();
+        let mut turned_away = BTreeSet::new();
         for _ in 0..600 {
             let id = NodeId(random.between(1, 3));
             match random.below(60) {

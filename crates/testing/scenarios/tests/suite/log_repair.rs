@@ -361,7 +361,8 @@ fn random_crashes_on_real_storage_lose_no_acknowledged_write() {
     for seed in 0..12 {
         let mut random = Random::new(seed);
         let mut world = cluster(seed, limits);
-        let (mut next, mut acknowledged) = (FIRST_VALUE, BTreeSet::new());
+        let mut next = FIRST_VALUE;
+        let mut acknowledged = BTreeSet::new();
         for _ in 0..150 {
             let id = NodeId(random.between(1, 3));
             match random.below(8) {

@@ -108,9 +108,11 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
         let mut random = Random::new(seed);
         let nodes = [3, 3, 5, 4][random.below(4) as usize];
         let mut world = cluster(seed, nodes, NetworkOptions::both(late));
-        let (mut next, mut written) = (1, BTreeSet::new());
+        let mut next = 1;
+        let mut written = BTreeSet::new();
         for _ in 0..120 {
-            let (id, other) = (NodeId(random.between(1, nodes)), NodeId(random.between(1, nodes)));
+            let id = NodeId(random.between(1, nodes));
+            let other = NodeId(random.between(1, nodes));
             match random.below(12) {
                 0 => world.crash(id, random.chance_ppm(700_000)),
                 1 | 2 => world.restart(id),

@@ -18,7 +18,8 @@ fn a_crash_at_any_sector_boundary_loses_no_acknowledged_write() {
 fn crash_in_every_write(options: StorageOptions) {
     let mut node = Node::with(DiskFaults::default(), 1, options);
     let mut random = Random::new(2);
-    let (mut writes, mut crashes) = (0, 0);
+    let mut writes = 0;
+    let mut crashes = 0;
     while writes < 60 {
         for group in GROUPS {
             node.persist_anything(group, &mut random);

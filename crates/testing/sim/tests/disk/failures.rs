@@ -8,7 +8,8 @@ use quorate_sim::{DiskFaults, Lane};
 /// page cache. All previously acknowledged data is recovered.
 #[test]
 fn a_failed_sync_stops_acknowledgements_and_loses_no_acknowledged_write() {
-    let (mut failed, faults) = (0, DiskFaults { sync_failure_ppm: 30_000, ..Default::default() });
+    let mut failed = 0;
+    let faults = DiskFaults { sync_failure_ppm: 30_000, ..Default::default() };
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let mut node = Node::new(faults, seed);
@@ -77,7 +78,8 @@ fn a_read_error_marks_the_storage_as_failed() {
     node.persist(GROUPS[0], append(1, 3, 1, 100));
     node.run_until_idle();
     node.disk.set_faults(DiskFaults { read_failure_ppm: 1_000_000, ..DiskFaults::default() });
-    let (from, to) = (quorate_contracts::LogIndex(1), quorate_contracts::LogIndex(3));
+    let from = quorate_contracts::LogIndex(1);
+    let to = quorate_contracts::LogIndex(3);
     node.storage.read_log(GROUPS[0], from, to, 1 << 20, &mut node.events);
     assert!(node.execute(Lane::Log));
     assert!(node.storage.has_failed());

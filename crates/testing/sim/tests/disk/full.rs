@@ -17,7 +17,9 @@ const KEPT: StorageOptions =
 /// once there is space.
 #[test]
 fn a_disk_that_fills_up_at_any_moment_loses_nothing_and_can_still_persist_a_vote() {
-    let (mut short, mut on_reserve, mut full_starts) = (0, 0, 0);
+    let mut short = 0;
+    let mut on_reserve = 0;
+    let mut full_starts = 0;
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let mut node = Node::with(DiskFaults::default(), seed, KEPT);

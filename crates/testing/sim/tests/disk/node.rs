@@ -103,8 +103,10 @@ impl Node {
             Storage::open(disk.clone(), IDENTITY, options).expect("an empty disk opens");
         assert!(found.is_empty());
         let histories = GROUPS.into_iter().map(|group| (group, History::default())).collect();
-        let (events, taking) = (Vec::new(), BTreeMap::new());
-        let (now, room) = (Time::ZERO, DiskSpace::Enough);
+        let events = Vec::new();
+        let taking = BTreeMap::new();
+        let now = Time::ZERO;
+        let room = DiskSpace::Enough;
         Self { disk, storage, options, histories, events, now, room, taking }
     }
 
@@ -120,7 +122,8 @@ impl Node {
     /// Persists a random record.
     pub(crate) fn persist_anything(&mut self, group: GroupId, random: &mut Random) {
         let history = &self.histories[&group];
-        let (mut model, snapshot) = (history.now.clone(), history.snapshot);
+        let mut model = history.now.clone();
+        let snapshot = history.snapshot;
         let covered = self.taking.get(&group).copied().unwrap_or(snapshot);
         let mut record = Record::default();
         if random.chance_ppm(200_000) {
@@ -244,8 +247,11 @@ impl Node {
         for (group, history) in &mut histories {
             history.check(*group, &found.get(group).cloned().unwrap_or_default());
         }
-        let (events, taking) = (Vec::new(), BTreeMap::new());
-        let (now, room, options) = (self.now, DiskSpace::Enough, self.options);
+        let events = Vec::new();
+        let taking = BTreeMap::new();
+        let now = self.now;
+        let room = DiskSpace::Enough;
+        let options = self.options;
         Ok(Self { disk, storage, options, histories, events, now, room, taking })
     }
 }

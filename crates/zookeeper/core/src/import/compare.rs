@@ -67,7 +67,8 @@ fn disturbed_parents(tree: &ImportedTree) -> BTreeSet<&str> {
 }
 
 fn differing(source: &ImportedZnode, found: &ImportedZnode, disturbed: bool) -> Option<String> {
-    let (s, f) = (&source.stat, &found.stat);
+    let s = &source.stat;
+    let f = &found.stat;
     let pzxid = if disturbed { (Zxid(0), Zxid(0)) } else { (s.pzxid, f.pzxid) };
     let numbers = [
         ("czxid", s.czxid.0, f.czxid.0),
@@ -84,7 +85,8 @@ fn differing(source: &ImportedZnode, found: &ImportedZnode, disturbed: bool) -> 
             Some(data) => format!("{} bytes", data.len()),
             None => "null".to_owned(),
         };
-        let (source, found) = (bytes(&source.data), bytes(&found.data));
+        let source = bytes(&source.data);
+        let found = bytes(&found.data);
         return Some(format!("data differ ({source}, {found})"));
     }
     if source.acl != found.acl {

@@ -147,7 +147,9 @@ fn replay_record(
     let mut input = JuteReader::new(record);
     let session = SessionId(input.long()?);
     input.int()?;
-    let (zxid, time, kind) = (Zxid(input.long()?), input.long()?, input.int()?);
+    let zxid = Zxid(input.long()?);
+    let time = input.long()?;
+    let kind = input.int()?;
     read.last = Some(zxid);
     if zxid <= after {
         read.skipped += 1;

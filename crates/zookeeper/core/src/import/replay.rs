@@ -101,7 +101,9 @@ impl ImportedTree {
             }
             None => {
                 let Header { zxid, time, .. } = header;
-                let (czxid, mzxid, pzxid) = (zxid, zxid, zxid);
+                let czxid = zxid;
+                let mzxid = zxid;
+                let pzxid = zxid;
                 let stat =
                     Stat { czxid, mzxid, pzxid, ctime: time, mtime: time, ..Stat::default() };
                 let znode = ImportedZnode { data, acl: Some(acl), owner, stat, created: 0 };
@@ -135,7 +137,9 @@ impl ImportedTree {
         header: Header,
         input: &mut JuteReader<'_>,
     ) -> Result<(), BadPacket> {
-        let (path, data, version) = (input.str()?, input.buffer()?, input.int()?);
+        let path = input.str()?;
+        let data = input.buffer()?;
+        let version = input.int()?;
         if let Some(znode) = self.znodes.get_mut(path) {
             znode.data = data.map(<[u8]>::to_vec);
             (znode.stat.version, znode.stat.mzxid) = (version, header.zxid);
@@ -145,7 +149,9 @@ impl ImportedTree {
     }
 
     fn replay_set_acl(&mut self, input: &mut JuteReader<'_>) -> Result<(), BadPacket> {
-        let (path, acl, version) = (input.str()?, AclList::from(input.acl()?), input.int()?);
+        let path = input.str()?;
+        let acl = AclList::from(input.acl()?);
+        let version = input.int()?;
         if let Some(znode) = self.znodes.get_mut(path) {
             znode.acl = Some(acl);
             znode.stat.aversion = version;

@@ -262,7 +262,8 @@ fn a_torn_tail_is_cut_and_damage_is_refused() {
         (1, 0x11, 1, create("/a", b"1", false, 4)),
         (1, 0x12, 1, create("/b", b"2", false, 5)),
     ]);
-    let (end, second) = (whole.len() - 1_000, 16 + (whole.len() - 1_000 - 16) / 2);
+    let end = whole.len() - 1_000;
+    let second = 16 + (whole.len() - 1_000 - 16) / 2;
     let read = |bytes: &[u8]| {
         let mut tree = read_snapshot(Zxid(0x10), &snapshot(|_| {})).expect("it is whole");
         read_log(Zxid(0x10), bytes, &mut tree)
@@ -399,7 +400,8 @@ fn differences_are_reported_by_path() {
     let describe = |source, found| -> Vec<String> {
         compare(source, found).iter().map(Difference::to_string).collect()
     };
-    let (source, other) = (tree(b"one", true), tree(b"two!", false));
+    let source = tree(b"one", true);
+    let other = tree(b"two!", false);
     assert!(describe(&source, &source).is_empty());
     assert_eq!(describe(&source, &other), ["/a: data differ (3 bytes, 4 bytes)", "/b: is missing"]);
     assert_eq!(

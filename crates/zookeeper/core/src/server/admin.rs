@@ -109,7 +109,8 @@ impl Server {
             "voting_view" => json!({ "current_config": self.voters_json(tree) }),
             "watch_summary" => {
                 let connections = self.watches.connection_count();
-                let (paths, total) = (self.watches.path_count(), self.watches.len());
+                let paths = self.watches.path_count();
+                let total = self.watches.len();
                 json!({ "num_connections": connections, "num_paths": paths, "num_total_watches": total })
             }
             "watches" => json!({ "session_id_to_watched_paths": self.paths_by_session() }),
@@ -180,7 +181,8 @@ impl Server {
     }
 
     fn server_stats(&self, now: Time, tree: &Tree) -> Value {
-        let (counted, host) = (&self.statistics, &self.host);
+        let counted = &self.statistics;
+        let host = &self.host;
         let responses = sizes(&counted.responses);
         let slow = host.fsyncs.counts().filter(|(end, _)| *end > SLOW_SYNC_US);
         let mut stats = json!({
@@ -234,7 +236,8 @@ impl Server {
     fn voters_json(&self, tree: &Tree) -> Value {
         let lines = if self.is_alone() { Vec::new() } else { self.server_lines(tree) };
         let voter = |line: ServerLine| {
-            let (host, election) = (&line.host, line.election_port);
+            let host = &line.host;
+            let election = line.election_port;
             let shown = json!({
                 "server_addresses": [format!("{host}:{}", line.port)],
                 "election_addresses": [format!("{host}:{election}")],
@@ -252,8 +255,8 @@ impl Server {
             return json!({ "voting": false, "zabstate": "" });
         }
         let NodeId(own) = self.config.node;
-        let (zxid, phase) =
-            (tree.last_zxid().0, if self.leader.is_some() { "broadcast" } else { "election" });
+        let zxid = tree.last_zxid().0;
+        let phase = if self.leader.is_some() { "broadcast" } else { "election" };
         let mut state = json!({
             "myid": own,
             "is_leader": self.leads(),
@@ -312,7 +315,8 @@ fn connection_json(connection: &Connection, brief: bool) -> Value {
         "packets_sent": counted.sent,
     });
     if let (Value::Object(shown), false) = (&mut shown, brief) {
-        let (last, latencies) = (counted.last, &counted.latencies);
+        let last = counted.last;
+        let latencies = &counted.latencies;
         let more = json!({
             "session_id": connection.session().map_or(0, |session| session.0),
             "last_operation": last.map_or("NA", |last| operation_name(last.header.opcode)),

@@ -184,7 +184,8 @@ impl Server {
 fn refusal(body: Body<'_>, limit: Limit) -> Body<'_> {
     match body {
         Body::Write { session, attachment, sequence, .. } => {
-            let (identities, op) = (Vec::new(), Op::Refused(limit));
+            let identities = Vec::new();
+            let op = Op::Refused(limit);
             Body::Write { session, attachment, sequence, identities, op }
         }
         // No session has the id 0, so this attachment is refused.

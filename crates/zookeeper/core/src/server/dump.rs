@@ -27,7 +27,8 @@ impl Server {
         let mut expiries = Expiries::new();
         for connection in self.connections.values() {
             let session = connection.session().map_or(0, |session| session.0);
-            let (peer, port) = (connection.peer, connection.port);
+            let peer = connection.peer;
+            let port = connection.port;
             let line = format!("ip: /{peer}:{port} sessionId: 0x{session:x}");
             expiries.entry(whole_seconds(connection.silent_at())).or_default().push(line);
         }
@@ -87,11 +88,14 @@ fn date(unix_ms: i64) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let (days, second) =
-        (unix_ms.div_euclid(86_400_000), unix_ms.div_euclid(1_000).rem_euclid(86_400));
+    let days = unix_ms.div_euclid(86_400_000);
+    let second = unix_ms.div_euclid(1_000).rem_euclid(86_400);
     let (year, month, day) = civil(days);
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
-    let (weekday, month) = (DAYS[days.rem_euclid(7) as usize], MONTHS[month]);
+    let hour = second / 3_600;
+    let minute = second / 60 % 60;
+    let second = second % 60;
+    let weekday = DAYS[days.rem_euclid(7) as usize];
+    let month = MONTHS[month];
     format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
 }
 
@@ -100,7 +104,8 @@ fn date(unix_ms: i64) -> String {
 fn civil(days: i64) -> (i64, usize, i64) {
     const DAYS_IN_400_YEARS: i64 = 146_097;
     let days = days + 719_468; // since 1 March of the year 0
-    let (era, day) = (days.div_euclid(DAYS_IN_400_YEARS), days.rem_euclid(DAYS_IN_400_YEARS));
+    let era = days.div_euclid(DAYS_IN_400_YEARS);
+    let day = days.rem_euclid(DAYS_IN_400_YEARS);
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153; // from March

@@ -82,7 +82,8 @@ impl Server {
             b"cons" => format!("{}\n", self.clients(false)),
             b"wchs" => {
                 let connections = self.watches.connection_count();
-                let (paths, total) = (self.watches.path_count(), self.watches.len());
+                let paths = self.watches.path_count();
+                let total = self.watches.len();
                 format!("{connections} connections watching {paths} paths\nTotal watches:{total}\n")
             }
             b"wchc" => self.watches_by_session() + "\n",
@@ -150,7 +151,8 @@ impl Server {
     /// The output of `srvr` and `stat`. Monitoring agents depend on the order of the lines.
     fn srvr(&self, tree: &Tree, with_clients: bool) -> String {
         let counted = &self.statistics;
-        let (latencies, sizes) = (&counted.latencies, &counted.proposals);
+        let latencies = &counted.latencies;
+        let sizes = &counted.proposals;
         let mut text = format!("Zookeeper version: {VERSION}, built on unknown\n");
         if self.mode() == "read-only" {
             text += "READ-ONLY mode; serving only read-only clients\n";

@@ -68,7 +68,8 @@ impl Server {
         if self.is_on_reserve() {
             return self.close(connection, step);
         }
-        let (server, session) = (self.config.node, SessionId(request.session));
+        let server = self.config.node;
+        let session = SessionId(request.session);
         let proposal = if request.session == 0 {
             self.new_proposal(|nonce| Body::CreateSession {
                 server,
@@ -119,7 +120,8 @@ impl Server {
             self.sessions.insert(session, connection);
         }
         self.liveness.touch(session);
-        let (steady, unix_ms) = (self.liveness.steady(), self.unix_ms);
+        let steady = self.liveness.steady();
+        let unix_ms = self.unix_ms;
         self.with(connection, |c| {
             c.stage = Stage::Attached { session, attachment };
             (c.timeout_ms, c.next_sequence) = (timeout_ms, 1);

@@ -50,8 +50,8 @@ impl Exchange {
         let text = std::str::from_utf8(response).map_err(|_| NotProven)?;
         let received = directives(text).ok_or(NotProven)?;
         let word = |key: &str| received.get(key).map(String::as_str);
-        let (user, proof) =
-            (word("username").ok_or(NotProven)?, word("response").ok_or(NotProven)?);
+        let user = word("username").ok_or(NotProven)?;
+        let proof = word("response").ok_or(NotProven)?;
         let password = passwords.get(user).ok_or(NotProven)?;
         let first_use = word("nc") == Some("00000001") && word("nonce") == Some(&self.nonce);
         let as_offered = word("realm").unwrap_or_default() == REALM
@@ -92,7 +92,8 @@ impl Terms<'_> {
         let mut a1 = Md5::digest(format!("{user}:{realm}:{password}")).to_vec();
         a1.extend(format!(":{nonce}:{cnonce}").bytes());
         a1.extend(authzid.iter().flat_map(|id| format!(":{id}").into_bytes()));
-        let (a1, a2) = (hex(&Md5::digest(a1)), hex(&Md5::digest(format!("{who}:{uri}"))));
+        let a1 = hex(&Md5::digest(a1));
+        let a2 = hex(&Md5::digest(format!("{who}:{uri}")));
         hex(&Md5::digest(format!("{a1}:{nonce}:00000001:{cnonce}:auth:{a2}")))
     }
 }
@@ -149,7 +150,8 @@ mod tests {
 
     /// Builds a client's response to a challenge.
     fn response(user: &str, password: &str, nonce: &str, nc: &str) -> String {
-        let (cnonce, uri) = ("c", "zookeeper/zk-sasl-md5");
+        let cnonce = "c";
+        let uri = "zookeeper/zk-sasl-md5";
         let terms = Terms { user, realm: REALM, password, nonce, cnonce, uri, authzid: None };
         let proof = terms.digest("AUTHENTICATE");
         format!(

@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn restamping_a_shared_proposal_leaves_other_copies_unchanged() {
-        let (mine, theirs) = (made(10), made(10));
+        let mine = made(10);
+        let theirs = made(10);
         let held = mine.clone();
         assert_eq!((dated(mine, 20, 30), held), (made(20), theirs));
     }

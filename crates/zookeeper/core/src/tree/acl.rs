@@ -283,7 +283,8 @@ mod tests {
     #[test]
     fn an_acl_with_too_many_entries_is_refused() {
         let list = |n: usize| (0..n).map(|i| entry(1, "digest", &format!("u{i}:h"))).collect();
-        let (most, more): (Vec<_>, Vec<_>) = (list(ENTRIES_MAX), list(ENTRIES_MAX + 1));
+        let most: Vec<_> = list(ENTRIES_MAX);
+        let more: Vec<_> = list(ENTRIES_MAX + 1);
         assert!(fix_up(&most, &[]).is_ok());
         assert_eq!(fix_up(&more, &[]), Err(ErrorCode::InvalidAcl));
     }

@@ -123,7 +123,8 @@ impl Tree {
 
     /// Estimates a write. Writes that have not been applied yet may set ACLs of `acl_entries`.
     pub(crate) fn cost(&self, op: &Op<'_>, identities: &[Identity], acl_entries: usize) -> Cost {
-        let (mut cost, expansion) = (Cost::default(), Expansion::new(identities));
+        let mut cost = Cost::default();
+        let expansion = Expansion::new(identities);
         for part in parts(op) {
             let checked = self.add_cost(part, &expansion, &mut cost);
             if let (Op::Multi(_), Some(path)) = (op, checked) {

@@ -106,7 +106,8 @@ impl Tree {
     /// Adds any missing system znodes.
     fn add_system_znodes(&mut self) {
         let list = |perms| -> AclList { [AclEntry { perms, identity: anyone() }].into() };
-        let (all, read) = (list(perms::ALL), list(perms::READ));
+        let all = list(perms::ALL);
+        let read = list(perms::READ);
         for (path, list) in
             [("/", &all), ("/zookeeper", &all), ("/zookeeper/quota", &all), (CONFIG, &read)]
         {
@@ -176,7 +177,8 @@ impl Tree {
                 let known = self.sessions.get(session).filter(|s| s.password == *password);
                 let Some(known) = known else { return Outcome::AttachRefused };
                 if known.nonces.get(server) == Some(nonce) {
-                    let (here, attachment) = (known.server == *server, known.attachment);
+                    let here = known.server == *server;
+                    let attachment = known.attachment;
                     return if here { Outcome::Attached { attachment } } else { Outcome::Moved };
                 }
                 self.change_session(*session, |s| {
@@ -329,7 +331,8 @@ impl StateMachine for Tree {
         events: &mut Vec<Event>,
     ) -> Option<Outcome> {
         if self.unfinished.is_none() {
-            let (digest, outcome) = (self.digest(), self.begin_command(at, command, events));
+            let digest = self.digest();
+            let outcome = self.begin_command(at, command, events);
             if self.session_end.is_none() {
                 return Some(outcome);
             }

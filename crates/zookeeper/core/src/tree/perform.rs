@@ -150,9 +150,12 @@ impl Tree {
         self.save_for_snapshot(slot);
         self.unmark_reapable(slot);
         let node = self.nodes.node_mut(slot);
-        let (digest, bytes) = (node.digest(), node.bytes());
+        let digest = node.digest();
+        let bytes = node.bytes();
         change(node);
-        let (new_digest, new_bytes, stat) = (node.digest(), node.bytes(), node.stat());
+        let new_digest = node.digest();
+        let new_bytes = node.bytes();
+        let stat = node.stat();
         self.digest = self.digest.wrapping_sub(digest).wrapping_add(new_digest);
         self.bytes = self.bytes + new_bytes - bytes;
         self.mark_reapable(slot);

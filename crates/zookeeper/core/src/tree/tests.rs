@@ -41,7 +41,9 @@ impl Driver {
 
     fn write(&mut self, op: Op<'_>) -> Outcome {
         self.sequence += 1;
-        let (session, attachment, sequence) = (self.session, Attachment(1), self.sequence);
+        let session = self.session;
+        let attachment = Attachment(1);
+        let sequence = self.sequence;
         let identities = Vec::new();
         self.apply(Body::Write { session, attachment, sequence, identities, op })
     }
@@ -66,7 +68,8 @@ impl Driver {
 
     /// Creates a session for another client.
     fn another_session(&mut self, nonce: u64) -> SessionId {
-        let (server, nonce) = (NodeId(2), RequestId(nonce));
+        let server = NodeId(2);
+        let nonce = RequestId(nonce);
         let body = Body::CreateSession { server, nonce, password: [2; 16], timeout_ms: 4_000 };
         match self.apply(body) {
             Outcome::SessionCreated { session } => session,
@@ -135,7 +138,8 @@ fn a_snapshot_ignores_writes_made_after_it_began() {
         let mut random = Random::new(seed);
         let mut driver = Driver::new();
         (0..random.below(400)).for_each(|_| driver.change(&mut random));
-        let (digest, znodes) = (driver.tree.digest(), driver.tree.znodes());
+        let digest = driver.tree.digest();
+        let znodes = driver.tree.znodes();
         driver.tree.begin_snapshot();
         let mut bytes = Vec::new();
         loop {
@@ -167,13 +171,16 @@ fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
         [identity, anyone()].map(|identity| AclEntry { perms: perms::ALL, identity }).to_vec()
     };
     for n in 0..500 {
-        let (path, mode) = (format!("/n{n}"), CreateMode::Persistent);
+        let path = format!("/n{n}");
+        let mode = CreateMode::Persistent;
         driver.write(Op::Create { path: &path, data: None, acl: owned(n), mode });
     }
     let digest = driver.tree.digest();
     driver.tree.begin_snapshot();
     assert_eq!((driver.originals(), driver.original_sessions()), ((0, 0), 0));
-    let (mut bytes, mut random, mut most_originals) = (Vec::new(), Random::new(5), 0);
+    let mut bytes = Vec::new();
+    let mut random = Random::new(5);
+    let mut most_originals = 0;
     for nonce in 10_000.. {
         let mut slice = Vec::new();
         let progress = driver.tree.snapshot_slice(SLICE, &mut slice);
@@ -187,12 +194,16 @@ fn sessions_and_acls_are_snapshotted_in_bounded_slices() {
         match random.below(4) {
             0 => sessions.push(driver.another_session(nonce)),
             1 => {
-                let (session, attachment) = (sessions.swap_remove(picked), Attachment(1));
+                let session = sessions.swap_remove(picked);
+                let attachment = Attachment(1);
                 driver.apply(Body::Expire { session, attachment });
             }
             2 => {
-                let (session, server, nonce) = (sessions[picked], NodeId(3), RequestId(nonce));
-                let (password, timeout_ms) = ([2; 16], 9_000);
+                let session = sessions[picked];
+                let server = NodeId(3);
+                let nonce = RequestId(nonce);
+                let password = [2; 16];
+                let timeout_ms = 9_000;
                 driver.apply(Body::Attach { session, server, nonce, password, timeout_ms });
             }
             _ => {
@@ -247,7 +258,9 @@ fn a_tree_is_restored_in_bounded_slices() {
     driver.tree.begin_snapshot();
     let mut bytes = Vec::new();
     while driver.tree.snapshot_slice(SLICE, &mut bytes) == Progress::More {}
-    let (mut tree, mut left, mut slices) = (Tree::default(), &bytes[..], 1);
+    let mut tree = Tree::default();
+    let mut left = &bytes[..];
+    let mut slices = 1;
     while tree.restore_slice(&mut left, SLICE).expect("it is whole") == Progress::More {
         let read = bytes.len() - left.len();
         assert!(read < slices * (SLICE + 200) + (64 << 10), "{read} bytes in {slices} slices");
@@ -283,7 +296,8 @@ fn write_cost_is_independent_of_tree_size() {
         driver.fill(znodes);
         driver.most_work()
     };
-    let (small, large) = (work(100), work(50_000));
+    let small = work(100);
+    let large = work(50_000);
     assert_eq!(small.0, 2, "the znode and its parent");
     assert_eq!(large, small);
 }
@@ -309,11 +323,14 @@ fn a_session_with_many_ephemeral_znodes_ends_in_slices() {
         (0..5_000).for_each(|n| _ = driver.create(&format!("/e{n}"), CreateMode::Ephemeral));
         driver
     });
-    let (at, mut out) = (LogIndex(whole.index + 1), WireWriter::default());
+    let at = LogIndex(whole.index + 1);
+    let mut out = WireWriter::default();
     let body = Body::Expire { session: whole.session, attachment: Attachment(1) };
     Command { unix_ms: 9_000, body }.encode(&mut out);
-    let (command, before) = (out.finish(), sliced.tree.digest());
-    let (mut expected, mut events) = (Vec::new(), Vec::new());
+    let command = out.finish();
+    let before = sliced.tree.digest();
+    let mut expected = Vec::new();
+    let mut events = Vec::new();
     let outcome = whole.tree.apply(at, &command, &mut expected);
     for _ in 0..2 {
         assert_eq!(sliced.tree.apply_slice(at, &command, &mut events), None);

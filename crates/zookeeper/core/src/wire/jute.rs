@@ -92,7 +92,8 @@ impl<'a> JuteReader<'a> {
     pub fn acl(&mut self) -> Result<Vec<AclEntry>, BadPacket> {
         let entry = |input: &mut Self| {
             let perms = input.int()?;
-            let (scheme, id) = (input.str()?.to_string(), input.str()?.to_string());
+            let scheme = input.str()?.to_string();
+            let id = input.str()?.to_string();
             Ok(AclEntry { perms, identity: Identity { scheme, id } })
         };
         (0..self.count(12)?).map(|_| entry(self)).collect()

@@ -37,7 +37,8 @@ impl ConnectResponse {
     pub fn decode(packet: &[u8]) -> Result<Self, BadPacket> {
         let mut input = JuteReader::new(packet);
         let _version = input.int()?;
-        let (timeout_ms, session) = (input.int()?, input.long()?);
+        let timeout_ms = input.int()?;
+        let session = input.long()?;
         let shown = input.buffer()?.unwrap_or_default();
         let password = shown.try_into().map_err(|_| BadPacket("a password has 16 bytes"))?;
         let read_only = if input.is_empty() { None } else { Some(input.bool()?) };

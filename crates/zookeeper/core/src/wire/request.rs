@@ -295,8 +295,10 @@ fn decode_set_watches<'a>(
 fn decode_write<'a>(opcode: i32, input: &mut JuteReader<'a>) -> Result<Request<'a>, BadPacket> {
     Ok(Request::Write(match opcode {
         opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
-            let (path, data, acl, flags) =
-                (input.str()?, input.buffer()?, input.acl()?, input.int()?);
+            let path = input.str()?;
+            let data = input.buffer()?;
+            let acl = input.acl()?;
+            let flags = input.int()?;
             let ttl = if opcode == opcode::CREATE_TTL { Some(input.long()?) } else { None };
             match create_mode(flags, ttl) {
                 Some(mode) => Op::Create { path, data, acl, mode },
@@ -318,7 +320,9 @@ fn decode_write<'a>(opcode: i32, input: &mut JuteReader<'a>) -> Result<Request<'
 fn decode_multi<'a>(input: &mut JuteReader<'a>) -> Result<Request<'a>, BadPacket> {
     let mut ops = Vec::new();
     loop {
-        let (opcode, done, _error) = (input.int()?, input.bool()?, input.int()?);
+        let opcode = input.int()?;
+        let done = input.bool()?;
+        let _error = input.int()?;
         if done {
             return Ok(Request::Multi(ops));
         }
@@ -334,14 +338,17 @@ fn decode_multi<'a>(input: &mut JuteReader<'a>) -> Result<Request<'a>, BadPacket
 fn decode_multi_read<'a>(input: &mut JuteReader<'a>) -> Result<Request<'a>, BadPacket> {
     let mut reads = Vec::new();
     loop {
-        let (opcode, done, _error) = (input.int()?, input.bool()?, input.int()?);
+        let opcode = input.int()?;
+        let done = input.bool()?;
+        let _error = input.int()?;
         if done {
             return Ok(Request::MultiRead(reads));
         }
         if !matches!(opcode, opcode::GET_DATA | opcode::GET_CHILDREN) {
             return Ok(Request::BadMulti);
         }
-        let (path, _watch) = (input.str()?, input.bool()?);
+        let path = input.str()?;
+        let _watch = input.bool()?;
         reads.push((opcode, path));
     }
 }

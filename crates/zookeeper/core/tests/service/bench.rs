@@ -170,7 +170,8 @@ impl Bench {
     pub(crate) fn members(&mut self, voters: &[u64], learners: &[u64]) {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
         for at in 0..self.servers.len() {
-            let (voters, learners) = (ids(voters), ids(learners));
+            let voters = ids(voters);
+            let learners = ids(learners);
             self.step(at, ServiceInput::Members { since: LogIndex(1), voters, learners });
         }
     }
@@ -280,7 +281,8 @@ impl Bench {
             let mut events = Vec::new();
             let outcome = site.tree.apply(index, proposal.command(), &mut events);
             let own = proposal.origin() == NodeId(at as u64 + 1);
-            let (at_entry, id) = (EntryId::new(index, Term(1)), own.then(|| proposal.id()));
+            let at_entry = EntryId::new(index, Term(1));
+            let id = own.then(|| proposal.id());
             self.step(at, ServiceInput::Applied { at: at_entry, id, outcome, events: &events });
         }
     }
@@ -351,7 +353,8 @@ impl Bench {
     fn open_as(&mut self, server: usize, certificate: Option<String>) -> Client {
         let connection = ConnectionId(self.next_connection);
         self.next_connection += 1;
-        let (peer, port) = (IpAddr::V4(Ipv4Addr::LOCALHOST), 4_000);
+        let peer = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let port = 4_000;
         let secret = [self.next_connection as u8; 16];
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
         self.step(server, ServiceInput::Requested(opened));
@@ -498,7 +501,8 @@ impl Bench {
         let mut reader = JuteReader::new(record);
         let mut errors = Vec::new();
         loop {
-            let (kind, done) = (reader.int().expect("kind"), reader.bool().expect("done"));
+            let kind = reader.int().expect("kind");
+            let done = reader.bool().expect("done");
             assert_eq!((kind, reader.int().is_ok()), (-1, true), "an error, or the end");
             if done {
                 return errors;

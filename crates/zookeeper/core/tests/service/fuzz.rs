@@ -82,7 +82,8 @@ fn every_corpus_packet_is_well_formed() {
 /// ZK-20: no input makes a client or server decoder panic.
 #[test]
 fn decoders_do_not_panic_on_fuzzed_packets() {
-    let (corpus, mut random) = (corpus(), random("decoders"));
+    let corpus = corpus();
+    let mut random = random("decoders");
     for _ in 0..from_environment("FUZZ_ROUNDS", 20_000) {
         let packet = any_packet(&corpus, &mut random);
         let _ = Request::decode(&packet);
@@ -105,7 +106,8 @@ struct Hostile {
 /// all trees stay identical, and a well-behaved client is served throughout.
 #[test]
 fn sessions_survive_fuzzed_packets() {
-    let (corpus, mut random) = (corpus(), random("sessions"));
+    let corpus = corpus();
+    let mut random = random("sessions");
     let rounds = from_environment("FUZZ_ROUNDS", 20_000) / 1_000;
     for round in 0..rounds.max(1) {
         storm(round, &corpus, &mut random);

@@ -37,7 +37,8 @@ fn an_idle_half_closed_client_is_disconnected_but_keeps_its_session() {
 fn requests_pipelined_behind_the_handshake_are_answered() {
     let hello = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
     let mut bench = Bench::new(1);
-    let (talks, leaves) = (bench.open(0), bench.open(0));
+    let talks = bench.open(0);
+    let leaves = bench.open(0);
     for client in [talks, leaves] {
         bench.send(client, hello.encode().slice(4..));
     }

@@ -338,7 +338,8 @@ fn cons_and_stat_report_connection_counters_and_crst_resets_them() {
     let (client, session) = bench.client(0);
     bench.set(client, 0x1a, "/zookeeper", "x");
     bench.run_until_idle();
-    let (cons, stat) = (bench.word(0, *b"cons"), bench.word(0, *b"stat"));
+    let cons = bench.word(0, *b"cons");
+    let stat = bench.word(0, *b"stat");
     let sid = session.session;
     let expected = format!(
         " /127.0.0.1:4000[1](queued=0,recved=2,sent=2,sid=0x{sid:x},lop=SETD,est=0,to=6000,lcxid=0x1a,\

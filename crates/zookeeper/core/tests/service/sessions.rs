@@ -83,12 +83,14 @@ fn a_server_does_not_admit_a_client_that_has_seen_a_newer_zxid() {
         password: vec![0; 16],
         ..ConnectRequest::default()
     };
-    let (patient, request) = (bench.open(0), ahead(&bench));
+    let patient = bench.open(0);
+    let request = ahead(&bench);
     assert_eq!(bench.join(patient, &request), None);
     bench.set(client, 1, "/zookeeper", "something happens");
     bench.run_until_idle();
     assert!(!bench.heard(patient).is_empty() && !bench.is_closed(patient), "it is admitted");
-    let (hopeless, request) = (bench.open(0), ahead(&bench));
+    let hopeless = bench.open(0);
+    let request = ahead(&bench);
     let request = ConnectRequest { last_zxid_seen: request.last_zxid_seen + 1_000, ..request };
     assert_eq!(bench.join(hopeless, &request), None);
     bench.pass(2_000);
@@ -196,7 +198,8 @@ fn closing_a_session_deletes_its_ephemeral_znodes() {
 fn a_session_is_created_only_once_across_a_leader_change() {
     let mut bench = Bench::new(2);
     let request = ConnectRequest { timeout_ms: 6_000, password: vec![0; 16], ..Default::default() };
-    let (patient, gone) = (bench.open(1), bench.open(1));
+    let patient = bench.open(1);
+    let gone = bench.open(1);
     for client in [patient, gone] {
         bench.send(client, request.encode().slice(4..));
     }

@@ -163,6 +163,7 @@ fn an_event_carries_the_zxid_of_its_write() {
     bench.set(client, 2, "/a", "x");
     bench.write(client, 3, opcode::CREATE, &create("/later", CreateMode::Persistent));
     bench.run_until_idle();
-    let (event, stat) = (bench.peek_header(client), bench.tree(0).znode("/a").unwrap().stat());
+    let event = bench.peek_header(client);
+    let stat = bench.tree(0).znode("/a").unwrap().stat();
     assert_eq!((event.xid, event.zxid), (-1, stat.mzxid));
 }

@@ -64,7 +64,9 @@ impl DashboardClient {
 
     /// Applies an edit.
     pub(crate) fn edit(&self, edit: &Value, author: &Author) -> PendingEdit {
-        let (dashboard_client, edit, author) = (self.clone(), read_edit(edit), author.clone());
+        let dashboard_client = self.clone();
+        let edit = read_edit(edit);
+        let author = author.clone();
         in_time(async move { dashboard_client.make(edit?, &author).await })
     }
 
@@ -97,14 +99,16 @@ impl DashboardClient {
         match edit {
             Edit::Create { path, data } => {
                 author.note("create znode", &path);
-                let (path, data) = (path.as_str(), Some(data.as_slice()));
+                let path = path.as_str();
+                let data = Some(data.as_slice());
                 let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
                 let create = Op::Create { path, data, acl, mode: CreateMode::Persistent };
                 self.local(opcode::CREATE2, &create, author).await
             }
             Edit::Set { path, data, version } => {
                 author.note("set znode", &path);
-                let (path, data) = (path.as_str(), Some(data.as_slice()));
+                let path = path.as_str();
+                let data = Some(data.as_slice());
                 let set = Op::SetData { path, data, version: numbered(version)? };
                 self.local(opcode::SET_DATA, &set, author).await
             }
@@ -128,7 +132,8 @@ impl DashboardClient {
         self.queue.push(NodeMessage::LocalConnection { connection, output: sender });
         let mut local =
             LocalConnection { connection, queue: &self.queue, receiver, rest: Bytes::new() };
-        let (peer, port) = (from.ip(), from.port());
+        let peer = from.ip();
+        let port = from.port();
         let mut secret = [0; 16];
         getrandom::fill(&mut secret).map_err(|error| EditError::Refused(error.to_string()))?;
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate: None };
@@ -172,7 +177,8 @@ impl LocalConnection<'_> {
 
     /// Sends a packet, which must include its length prefix.
     fn send(&self, packet: Bytes) {
-        let (connection, packet) = (self.connection, packet.slice(LENGTH_BYTES..));
+        let connection = self.connection;
+        let packet = packet.slice(LENGTH_BYTES..);
         self.ask(ClientRequest::Packet { connection, packet });
     }
 

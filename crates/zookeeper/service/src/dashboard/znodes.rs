@@ -138,13 +138,16 @@ mod tests {
             Command { unix_ms: 1_000, body }.encode(&mut command);
             tree.apply(LogIndex(at), &command.finish(), &mut Vec::new());
         };
-        let (server, nonce, password) = (NodeId(1), RequestId(1), [1; 16]);
+        let server = NodeId(1);
+        let nonce = RequestId(1);
+        let password = [1; 16];
         apply(1, Body::CreateSession { server, nonce, password, timeout_ms: 4_000 });
         let bob = Identity { scheme: "digest".to_string(), id: "bob:x".to_string() };
         for (sequence, path, identity) in [(1, "/open", anyone()), (2, "/closed", bob)] {
             let acl = vec![AclEntry { perms: perms::ALL, identity }];
             let op = Op::Create { path, data: None, acl, mode: CreateMode::Persistent };
-            let (session, attachment) = (SessionId(1 << 56 | 1), Attachment(1));
+            let session = SessionId(1 << 56 | 1);
+            let attachment = Attachment(1);
             let identities = Vec::new();
             apply(sequence + 1, Body::Write { session, attachment, sequence, identities, op });
         }
@@ -154,7 +157,8 @@ mod tests {
     /// No member reveals the watches on a znode that the viewer cannot read.
     #[test]
     fn watches_are_hidden_with_their_znode() {
-        let (tree, server) = (tree(), Server::new(ServerConfig::new(NodeId(1), RequestId(1))));
+        let tree = tree();
+        let server = Server::new(ServerConfig::new(NodeId(1), RequestId(1)));
         let output = |path| watches(path, &tree, &server);
         assert!(tree.znode("/closed").is_some());
         assert_eq!(output("/open"), json!({ "watches": [], "total": 0 }));

@@ -132,7 +132,8 @@ impl super::WatchRegistry {
 fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64, events_max: usize) -> Slice {
     let mut slice = Slice { next: watch.next, ..Slice::default() };
     // The number of events, and their memory, before the revision that is being read.
-    let (mut bytes, mut earlier) = (0, (0, 0));
+    let mut bytes = 0;
+    let mut earlier = (0, 0);
     for id in mvcc.written_since_near(watch.next, (!watch.no_delete).then(|| watch.keys())) {
         let (key, at) = mvcc.key_and_position(id);
         if at.revision >= slice.next {

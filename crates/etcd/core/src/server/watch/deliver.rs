@@ -200,7 +200,8 @@ impl<'a> SharedEvents<'a> {
     }
 
     pub(super) fn event(&mut self, with_previous: bool) -> Event {
-        let (mvcc, id) = (self.mvcc, self.id);
+        let mvcc = self.mvcc;
+        let id = self.id;
         let plain = self.plain.get_or_insert_with(|| mvcc.event(id));
         if !with_previous {
             return plain.clone();

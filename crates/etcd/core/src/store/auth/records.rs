@@ -34,7 +34,8 @@ impl Auth {
         let text = |bytes: Bytes| String::from_utf8(bytes.into()).ok();
         let mut auth = Self { enabled, revision, ..Self::default() };
         for user in users {
-            let (password_hash, roles) = (text(user.password)?, user.roles.into_iter().collect());
+            let password_hash = text(user.password)?;
+            let roles = user.roles.into_iter().collect();
             auth.users.insert(text(user.name)?, User { password_hash, roles });
         }
         for role in roles {

@@ -35,7 +35,8 @@ struct Changes {
 
 /// The number of nodes at each height.
 fn levels(root: &Node) -> Vec<usize> {
-    let (mut level, mut counts) = (vec![root], Vec::new());
+    let mut level = vec![root];
+    let mut counts = Vec::new();
     while !level.is_empty() {
         counts.insert(0, level.len());
         level = level.into_iter().flat_map(children).collect();
@@ -88,11 +89,13 @@ impl Changes {
 
 fn run<const L: usize, const C: usize>(workload: &Workload, seed: u64, changes: &mut Changes) {
     let &Workload { keys, steps, run_bits, removals, steps_per_load } = workload;
-    let (mut pair, mut random) = (PairOf::<L, C>::default(), Random::new(seed));
+    let mut pair = PairOf::<L, C>::default();
+    let mut random = Random::new(seed);
     for step in 0..steps {
         let start = random.below(keys);
         let removes = random.below(100) < removals[step / 50 % 2];
-        let (length, stride) = (1 << random.below(run_bits), random.between(1, 3) as usize);
+        let length = 1 << random.below(run_bits);
+        let stride = random.between(1, 3) as usize;
         for number in (start..keys.min(start + length)).step_by(stride) {
             changes.apply(&mut pair, &key(number), (!removes).then(|| random.below(8) > 0));
         }

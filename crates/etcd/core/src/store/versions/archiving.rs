@@ -22,7 +22,8 @@ impl Versions {
     pub(super) fn archive_later(&mut self, old: VersionId) {
         let Some(archive) = &self.pages.archive else { return };
         let Data::Memory(data) = &self.slot(old.slot()).data else { return };
-        let (bytes, page_bytes) = (data.len(), archive.page_bytes());
+        let bytes = data.len();
+        let page_bytes = archive.page_bytes();
         let limit = archive.recent_bytes() + page_bytes;
         self.queue.waiting.push_back((old, bytes as u32));
         self.queue.bytes += bytes;

@@ -54,7 +54,8 @@ impl Fixture {
     }
 
     fn authenticate(&mut self, name: &str, password: &str) -> Result<String, Refusal> {
-        let (name, password) = (name.to_string(), password.to_string());
+        let name = name.to_string();
+        let password = password.to_string();
         match self
             .with_token(None, Request::Authenticate(pb::AuthenticateRequest { name, password }))?
         {
@@ -65,13 +66,15 @@ impl Fixture {
 }
 
 fn add(name: &str, password: &str) -> Request {
-    let (name, password) = (name.to_string(), password.to_string());
+    let name = name.to_string();
+    let password = password.to_string();
     let user = pb::AuthUserAddRequest { name, password, ..Default::default() };
     Request::AuthChange(AuthChange::UserAdd(user))
 }
 
 fn change_password(name: &str, password: &str) -> Request {
-    let (name, password) = (name.to_string(), password.to_string());
+    let name = name.to_string();
+    let password = password.to_string();
     let user = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     Request::AuthChange(AuthChange::UserChangePassword(user))
 }
@@ -149,7 +152,8 @@ fn changing_a_user_invalidates_only_that_users_tokens() {
 fn a_password_changed_during_authentication_is_checked_again() {
     let mut fixture = guarded();
     let root = fixture.authenticate("root", "secret").expect("that is the password");
-    let (name, password) = ("bob".to_string(), "bob's".to_string());
+    let name = "bob".to_string();
+    let password = "bob's".to_string();
     let request = Request::Authenticate(pb::AuthenticateRequest { name, password });
     let call = fixture.ask(Context::default(), request);
     let asked = std::mem::take(&mut fixture.replies);
@@ -234,7 +238,8 @@ fn each_request_type_requires_the_right_permission() {
     let (root, bob) = leased_by_root(&mut fixture);
     let keys = |keys| Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: 5, keys });
     let compact = pb::CompactionRequest { revision: 2, physical: false };
-    let (empty, denied) = (Err(Refusal::UserEmpty), Err(Refusal::PermissionDenied));
+    let empty = Err(Refusal::UserEmpty);
+    let denied = Err(Refusal::PermissionDenied);
     for (request, nobodys, bobs) in [
         (Request::Known, empty, Ok(())),
         (Request::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: 6 }), empty, Ok(())),

@@ -28,7 +28,8 @@ fn tagged(sequence: u64) -> Context {
 /// Builds the context for a call with a sequence number. `first` is the sequence number of the
 /// client's first unanswered call.
 fn unacknowledged(sequence: u64, first: u64) -> Context {
-    let (sequence, unacknowledged) = (Sequence(sequence), Sequence(first));
+    let sequence = Sequence(sequence);
+    let unacknowledged = Sequence(first);
     let tag = Tag { client: ClientId(9), sequence, unacknowledged };
     Context { tag: Some(tag), ..Default::default() }
 }
@@ -39,10 +40,8 @@ fn a_linearizable_read_waits_for_its_barrier() {
     let mut fixture = Fixture::new();
     fixture.put("a", "1");
     fixture.barriers = Some(Vec::new());
-    let (first, second) = (
-        fixture.ask(Context::default(), get("a", false)),
-        fixture.ask(Context::default(), get("a", false)),
-    );
+    let first = fixture.ask(Context::default(), get("a", false));
+    let second = fixture.ask(Context::default(), get("a", false));
     let local = fixture.ask(Context::default(), get("a", true));
     assert!(fixture.answer(local).is_some() && fixture.answer(first).is_none());
     let third = fixture.ask(Context::default(), get("a", false));

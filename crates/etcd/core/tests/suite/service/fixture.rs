@@ -193,7 +193,8 @@ impl Fixture {
 
     /// Returns a watch stream's responses and their size, without reporting them as sent.
     pub(crate) fn peek_responses(&mut self, wanted: u64) -> (Vec<pb::WatchResponse>, usize) {
-        let (mut responses, mut sent) = (Vec::new(), 0);
+        let mut responses = Vec::new();
+        let mut sent = 0;
         for reply in std::mem::take(&mut self.replies) {
             match reply {
                 ClientReply::Watch { stream, response, bytes, .. }

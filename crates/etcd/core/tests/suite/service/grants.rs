@@ -34,7 +34,8 @@ impl Fixture {
     }
 
     fn renew_as(&mut self, context: &Context) -> i64 {
-        let (context, request) = (context.clone(), pb::LeaseKeepAliveRequest { id: LEASE });
+        let context = context.clone();
+        let request = pb::LeaseKeepAliveRequest { id: LEASE };
         let renewal = ClientRequest::KeepAlive { stream: StreamId(1), context, request };
         self.step(ServiceInput::Requested(renewal));
         match self.replies.pop() {
@@ -74,7 +75,8 @@ fn a_lease_reaches_no_key_outside_of_the_users_prefixes() {
         (&["/a/1", "/b/", "/c/"], false),
     ] {
         let mut fixture = leased(&["/a/1", "/a/2", "/b/1", "/c/1"]);
-        let (app, expected) = (with_prefixes(prefixes), if is_allowed { Ok(()) } else { DENIED });
+        let app = with_prefixes(prefixes);
+        let expected = if is_allowed { Ok(()) } else { DENIED };
         assert_eq!(fixture.renew_as(&app), if is_allowed { 60 } else { 0 }, "{prefixes:?}");
         assert_eq!(fixture.call_as(&app, time_to_live(false)), Ok(()), "{prefixes:?}");
         assert_eq!(fixture.call_as(&app, time_to_live(true)), expected, "{prefixes:?}");
@@ -108,7 +110,8 @@ fn only_an_admin_can_lock_others_out_and_is_never_locked_out() {
     assert_eq!(fixture.call_as(&admin, alarm(AlarmAction::Activate)), Ok(()));
     assert_eq!(fixture.call_as(&app, alarm(AlarmAction::Deactivate)), Ok(()));
 
-    let (root, options) = (String::from("root"), Some(UserAddOptions { no_password: true }));
+    let root = String::from("root");
+    let options = Some(UserAddOptions { no_password: true });
     for change in [
         AuthChange::UserAdd(pb::AuthUserAddRequest {
             name: root.clone(),

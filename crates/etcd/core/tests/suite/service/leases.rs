@@ -48,7 +48,8 @@ fn left(fixture: &mut Fixture, id: i64) -> (i64, i64, usize) {
 #[test]
 fn a_lease_expires_with_its_keys() {
     let mut fixture = Fixture::new();
-    let (kept, silent) = (grant(&mut fixture, 10), grant(&mut fixture, 10));
+    let kept = grant(&mut fixture, 10);
+    let silent = grant(&mut fixture, 10);
     put_leased(&mut fixture, "kept", kept);
     put_leased(&mut fixture, "silent", silent);
     fixture.pass(Duration::from_secs(6));
@@ -144,7 +145,8 @@ fn the_remaining_ttl_is_rounded_down_to_whole_seconds() {
 /// KV-2: reading a lease's keys is linearizable, even on a lagging follower.
 #[test]
 fn listing_the_keys_of_a_lease_waits_for_a_read_barrier() {
-    let (mut fixture, leader) = (Fixture::new(), NodeId(2));
+    let mut fixture = Fixture::new();
+    let leader = NodeId(2);
     let id = grant(&mut fixture, 10);
     fixture.elect(Some(leader), 2);
     (fixture.barriers, fixture.lost) = (Some(Vec::new()), Some(Vec::new()));

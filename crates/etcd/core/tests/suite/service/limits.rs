@@ -267,11 +267,13 @@ fn the_size_of_a_slice_changes_no_result() {
         Body::FinishCompaction,
     ]);
     let run = |slice_keys| {
-        let (mut store, mut seen, mut pauses) =
-            (Store::default().with_slices_of(slice_keys), Vec::new(), 0);
+        let mut store = Store::default().with_slices_of(slice_keys);
+        let mut seen = Vec::new();
+        let mut pauses = 0;
         for (at, body) in (1..).zip(&bodies) {
-            let (mut entry, mut events, before) =
-                (WireWriter::default(), Vec::new(), store.digest());
+            let mut entry = WireWriter::default();
+            let mut events = Vec::new();
+            let before = store.digest();
             Command::of_server(body.clone()).encode(&mut entry);
             let entry = entry.finish();
             let outcome = loop {
@@ -466,7 +468,8 @@ fn client_ids_have_their_own_memory() {
     let refusal = (1..100).find_map(|id| fixture.call(Request::OpenClient(ClientId(id))).err());
     assert_eq!(refusal, Some(Refusal::ClientsFull));
     let mut numbered = |sequence, unacknowledged| {
-        let (sequence, unacknowledged) = (Sequence(sequence), Sequence(unacknowledged));
+        let sequence = Sequence(sequence);
+        let unacknowledged = Sequence(unacknowledged);
         let tag = Some(Tag { client: ClientId(1), sequence, unacknowledged });
         let call = fixture.ask(Context { tag, ..Context::default() }, delete("k", "", false));
         fixture.answer(call).expect("it is answered at once").err()

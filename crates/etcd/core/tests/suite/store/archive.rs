@@ -60,7 +60,8 @@ fn overwrite(store: Store) -> Player {
     let mut player = Player::default();
     player.store = store;
     for revision in 2..1_002 {
-        let (key, value) = (format!("k{}", revision % 10).into(), format!("{revision:100}").into());
+        let key = format!("k{}", revision % 10).into();
+        let value = format!("{revision:100}").into();
         player.apply(Command::of_server(Body::Put(pb::PutRequest {
             key,
             value,
@@ -106,10 +107,11 @@ fn old_versions_are_archived_until_they_are_compacted() {
 /// while it loads a snapshot, so the whole history is never in memory.
 #[test]
 fn a_snapshot_is_archived_while_it_loads() {
-    let (archive, mut plain) = (Counting::default(), overwrite(Store::default()).store);
+    let archive = Counting::default();
+    let mut plain = overwrite(Store::default()).store;
     let bytes = snapshot(&mut plain);
-    let (mut store, mut reader) =
-        (Store::with_archive(Arc::new(archive.clone())).blank(), &bytes[..]);
+    let mut store = Store::with_archive(Arc::new(archive.clone())).blank();
+    let mut reader = &bytes[..];
     assert_eq!(store.restore_slice(&mut reader, 60_000).unwrap(), Progress::More);
     assert!(archive.bytes.load(Relaxed) > 45_000);
     assert_eq!(store.restore_slice(&mut reader, usize::MAX).unwrap(), Progress::Done);

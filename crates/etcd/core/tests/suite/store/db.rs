@@ -47,13 +47,15 @@ fn filled() -> Player {
     let compact = pb::CompactionRequest { revision: 900, physical: false };
     player.apply(Command::of_server(Body::Compact(compact)));
     put(&mut player, "k0100".into(), 0);
-    let (name, hashed_password) = ("ann".to_string(), "$2a$10$hash".to_string());
+    let name = "ann".to_string();
+    let hashed_password = "$2a$10$hash".to_string();
     auth(
         &mut player,
         AuthChange::UserAdd(pb::AuthUserAddRequest { name, hashed_password, ..Default::default() }),
     );
     auth(&mut player, AuthChange::RoleAdd(pb::AuthRoleAddRequest { name: "reader".into() }));
-    let (user, role) = ("ann".to_string(), "reader".to_string());
+    let user = "ann".to_string();
+    let role = "reader".to_string();
     auth(&mut player, AuthChange::UserGrantRole(pb::AuthUserGrantRoleRequest { user, role }));
     let alarm = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate.into(),
@@ -92,7 +94,8 @@ fn a_store_round_trips_through_a_database_file() {
     assert_eq!(restored.revision(), store.revision());
     assert_eq!(restored.compacted(), Revision(900));
     for revision in (900..=store.revision().0).step_by(37).chain([store.revision().0]) {
-        let (wanted, found) = (store.hash(Revision(revision)), restored.hash(Revision(revision)));
+        let wanted = store.hash(Revision(revision));
+        let found = restored.hash(Revision(revision));
         assert_eq!(found, wanted, "at revision {revision}");
         let all = pb::RangeRequest {
             key: "\0".into(),
@@ -104,7 +107,8 @@ fn a_store_round_trips_through_a_database_file() {
     }
     assert_eq!(restored.leases().collect::<Vec<_>>(), store.leases().collect::<Vec<_>>());
     assert_eq!(restored.alarms().collect::<Vec<_>>(), store.alarms().collect::<Vec<_>>());
-    let (auth, wanted) = (restored.auth(), store.auth());
+    let auth = restored.auth();
+    let wanted = store.auth();
     assert_eq!((auth.users(), auth.roles()), (wanted.users(), wanted.roles()));
     assert_eq!(
         (auth.revision(), auth.roles_of("ann")),
@@ -158,6 +162,7 @@ fn a_database_file_records_its_index_term_and_members() {
 fn a_truncated_snapshot_is_not_exported() {
     let mut bytes = snapshot(&mut filled().store);
     bytes.truncate(bytes.len() - 1);
-    let (scratch, out) = (Cursor::new(Vec::new()), Cursor::new(Vec::new()));
+    let scratch = Cursor::new(Vec::new());
+    let out = Cursor::new(Vec::new());
     assert!(export(&bytes[..], &Origin::default(), scratch, out).is_err());
 }

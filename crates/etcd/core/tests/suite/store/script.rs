@@ -117,7 +117,8 @@ pub(crate) fn copy(store: &mut Store) -> Store {
 
 fn prefixes(line: &str) -> (Option<Tag>, Option<Caller>, Vec<&str>) {
     let mut words: Vec<&str> = line.split_whitespace().collect();
-    let (mut tag, mut caller) = (None, None);
+    let mut tag = None;
+    let mut caller = None;
     if words[0] == "once" {
         let number = |word: &str| word.parse::<u64>().expect("a number");
         tag = Some(Tag {
@@ -284,7 +285,8 @@ fn auth(words: &[&str]) -> AuthChange {
         }
         "role-revoke" => {
             let (key, range_end) = keys(&words[2..]);
-            let (key, range_end) = (key.into(), range_end.into());
+            let key = key.into();
+            let range_end = range_end.into();
             AuthChange::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
                 role: word(2),
                 key,

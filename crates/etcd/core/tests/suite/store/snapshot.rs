@@ -44,7 +44,8 @@ fn a_snapshot_is_unaffected_by_concurrent_writes_and_compaction() {
 
 /// Builds a call with a sequence number.
 fn numbered(client: u64, sequence: u64) -> Command {
-    let (client, sequence) = (ClientId(client.into()), Sequence(sequence));
+    let client = ClientId(client.into());
+    let sequence = Sequence(sequence);
     let tag = Tag { client, sequence, unacknowledged: sequence };
     Command { tag: Some(tag), ..put(format!("k{}", client.0 % 50)) }
 }
@@ -63,7 +64,9 @@ fn no_slice_grows_with_the_number_of_leases_and_clients() {
         player.apply(numbered(client, 1));
     }
     player.store.begin_snapshot();
-    let (digest, mut bytes, mut slices) = (player.store.digest(), Vec::new(), 0);
+    let digest = player.store.digest();
+    let mut bytes = Vec::new();
+    let mut slices = 0;
     let mut progress = Progress::More;
     while progress == Progress::More {
         let mut slice = Vec::new();

@@ -47,7 +47,8 @@ impl Backlog {
         self.complete_after.get_or_insert(at);
         for event in events {
             let Event::Message { channel, payload, sharded } = event else { continue };
-            let (channel, payload) = (channel.to_vec(), payload.to_vec());
+            let channel = channel.to_vec();
+            let payload = payload.to_vec();
             self.push(Published { at, channel, payload, is_sharded: *sharded });
         }
     }

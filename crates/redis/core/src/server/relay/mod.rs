@@ -69,7 +69,8 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn claim(&self) -> Option<Claim> {
-        let (attempt, answered) = (self.attempt, self.received.answered);
+        let attempt = self.attempt;
+        let answered = self.received.answered;
         Some(Claim { ticket: self.ticket?, attempt, answered })
     }
 
@@ -132,7 +133,8 @@ impl Turn<'_> {
 
     /// Succeeds if the gateway could resume the connection after its next request has been logged.
     pub(super) fn require_resumable(&mut self) -> Result<(), Stop> {
-        let (id, session) = (self.connection.id, self.server.pipeline.session());
+        let id = self.connection.id;
+        let session = self.server.pipeline.session();
         let Some(relay) = &mut self.connection.relay else { return Ok(()) };
         if relay.ticket.is_none() {
             relay.ticket =
@@ -162,14 +164,18 @@ impl Turn<'_> {
     /// Sends the output as a checkpoint, if there is anything that the gateway needs.
     pub(super) fn send_checkpoint(&mut self, bytes: Vec<u8>) {
         self.finish_exclusive();
-        let (state, is_scarce) = (self.relayed_state(), self.server.is_input_scarce());
+        let state = self.relayed_state();
+        let is_scarce = self.server.is_input_scarce();
         let Connection { requests, wait, transaction, is_closing, .. } = &*self.connection;
-        let (is_last, is_subscribed) = (*is_closing, self.connection.is_subscribed());
+        let is_last = *is_closing;
+        let is_subscribed = self.connection.is_subscribed();
         let is_full = self.is_input_full();
         let room_max = self.promisable_bytes() as u64;
         let room = if is_scarce { room_max.min(WINDOW_BYTES / 8) } else { room_max };
-        let (consumed, end) = (requests.consumed(), requests.end());
-        let (is_queuing, awaits_receipt) = (transaction.is_some(), *wait == Wait::Gateway);
+        let consumed = requests.consumed();
+        let end = requests.end();
+        let is_queuing = transaction.is_some();
+        let awaits_receipt = *wait == Wait::Gateway;
         let Some(relay) = &mut self.connection.relay else { return };
         let backlog = &self.server.gateways.backlog;
         let is_kept = !bytes.is_empty() && relay.kept_bytes > IDLE_REPLY_BYTES_MAX;
@@ -195,7 +201,8 @@ impl Turn<'_> {
         relay.sent += 1;
         relay.asked = if needs_receipt { relay.sent } else { relay.asked };
         state.iter().for_each(|it| relay.state.clone_from(it));
-        let (checkpoint, room_until) = (relay.checkpoint, relay.room_until);
+        let checkpoint = relay.checkpoint;
+        let room_until = relay.room_until;
         let subscriptions = std::mem::take(&mut relay.subscriptions);
         let output =
             Output { bytes, checkpoint, state, subscriptions, room_until, needs_receipt, is_last };
@@ -204,7 +211,8 @@ impl Turn<'_> {
 
     fn relayed_state(&self) -> State {
         let connection = &*self.connection;
-        let (labels, relay) = (&connection.labels, connection.relay.as_deref());
+        let labels = &connection.labels;
+        let relay = connection.relay.as_deref();
         let is_sentinel = connection.peer.port == Port::Sentinel;
         State {
             ticket: relay.and_then(|relay| relay.ticket),

@@ -176,7 +176,8 @@ impl Turn<'_> {
     fn resume_listening(&mut self) -> bool {
         let Some(relay) = &mut self.connection.relay else { return false };
         let Some(Resuming { subscriptions }) = relay.resuming.take() else { return true };
-        let (published, master) = (relay.checkpoint.published, relay.state.master);
+        let published = relay.checkpoint.published;
+        let master = relay.state.master;
         relay.need_receipt();
         let is_whole = subscriptions.iter().all(|(kind, name)| {
             let kind = SUBSCRIPTIONS.get(usize::from(*kind));

@@ -99,14 +99,17 @@ fn written_len(steps: &[(Field, Action)]) -> Option<usize> {
 }
 
 fn parse_steps(view: View, args: Args) -> Result<Vec<(Field, Action)>> {
-    let (mut options, mut overflow, mut steps) = (Options::new(args), Overflow::Wrap, Vec::new());
+    let mut options = Options::new(args);
+    let mut overflow = Overflow::Wrap;
+    let mut steps = Vec::new();
     while let Some(word) = options.keyword() {
         match word.as_str() {
             "overflow" => overflow = parse_overflow(options.value()?)?,
             "get" => steps.push((parse_field(view, options.values(2)?)?, Action::Get)),
             word @ ("set" | "incrby") => {
                 let args = options.values(3)?;
-                let (field, value) = (parse_field(view, args)?, integer(args[2])?);
+                let field = parse_field(view, args)?;
+                let value = integer(args[2])?;
                 let action = match word {
                     "incrby" => Action::Increment(value.into(), overflow),
                     _ if field.is_signed => Action::Set(value.into(), overflow),

@@ -46,7 +46,8 @@ pub(super) fn text(point: Point) -> [u8; 11] {
 /// Returns up to nine disjoint geohash ranges that together cover `area`.
 pub(super) fn cover(area: &Area) -> Vec<Range<u64>> {
     let Point { longitude, latitude } = area.center;
-    let (east, north) = (area.longitude_reach(), area.latitude_reach());
+    let east = area.longitude_reach();
+    let north = area.latitude_reach();
     let columns = Span {
         first: LONGITUDE.unbounded_cell(longitude - east),
         center: LONGITUDE.cell(longitude),
@@ -63,7 +64,8 @@ pub(super) fn cover(area: &Area) -> Vec<Range<u64>> {
 
     let mut ranges = Vec::new();
     for (east, north) in NEIGHBOURHOOD {
-        let (column, row) = ((columns.center >> shift) + east, (rows.center >> shift) + north);
+        let column = (columns.center >> shift) + east;
+        let row = (rows.center >> shift) + north;
         if columns.cells(shift).contains(&column) && rows.cells(shift).contains(&row) {
             let start = interleave((column << shift).rem_euclid(1 << LEVEL_MAX), row << shift);
             let range = start..start + (1 << (2 * shift));
@@ -156,19 +158,20 @@ mod tests {
     fn a_point_at_the_edge_of_an_area_is_in_exactly_one_range() {
         let mut random = Random::new(1);
         for _ in 0..5_000 {
-            let (column, row) =
-                (random.below(1 << LEVEL_MAX) as i64, random.below(1 << LEVEL_MAX) as i64);
+            let column = random.below(1 << LEVEL_MAX) as i64;
+            let row = random.below(1 << LEVEL_MAX) as i64;
             let reach = 1 << random.between(1, 26);
             let mut near = |cell: i64| {
                 (cell + random.below(reach) as i64 - reach as i64 / 2).rem_euclid(Axis::CELLS)
             };
             let hash = interleave(near(column), near(row));
-            let (center, point) = (decode(interleave(column, row) as f64), decode(hash as f64));
+            let center = decode(interleave(column, row) as f64);
+            let point = decode(hash as f64);
             assert_eq!(encode(point), hash);
 
             let on_axis = Point { latitude: point.latitude, ..center };
-            let (width_m, height_m) =
-                (2.0 * point.distance_m(on_axis), 2.0 * on_axis.distance_m(center));
+            let width_m = 2.0 * point.distance_m(on_axis);
+            let height_m = 2.0 * on_axis.distance_m(center);
             for shape in [
                 Shape::Circle { radius_m: center.distance_m(point) },
                 Shape::Box { width_m, height_m },

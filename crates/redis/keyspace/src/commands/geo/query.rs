@@ -51,7 +51,8 @@ impl<'a> Query<'a> {
     }
 
     fn parse_radius(args: Args<'a>, by_member: bool, may_store: bool) -> Result<Self> {
-        let (mut options, mut output) = (Options::new(&args[1..]), Output::default());
+        let mut options = Options::new(&args[1..]);
+        let mut output = Output::default();
         let center = parse_center(&mut options, by_member)?;
         let (shape, unit_m) = parse_circle(options.values(2)?)?;
         while let Some(word) = options.keyword() {
@@ -68,9 +69,10 @@ impl<'a> Query<'a> {
     }
 
     fn parse_search(command: &[u8], args: Args<'a>, destination: Option<&'a [u8]>) -> Result<Self> {
-        let (mut options, mut output) =
-            (Options::new(&args[1..]), Output { destination, ..Output::default() });
-        let (mut center, mut shape) = (None, None);
+        let mut options = Options::new(&args[1..]);
+        let mut output = Output { destination, ..Output::default() };
+        let mut center = None;
+        let mut shape = None;
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "frommember" if center.is_none() => {
@@ -133,7 +135,8 @@ impl Output<'_> {
 /// Finds the destination key of GEORADIUS or GEORADIUSBYMEMBER, which follows the last STORE or
 /// STOREDIST option.
 pub(super) fn store_position(args: Args) -> Range<usize> {
-    let (mut at, mut found) = (5, 0..0);
+    let mut at = 5;
+    let mut found = 0..0;
     while let Some(arg) = args.get(at) {
         at += 1;
         if is(arg, "store") || is(arg, "storedist") {

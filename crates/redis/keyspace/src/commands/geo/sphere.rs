@@ -27,7 +27,8 @@ impl Point {
 
     /// The great-circle distance, by the haversine formula.
     pub(super) fn distance_m(self, other: Self) -> f64 {
-        let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
+        let from = self.latitude.to_radians();
+        let to = other.latitude.to_radians();
         let east = sin((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0);
         if east == 0.0 {
             return EARTH_RADIUS_M * (to - from).abs();

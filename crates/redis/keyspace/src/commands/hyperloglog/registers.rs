@@ -27,7 +27,8 @@ pub(super) fn estimate(registers: &Registers) -> i64 {
     for &value in registers {
         histogram[usize::from(value)] += 1;
     }
-    let (histogram, m) = (histogram.map(f64::from), REGISTERS as f64);
+    let histogram = histogram.map(f64::from);
+    let m = REGISTERS as f64;
     let saturated = m * tau(1.0 - histogram[RUN_BITS + 1] / m);
     let nonzero = histogram[1..=RUN_BITS].iter().rfold(saturated, |sum, count| (sum + count) / 2.0);
     (m * m / (2.0 * LN_2) / (nonzero + m * sigma(histogram[0] / m))).round() as i64
@@ -38,7 +39,8 @@ fn sigma(x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
     }
-    let (mut power, mut weight) = (x, 0.5);
+    let mut power = x;
+    let mut weight = 0.5;
     converge(x, || {
         (power, weight) = (power * power, weight * 2.0);
         power * weight
@@ -47,7 +49,8 @@ fn sigma(x: f64) -> f64 {
 
 /// The correction for saturated registers: (1 - x - Σ (1 - x^(2^-k))² 2^-k) / 3.
 fn tau(x: f64) -> f64 {
-    let (mut root, mut weight) = (x, 1.0);
+    let mut root = x;
+    let mut weight = 1.0;
     let sum = converge(1.0 - x, || {
         (root, weight) = (root.sqrt(), weight / 2.0);
         -(1.0 - root) * (1.0 - root) * weight

@@ -73,7 +73,8 @@ pub(super) fn merge_into(sketch: &[u8], registers: &mut Registers) {
         return sparse::merge_into(body(sketch), registers);
     }
     for (old, &group) in registers.as_chunks_mut().0.iter_mut().zip(body(sketch).as_chunks().0) {
-        let ([a, b, c, d], [e, f, g, h]) = (*old, unpack(group));
+        let [a, b, c, d] = *old;
+        let [e, f, g, h] = unpack(group);
         *old = [a.max(e), b.max(f), c.max(g), d.max(h)];
     }
 }
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn sparse_and_dense_encodings_hold_the_same_registers() {
-        let (mut sparse, mut dense) = (empty(), empty());
+        let mut sparse = empty();
+        let mut dense = empty();
         for element in (0..2_000_u32).map(u32::to_le_bytes) {
             assert_eq!(add(&mut sparse, &element, usize::MAX), add(&mut dense, &element, 0));
         }
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_damaged_sketch_is_refused_or_stays_valid() {
-        let (mut random, mut intact) = (Random::new(1), empty());
+        let mut random = Random::new(1);
+        let mut intact = empty();
         for element in 0..20 {
             add(&mut intact, &[element], 3_000);
         }

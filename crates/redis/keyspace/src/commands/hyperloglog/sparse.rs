@@ -61,7 +61,8 @@ pub(super) fn merge_into(bytes: &[u8], registers: &mut Registers) {
 /// its replacement, or `None` if no change is needed.
 pub(super) fn raise(bytes: &[u8], mut index: usize, value: u8) -> Option<(Range<usize>, Vec<u8>)> {
     let mut runs = runs(bytes);
-    let (mut previous, mut start) = (Run::default(), 0);
+    let mut previous = Run::default();
+    let mut start = 0;
     let (run, end) = loop {
         let (run, place) = runs.next()?;
         if index < run.len {
@@ -75,7 +76,8 @@ pub(super) fn raise(bytes: &[u8], mut index: usize, value: u8) -> Option<(Range<
     }
     // Re-encode the neighbouring runs too, because the new value may merge with them.
     let (next, end) = runs.next().map_or((Run::default(), end), |(next, place)| (next, place.end));
-    let (before, after) = (Run { len: index, ..run }, Run { len: run.len - index - 1, ..run });
+    let before = Run { len: index, ..run };
+    let after = Run { len: run.len - index - 1, ..run };
     Some((start..end, encode([previous, before, Run { value, len: 1 }, after, next])))
 }
 

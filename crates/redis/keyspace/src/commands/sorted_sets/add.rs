@@ -81,7 +81,9 @@ impl Add {
     ) -> Result {
         let limits = context.limits();
         let set = context.get_or_create::<SortedSet>(key)?;
-        let (len_before, mut changed, mut new) = (set.len(), 0, None);
+        let len_before = set.len();
+        let mut changed = 0;
+        let mut new = None;
         for &(member, given) in members {
             let old = set.score(member);
             new = self.new_score(old, given)?;

@@ -60,7 +60,8 @@ impl Operation {
     ) -> Result<(Vec<Scored<'a>>, bool)> {
         let mut options = Options::new(args);
         let mut inputs = parse_inputs(view, command, &mut options)?;
-        let (mut aggregate, mut with_scores): (Aggregate, _) = (sum, false);
+        let mut aggregate: Aggregate = sum;
+        let mut with_scores = false;
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "withscores" => with_scores = true,

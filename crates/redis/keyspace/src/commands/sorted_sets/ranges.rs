@@ -57,8 +57,11 @@ impl<'a> Query<'a> {
     /// Parses `key start stop [options]`. If the command's name implies `by`, the options cannot
     /// override `by` or the direction.
     fn parse(args: Args<'a>, mut by: Option<RangeKind>, mut is_reverse: bool) -> Result<Self> {
-        let (mut options, allows_rev) = (Options::new(&args[3..]), by.is_none());
-        let (mut with_scores, mut offset, mut count) = (false, 0, -1);
+        let mut options = Options::new(&args[3..]);
+        let allows_rev = by.is_none();
+        let mut with_scores = false;
+        let mut offset = 0;
+        let mut count = -1;
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "withscores" => with_scores = true,

@@ -23,7 +23,8 @@ pub(super) fn zremrange(
     args: Args,
     reply: &mut Reply,
 ) -> Result {
-    let (interval, event) = (Interval::parse(by, args[2], args[3])?, Keyword::new(args[0]));
+    let interval = Interval::parse(by, args[2], args[3])?;
+    let event = Keyword::new(args[0]);
     reply.count(shrink(context, args[1], event.as_str(), |set| {
         set.remove_range(interval.ranks(set))
     })?);
@@ -51,8 +52,8 @@ pub(super) fn bzpop<const MAX: bool>(
     args: Args,
     reply: &mut Reply,
 ) -> Result {
-    let (keys, timeout_ms) =
-        (&args[1..args.len() - 1], timeout(args[args.len() - 1], context.caller.now_ms)?);
+    let keys = &args[1..args.len() - 1];
+    let timeout_ms = timeout(args[args.len() - 1], context.caller.now_ms)?;
     let found = pop(context, (keys, MAX, 1), |key, members| {
         reply.array(3);
         reply.bulk(key);

@@ -29,7 +29,9 @@ pub(super) fn xclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Re
 
 pub(super) fn xautoclaim(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let mut claim = Claim::new(args, "XAUTOCLAIM", context.caller.now_ms)?;
-    let (first, mut count, mut options) = (parse_first(args[5])?, 100, Options::new(&args[6..]));
+    let first = parse_first(args[5])?;
+    let mut count = 100;
+    let mut options = Options::new(&args[6..]);
     while let Some(word) = options.keyword() {
         match word.as_str() {
             "count" => match parse_integer(options.value()?) {
@@ -44,7 +46,8 @@ pub(super) fn xautoclaim(context: &mut Context, args: Args, reply: &mut Reply) -
     let found = update_group(context, args[1], args[2], |entries, group| {
         let pending_from =
             |group: &Group, first: StreamId| group.pending().since(first).next().map(|(&id, _)| id);
-        let (mut cursor, mut taken) = (pending_from(group, first), Claimed::default());
+        let mut cursor = pending_from(group, first);
+        let mut taken = Claimed::default();
         for _ in 0..count.saturating_mul(SCAN_FACTOR) {
             let Some(id) = cursor.filter(|_| taken.claimed.len() + taken.deleted.len() < count)
             else {

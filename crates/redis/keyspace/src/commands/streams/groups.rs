@@ -17,7 +17,9 @@ const NO_STREAM: Error = Error::new(
 );
 
 pub(super) fn create(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, name, (may_create, entries_read)) = (args[2], args[3], parse_options(args, true)?);
+    let key = args[2];
+    let name = args[3];
+    let (may_create, entries_read) = parse_options(args, true)?;
     let last_id = context.view().get::<Stream>(key)?.map(|stream| stream.entries.last_id);
     if last_id.is_none() && !may_create {
         return Err(NO_STREAM);
@@ -122,14 +124,17 @@ fn administer<T>(
     args: Args,
     change: impl FnOnce(&Entries, &mut Group) -> T,
 ) -> Result<T> {
-    let (key, name) = (args[2], args[3]);
+    let key = args[2];
+    let name = args[3];
     context.view().get::<Stream>(key)?.ok_or(NO_STREAM)?;
     Ok(update_group(context, key, name, change)?.ok_or_else(|| no_group(key, name))?)
 }
 
 /// `[MKSTREAM] [ENTRIESREAD count]`
 fn parse_options(args: Args, allows_mkstream: bool) -> Result<(bool, Option<i64>)> {
-    let (mut options, mut may_create, mut entries_read) = (Options::new(&args[5..]), false, -1);
+    let mut options = Options::new(&args[5..]);
+    let mut may_create = false;
+    let mut entries_read = -1;
     while let Some(word) = options.keyword() {
         match word.as_str() {
             "mkstream" if allows_mkstream => may_create = true,

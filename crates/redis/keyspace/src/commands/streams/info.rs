@@ -55,8 +55,9 @@ impl<'a> Filter<'a> {
     fn parse(args: Args<'a>) -> Result<Self> {
         let mut options = Options::new(args);
         let idle_min_ms = if options.accept("idle") { options.integer()? } else { 0 };
-        let (ends, count, consumer) =
-            (options.values(2)?, options.integer()?.max(0) as usize, options.value().ok());
+        let ends = options.values(2)?;
+        let count = options.integer()?.max(0) as usize;
+        let consumer = options.value().ok();
         options.finish()?;
         Ok(Self {
             idle_min_ms,

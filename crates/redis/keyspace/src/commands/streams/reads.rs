@@ -33,8 +33,10 @@ pub(super) fn xlen(view: View, args: Args, reply: &mut Reply) -> Result {
 
 pub(super) fn xrange<const REVERSE: bool>(view: View, args: Args, reply: &mut Reply) -> Result {
     let (first, last) = if REVERSE { (args[3], args[2]) } else { (args[2], args[3]) };
-    let (first, last) = (parse_first(first)?, parse_last(last)?);
-    let (mut options, mut count) = (Options::new(&args[4..]), usize::MAX);
+    let first = parse_first(first)?;
+    let last = parse_last(last)?;
+    let mut options = Options::new(&args[4..]);
+    let mut count = usize::MAX;
     while options.accept("count") {
         count = options.integer()?.max(0) as usize;
     }
@@ -56,7 +58,8 @@ pub(super) fn xread(view: View, args: Args, reply: &mut Reply) -> Result {
         )
         .into());
     }
-    let (mut served, mut positions) = (Served::new(reply), Vec::new());
+    let mut served = Served::new(reply);
+    let mut positions = Vec::new();
     for (key, &id) in request.keys.iter().zip(request.ids) {
         let entries = view.get::<Stream>(key)?.map(|stream| &stream.entries);
         let after = match id {
@@ -148,8 +151,8 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn parse(view: View, args: Args<'a>) -> Result<Self> {
         let now_ms = view.caller.now_ms;
-        let (mut request, mut options) =
-            (Self { count: usize::MAX, ..Self::default() }, Options::new(&args[1..]));
+        let mut request = Self { count: usize::MAX, ..Self::default() };
+        let mut options = Options::new(&args[1..]);
         loop {
             match options.keyword().ok_or(Error::SYNTAX)?.as_str() {
                 "group" => request.reader = Some((options.value()?, options.value()?)),
@@ -247,7 +250,8 @@ impl Reader<'_> {
         if view.keyspace.bounds.ceiling().is_none() {
             return Ok(());
         }
-        let (mut room, mut work) = (view.keyspace.room(), 0);
+        let mut room = view.keyspace.room();
+        let mut work = 0;
         for (key, position) in keys.iter().zip(positions) {
             let Some(stream) = view.get::<Stream>(key)? else { continue };
             let Some(group) = stream.groups().get(name) else { continue };

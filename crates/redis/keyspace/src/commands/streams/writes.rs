@@ -10,8 +10,10 @@ use crate::types::stream::{Entries, Stream, StreamId, Threshold};
 use crate::{Args, Reply};
 
 pub(super) fn xadd(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (key, mut options) = (args[1], Options::new(&args[2..]));
-    let (mut trim, mut may_create) = (Trim::default(), true);
+    let key = args[1];
+    let mut options = Options::new(&args[2..]);
+    let mut trim = Trim::default();
+    let mut may_create = true;
     trim.parse(&mut options)?;
     while options.accept("nomkstream") {
         may_create = false;
@@ -46,8 +48,9 @@ pub(super) fn xadd(context: &mut Context, args: Args, reply: &mut Reply) -> Resu
 }
 
 pub(super) fn xtrim(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
-    let (mut trim, mut options, limits) =
-        (Trim::default(), Options::new(&args[2..]), context.limits());
+    let mut trim = Trim::default();
+    let mut options = Options::new(&args[2..]);
+    let limits = context.limits();
     trim.parse(&mut options)?;
     options.finish()?;
     trim.check()?;
@@ -80,8 +83,10 @@ pub(super) fn xsetid(context: &mut Context, args: Args, reply: &mut Reply) -> Re
     let too_small = |what: &str, limit: &str| {
         Err(format!("ERR The {what} specified in XSETID is smaller than {limit}").into())
     };
-    let (id, mut options) = (parse_id(args[2])?, Options::new(&args[3..]));
-    let (mut added, mut max_deleted_id) = (None, StreamId::MIN);
+    let id = parse_id(args[2])?;
+    let mut options = Options::new(&args[3..]);
+    let mut added = None;
+    let mut max_deleted_id = StreamId::MIN;
     while let Some(word) = options.keyword() {
         match word.as_str() {
             "entriesadded" => {

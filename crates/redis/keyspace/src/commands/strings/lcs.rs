@@ -14,7 +14,8 @@ struct Run {
 pub(super) fn lcs(view: View, args: Args, reply: &mut Reply) -> Result {
     let string =
         |key| view.string(key).or(Err("ERR The specified keys must contain string values"));
-    let (a, b) = (string(args[1])?.unwrap_or_default(), string(args[2])?.unwrap_or_default());
+    let a = string(args[1])?.unwrap_or_default();
+    let b = string(args[2])?.unwrap_or_default();
     let request = Request::parse(&args[3..])?;
     if (a.len() + 1).saturating_mul(b.len() + 1)
         > view.keyspace.settings.limits.string_bytes / size_of::<u32>()
@@ -38,7 +39,8 @@ struct Request {
 
 impl Request {
     fn parse(args: Args) -> Result<Self> {
-        let (mut request, mut options) = (Self::default(), Options::new(args));
+        let mut request = Self::default();
+        let mut options = Options::new(args);
         while let Some(word) = options.keyword() {
             match word.as_str() {
                 "len" => request.only_length = true,
@@ -105,8 +107,11 @@ fn prefix_lengths(a: &[u8], b: &[u8]) -> Vec<u32> {
 
 /// Returns the runs that make up the LCS, in reverse order.
 fn common_runs(a: &[u8], b: &[u8]) -> Vec<Run> {
-    let (lengths, width) = (prefix_lengths(a, b), b.len() + 1);
-    let (mut runs, mut i, mut j) = (Vec::new(), a.len(), b.len());
+    let lengths = prefix_lengths(a, b);
+    let width = b.len() + 1;
+    let mut runs = Vec::new();
+    let mut i = a.len();
+    let mut j = b.len();
     while i > 0 && j > 0 {
         let length =
             a[..i].iter().rev().zip(b[..j].iter().rev()).take_while(|(x, y)| x == y).count();

@@ -78,7 +78,8 @@ impl Decoder<'_> {
     fn entries(&mut self, close: u8, depth: usize) -> Result<Table> {
         let table = self.new_table(depth)?;
         self.skip_space();
-        let (mut index, mut closed) = (1.0, self.skip(&[close]));
+        let mut index = 1.0;
+        let mut closed = self.skip(&[close]);
         while !closed {
             let key = if close == b']' { Value::Number(index) } else { self.key()? };
             table.raw_set(key, self.value(depth)?)?;
@@ -118,7 +119,8 @@ impl Decoder<'_> {
     }
 
     fn unexpected(&self, wanted: &str, found: &Token) -> Error {
-        let (found, at) = (found.name(), self.token_at + 1);
+        let found = found.name();
+        let at = self.token_at + 1;
         Error::runtime(format!("Expected {wanted} but found {found} at character {at}"))
     }
 

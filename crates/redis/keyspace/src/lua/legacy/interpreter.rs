@@ -98,7 +98,8 @@ impl Interpreter {
         self.run.reset(job.seed, job.steps_max);
         let chunks = if job.function.is_some() { &self.libraries } else { &self.scripts };
         let chunk = self.compile(chunks, job.source)?;
-        let (keys, arguments) = (self.array(job.keys)?, self.array(job.arguments)?);
+        let keys = self.array(job.keys)?;
+        let arguments = self.array(job.arguments)?;
         let journal = &RefCell::new(journal);
         let result = self.run.judge(self.lua.scope(|scope| {
             let bind = |name, body: fn(&Call, &mut dyn Commands) -> mlua::Result<Value>| {
@@ -106,7 +107,8 @@ impl Interpreter {
                     body(&Call::new(lua, &self.run, name, values)?, &mut **journal.borrow_mut())
                 })
             };
-            let (call, pcall) = (bind("call", api::call)?, bind("pcall", api::pcall)?);
+            let call = bind("call", api::call)?;
+            let pcall = bind("pcall", api::pcall)?;
             let check = bind("acl_check_cmd", api::acl_check_cmd)?;
             self.enter(&self.run_entry, (chunk, job.function, keys, arguments, call, pcall, check))
         }))?;
@@ -177,7 +179,8 @@ fn install_support(library: &Library) -> mlua::Result<()> {
 /// Returns `None` if the registration's strings take more than `bytes_left`.
 fn registration(function: &Table, bytes_left: &mut usize) -> mlua::Result<Option<Registration>> {
     let description: Option<LuaString> = function.raw_get("description")?;
-    let (name, flags): (LuaString, Table) = (function.raw_get("name")?, function.raw_get("flags")?);
+    let name: LuaString = function.raw_get("name")?;
+    let flags: Table = function.raw_get("flags")?;
     let mut bytes =
         name.as_bytes().len() + description.as_ref().map_or(0, |it| it.as_bytes().len());
     for flag in flags.sequence_values::<LuaString>() {

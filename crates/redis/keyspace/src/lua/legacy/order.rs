@@ -15,7 +15,9 @@ const STEPS_PER_TABLE: usize = 200;
 /// Returns a table that has the keys of `table` in the canonical order.
 pub(in crate::lua) fn keys(call: &Call, table: &Table) -> Result<Table> {
     call.run.spend(STEPS_PER_TABLE)?;
-    let (mut numbers, mut strings, mut booleans) = (Vec::new(), Vec::new(), Vec::new());
+    let mut numbers = Vec::new();
+    let mut strings = Vec::new();
+    let mut booleans = Vec::new();
     let mut unordered = false;
     // Visit every key before reporting an unsupported one, so that the cost does not depend on
     // Lua's iteration order.

@@ -159,7 +159,8 @@ impl<'a> Interpreter<'a> {
 
     fn serve(&mut self, mut next: Answer, heap_bytes: &Cell<usize>) -> Outcome<Vec<u8>> {
         while let Answer::Start(task) = next {
-            let (before, limit) = (self.lua.used_memory(), task.limits.heap_bytes);
+            let before = self.lua.used_memory();
+            let limit = task.limits.heap_bytes;
             let result = self.perform(task);
             if result.as_ref().is_err_and(Failure::is_stop) || !self.clean_up(before, limit) {
                 return result;
@@ -214,7 +215,8 @@ impl<'a> Interpreter<'a> {
         ask(self.channel, self.slices, Request::Compiled)?;
         let Value::Table(callbacks) = self.library(&task.script)? else { return Ok(Value::Nil) };
         let callback: Value = callbacks.raw_get(name)?;
-        let (keys, arguments) = (self.array(&task.keys)?, self.array(&task.arguments)?);
+        let keys = self.array(&task.keys)?;
+        let arguments = self.array(&task.arguments)?;
         self.enter(&self.run_function, (callback, keys, arguments))
     }
 

@@ -76,7 +76,8 @@ impl Slices {
     }
 
     fn plan_collection(&self, lua: &Lua) {
-        let (used, limit) = (lua.used_memory(), self.limits().heap_bytes);
+        let used = lua.used_memory();
+        let limit = self.limits().heap_bytes;
         self.collection_bytes.set(used + (limit.saturating_sub(used) / 2).max(limit / 32));
     }
 }

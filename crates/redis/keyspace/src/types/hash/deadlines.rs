@@ -96,7 +96,8 @@ impl Deadlines {
     }
 
     fn rank(&self, fields: &Hash, position: usize) -> usize {
-        let (at_ms, name) = (self.by_position[position], fields.at(position).0);
+        let at_ms = self.by_position[position];
+        let name = fields.at(position).0;
         self.order.partition_point(|&other| {
             let by_name = || fields.at(other as usize).0.cmp(name);
             self.by_position[other as usize].cmp(&at_ms).then_with(by_name).is_lt()
@@ -143,7 +144,8 @@ impl Deadlines {
     /// Undoes the changes to the deadlines and to the fields.
     pub(super) fn undo(&mut self, fields: &mut Hash) {
         let Some(journal) = self.journal.take() else { return fields.undo() };
-        let (saved, length) = (Vec::from_iter(journal.positions()), fields.len());
+        let saved = Vec::from_iter(journal.positions());
+        let length = fields.len();
         let changed = saved.iter().copied().filter(|position| *position < length);
         changed.chain(journal.length()..length).for_each(|it| self.unlink(fields, it));
         fields.undo();

@@ -48,7 +48,8 @@ impl Hash {
     pub(crate) fn set_deadline(&mut self, field: &[u8], at_ms: Option<i64>) {
         if at_ms.is_some() && self.deadlines().is_none() {
             let is_tentative = matches!(self.0, Form::Table { journal: Some(_), .. });
-            let (deadlines, plain) = (Deadlines::new(self.len()), std::mem::take(self));
+            let deadlines = Deadlines::new(self.len());
+            let plain = std::mem::take(self);
             self.0 = Form::Expiring(Box::new(Expiring { plain, deadlines, is_tentative }));
         }
         if let Form::Expiring(expiring) = &mut self.0

@@ -94,7 +94,8 @@ impl Indexed {
     }
 
     pub(super) fn remove(&mut self, rank: usize) {
-        let (position, last) = (self.order.remove(rank).position, self.len() - 1);
+        let position = self.order.remove(rank).position;
+        let last = self.len() - 1;
         // `swap_remove` will move the table's last member into the gap, so update that member's
         // link first.
         if position != last {
@@ -131,7 +132,8 @@ impl Heap for Indexed {
 
 impl Undoable for Indexed {
     fn record(&mut self) {
-        let (members, name_bytes) = (Images::new(self.len()), self.name_bytes);
+        let members = Images::new(self.len());
+        let name_bytes = self.name_bytes;
         self.journal = Some(Box::new(Journal { members, name_bytes, saved_bytes: 0 }));
     }
 
@@ -141,7 +143,8 @@ impl Undoable for Indexed {
 
     fn undo(&mut self) {
         let Some(journal) = self.journal.take() else { return };
-        let (saved, length) = (Vec::from_iter(journal.members.positions()), self.len());
+        let saved = Vec::from_iter(journal.members.positions());
+        let length = self.len();
         let changed = saved.iter().copied().filter(|position| *position < length);
         for position in changed.chain(journal.members.length()..length) {
             let (name, score) = self.at(position);

@@ -71,8 +71,8 @@ impl Entries {
         first: StreamId,
         last: StreamId,
     ) -> impl DoubleEndedIterator<Item = StreamEntry<'_>> {
-        let (start, end) =
-            (self.node_for(first), self.nodes.partition_point(|node| node.first_id() <= last));
+        let start = self.node_for(first);
+        let end = self.nodes.partition_point(|node| node.first_id() <= last);
         self.nodes
             .range(start.min(end)..end)
             .flat_map(move |node| node.positions(first, last).map(|at| node.entry(at)))

@@ -48,8 +48,8 @@ impl<'a> StreamEntry<'a> {
     /// Iterates over the entry's alternating field names and values.
     pub(crate) fn items(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let Slot { offset, string_count, shares_fields, .. } = *self.slot;
-        let (mut fields, mut strings) =
-            (self.node.shared_fields.iter(), self.node.strings.iter_at(offset as usize));
+        let mut fields = self.node.shared_fields.iter();
+        let mut strings = self.node.strings.iter_at(offset as usize);
         (0..string_count as usize * if shares_fields { 2 } else { 1 }).map(move |at| {
             let source = if shares_fields && at % 2 == 0 { &mut fields } else { &mut strings };
             source.next().unwrap_or_default()
@@ -103,7 +103,8 @@ impl Node {
         let shares_fields = items.iter().copied().step_by(2).eq(self.shared_fields.iter());
         let (skip, step) = if shares_fields { (1, 2) } else { (0, 1) };
         let strings = items.iter().skip(skip).step_by(step);
-        let (offset, string_count) = (self.strings.size() as u32, strings.len() as u32);
+        let offset = self.strings.size() as u32;
+        let string_count = strings.len() as u32;
         strings.for_each(|string| self.strings.push(string));
         reserve_one(&mut self.slots);
         self.slots.push(Slot { id, offset, string_count, shares_fields });

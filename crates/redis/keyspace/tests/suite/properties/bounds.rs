@@ -124,7 +124,8 @@ fn a_command_that_would_pass_the_hard_stop_changes_nothing() {
         " a".repeat(30_000),
     ));
     session.run_all("XADD x 1 f v; XGROUP CREATE x g 0; SETRANGE filler 100000 x");
-    let (digest, name) = (session.keyspace.digest(), "n".repeat(1_500_000));
+    let digest = session.keyspace.digest();
+    let name = "n".repeat(1_500_000);
     for line in [
         "SETRANGE k 500000000 x",
         "SETRANGE big 3000000 x",
@@ -199,7 +200,8 @@ fn restore_refuses_a_payload_that_expands_too_much() {
 
 #[test]
 fn listeners_and_users_have_limits_that_a_snapshot_keeps() {
-    let (mut session, client) = (bounded(""), ClientId { node: 1, client: 1 });
+    let mut session = bounded("");
+    let client = ClientId { node: 1, client: 1 };
     let names = (0..).map(|n: u32| n.to_be_bytes());
     for name in names.take(10_000) {
         if session.keyspace.check_room_for_listeners(2, 8).is_ok() {
@@ -227,7 +229,8 @@ fn listeners_and_users_have_limits_that_a_snapshot_keeps() {
 
 #[test]
 fn scripts_and_libraries_have_limits() {
-    let (mut session, comment) = (bounded(""), "-".repeat(100_000));
+    let mut session = bounded("");
+    let comment = "-".repeat(100_000);
     let script = |n: usize| format!("\"return {n} {comment}\"");
     (0..5).for_each(|n| assert_eq!(session.run(&format!("EVAL {} 0", script(n))), n.to_string()));
     assert_eq!(session.keyspace.stats().cached_scripts, 2);
@@ -248,7 +251,8 @@ fn scripts_and_libraries_have_limits() {
 
 #[test]
 fn a_long_pattern_cannot_multiply_the_work_without_end() {
-    let (text, pattern) = ("a".repeat(20_000), format!("*{}b", "a".repeat(10_000)));
+    let text = "a".repeat(20_000);
+    let pattern = format!("*{}b", "a".repeat(10_000));
     let mut session =
         bounded(&format!("SET {text} v; HSET h {text} v; SADD s {text}; ZADD z 1 {text}"));
     session.keyspace.subscribe(1, Subscription::Pattern, pattern.as_bytes(), 1);

@@ -82,7 +82,8 @@ fn effects_reproduce_a_script_and_a_stopped_script_has_none() {
     let generator = Generator::new();
     for_seeds(24, |random| {
         let policy = *pick(random, &["noeviction", "allkeys-lru", "allkeys-lfu"]);
-        let (mut head, mut replica) = (prepare(policy), prepare(policy));
+        let mut head = prepare(policy);
+        let mut replica = prepare(policy);
         let golden = pick(random, &generator.scripts);
         for commands in generator.vary(golden, random).chunks(8) {
             let script = script_of(commands, random);

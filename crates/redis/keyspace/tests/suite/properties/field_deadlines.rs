@@ -7,7 +7,8 @@ use crate::support::Session;
 
 /// Many deadlines are equal, so the order of names decides which field expires first.
 fn step(session: &mut Session, random: &mut Random, fields: usize) {
-    let (field, ms) = (below(random, fields), 10 * (1 + below(random, 30)));
+    let field = below(random, fields);
+    let ms = 10 * (1 + below(random, 30));
     let line = match below(random, 12) {
         0..5 => format!("HSET h f{field} {ms}"),
         5..9 => format!("HPEXPIRE h {ms} FIELDS 2 f{field} f{}", field / 2),
@@ -32,7 +33,8 @@ fn state(session: &Session) -> (u64, u64, Option<i64>) {
 #[test]
 fn fields_expire_in_the_released_order() {
     let results = [40, 2_000].map(|fields| {
-        let (mut session, mut random) = (Session::new(), Random::new(1));
+        let mut session = Session::new();
+        let mut random = Random::new(1);
         for _ in 0..60 {
             (0..fields / 8).for_each(|_| step(&mut session, &mut random, fields));
             pass_time(&mut session);

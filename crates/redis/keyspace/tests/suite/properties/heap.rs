@@ -91,9 +91,11 @@ fn a_large_key_costs_what_its_change_costs() {
 
 #[test]
 fn a_digest_keeps_pace_with_writers() {
-    let (mut session, set) = (Session::new(), format!("SET key:# {}", "x".repeat(1_000)));
+    let mut session = Session::new();
+    let set = format!("SET key:# {}", "x".repeat(1_000));
     let held = growth(|| run(&mut session, &set, 0, 0..8_000));
-    let (mut digest, mut extra) = (session.keyspace.begin_digest(), 0);
+    let mut digest = session.keyspace.begin_digest();
+    let mut extra = 0;
     // The digest begins with the first key, so it holds the last ones longest.
     for last in (0..8_000).step_by(400).rev() {
         let mut is_done = false;

@@ -11,7 +11,8 @@ use crate::support::Session;
 #[test]
 fn a_list_behaves_like_a_vector() {
     for_seeds(3, |random| {
-        let (mut session, mut model) = (Session::new(), Vec::new());
+        let mut session = Session::new();
+        let mut model = Vec::new();
         for _ in 0..500 {
             session.run_all(&edit_list(&mut model, random));
             let at = below(random, model.len());
@@ -51,7 +52,8 @@ fn edit_list(model: &mut Vec<String>, random: &mut Random) -> String {
 #[test]
 fn hashes_and_sets_behave_like_a_map() {
     for_seeds(1, |random| {
-        let (mut session, mut model) = (Session::new(), BTreeMap::new());
+        let mut session = Session::new();
+        let mut model = BTreeMap::new();
         for step in 0..3000 {
             let name = random.below(900).to_string();
             let (changed, lines) = if random.below(3000) > step {
@@ -77,10 +79,11 @@ fn hashes_and_sets_behave_like_a_map() {
 #[test]
 fn keys_expire_in_the_order_of_their_deadlines() {
     for_seeds(2, |random| {
-        let (mut session, mut model) = (Session::new(), BTreeMap::new());
+        let mut session = Session::new();
+        let mut model = BTreeMap::new();
         for _ in 0..2000 {
-            let (key, at_ms) =
-                (random.below(600), session.caller.now_ms + random.between(1, 3000) as i64);
+            let key = random.below(600);
+            let at_ms = session.caller.now_ms + random.between(1, 3000) as i64;
             if random.below(4) == 0 {
                 session.run_all(&format!("{} {key}", pick(random, &["DEL", "PERSIST"])));
                 model.remove(&key);

@@ -69,7 +69,8 @@ fn doubles_have_the_fewest_digits_and_read_back_exactly() {
 
 #[test]
 fn decimal_increments_do_not_drift() {
-    let (mut session, mut total) = (Session::new(), 0);
+    let mut session = Session::new();
+    let mut total = 0;
     let decimal = |cents: i64| (cents as f64 / 100.0).to_string();
     for_seeds(500, |random| {
         let cents = random.below(20_000) as i64 - 10_000;

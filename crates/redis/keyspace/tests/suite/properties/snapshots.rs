@@ -15,7 +15,8 @@ pub(crate) fn restore(mut snapshot: &[u8]) -> Result<Keyspace, BadSnapshot> {
 
 /// Takes a snapshot, running `writes` before each slice. Also checks the size of the slices.
 fn snapshot(session: &mut Session, writes: &str) -> Vec<u8> {
-    let (mut bytes, mut progress) = (Vec::new(), Progress::More);
+    let mut bytes = Vec::new();
+    let mut progress = Progress::More;
     session.keyspace.begin_snapshot();
     while progress == Progress::More {
         session.run_all(writes);
@@ -31,7 +32,8 @@ fn snapshot(session: &mut Session, writes: &str) -> Vec<u8> {
 }
 
 pub(crate) fn restored(session: &mut Session, writes: &str) -> Session {
-    let (digest, memory) = (session.keyspace.digest(), session.keyspace.stats().used_memory);
+    let digest = session.keyspace.digest();
+    let memory = session.keyspace.stats().used_memory;
     let keyspace = restore(&snapshot(session, writes)).unwrap();
     assert_eq!((keyspace.digest(), keyspace.stats().used_memory), (digest, memory));
     Session { keyspace, ..Session::new() }
@@ -97,7 +99,8 @@ fn a_digest_in_slices_ignores_later_writes_and_snapshots() {
     let mut session = Session::new();
     (0..5_000).for_each(|n| session.run_all(&format!("SET k{n} {n}; HSET h f{n} {n}")));
     session.run_all("SETRANGE large 1000000 x");
-    let (expected, mut pending) = (session.keyspace.digest(), session.keyspace.begin_digest());
+    let expected = session.keyspace.digest();
+    let mut pending = session.keyspace.begin_digest();
     let mut slices = std::iter::repeat_with(|| {
         session.run_all("INCR k4999; HDEL h f4999; APPEND large y");
         session.keyspace.begin_snapshot();

@@ -24,7 +24,8 @@ fn state(session: &Session) -> (u64, u64) {
 fn check_against_a_twin(sessions: &mut [Session; 2], workload: &[Words], random: &mut Random) {
     // Only the legacy executor gives the same results twice.
     sessions.iter_mut().for_each(|session| session.is_legacy = true);
-    let (mut rest, mut snapshot) = (workload, None);
+    let mut rest = workload;
+    let mut snapshot = None;
     while !rest.is_empty() {
         let piece = rest.split_off(..rest.len().min(1 + below(random, 40))).unwrap();
         let [recorder, twin] = sessions;
@@ -53,7 +54,8 @@ fn check_against_a_twin(sessions: &mut [Session; 2], workload: &[Words], random:
 }
 
 fn run_and_undo(session: &mut Session, piece: &[Words], random: &mut Random) {
-    let (before, caller) = (state(session), session.caller);
+    let before = state(session);
+    let caller = session.caller;
     session.keyspace.begin_undo();
     for words in piece.iter().filter(|words| is_undoable(words)) {
         call(session, words, random);
@@ -82,7 +84,8 @@ fn a_command_that_reports_no_change_keeps_the_digest() {
         for words in workload.iter().filter(|words| is_undoable(words)) {
             let client = ClientId { node: 0, client: random.below(4) };
             session.keyspace.watch(client, 0, &pick(random, words)[..], session.caller.now_ms);
-            let (mark, digest) = (session.keyspace.undo_mark(), session.keyspace.digest());
+            let mark = session.keyspace.undo_mark();
+            let digest = session.keyspace.digest();
             call(&mut session, words, random);
             if !session.keyspace.has_changed_since(mark) {
                 assert_eq!(session.keyspace.digest(), digest, "{}", join(words));
@@ -143,7 +146,8 @@ fn changes_to_large_values_can_be_undone() {
             };
             (0..count).map(&mut command).collect::<Vec<_>>()
         };
-        let (moving, steady) = (commands(600, 3), commands(400, 60));
+        let moving = commands(600, 3);
+        let steady = commands(400, 60);
         let mut sessions = [with_large_values(300), with_large_values(300)];
         moving.chunks(30).for_each(|piece| run_and_undo(&mut sessions[0], piece, random));
         check_against_a_twin(&mut sessions, &steady, random);

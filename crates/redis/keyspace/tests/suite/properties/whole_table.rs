@@ -94,7 +94,8 @@ fn commands_change_only_the_keys_that_their_route_allows() {
 }
 
 fn may_change(words: &Words, key: &[u8], expired: bool) -> bool {
-    let (command, mut is_named) = (command_of(words).unwrap(), false);
+    let command = command_of(words).unwrap();
+    let mut is_named = false;
     command.for_each_key(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), |named| {
         is_named |= named == key
     });
@@ -126,8 +127,8 @@ fn contents(keyspace: &Keyspace) -> BTreeMap<(usize, Vec<u8>), (Vec<u8>, i64)> {
 
 /// Runs a read command at time zero, when no key has expired.
 fn peek(keyspace: &Keyspace, db: usize, args: &[&[u8]]) -> Vec<u8> {
-    let (caller, mut reply) =
-        (Caller { db, user: "default", now_ms: 0, may_block: false }, Reply::default());
+    let caller = Caller { db, user: "default", now_ms: 0, may_block: false };
+    let mut reply = Reply::default();
     assert_eq!(keyspace.read(&caller, lookup(args).unwrap(), args, &mut reply), Outcome::Done);
     reply.bytes
 }
@@ -143,11 +144,13 @@ fn a_snapshot_taken_during_writes_replays_identically() {
         (original.logs_reads, original.is_legacy) = (true, true);
         let (before, after) = workload.split_at(below(random, workload.len()));
         before.iter().for_each(|words| drop(apply(&mut original, words, random)));
-        let (digest, caller, mut same_random) =
-            (original.keyspace.digest(), original.caller, random.clone());
+        let digest = original.keyspace.digest();
+        let caller = original.caller;
+        let mut same_random = random.clone();
 
         original.keyspace.begin_snapshot();
-        let (mut snapshot, mut effects) = (Vec::new(), Vec::new());
+        let mut snapshot = Vec::new();
+        let mut effects = Vec::new();
         for words in after {
             effects.push(apply(&mut original, words, random));
             if effects.len() % 4 == 0 {
@@ -181,8 +184,8 @@ pub(super) fn apply(
 ) -> (String, Vec<Event>, u64) {
     let mut reply = call(session, words, random);
     let Session { keyspace, caller, events, .. } = session;
-    let (client, name) =
-        (ClientId { node: random.below(2), client: random.below(2) }, pick(random, words));
+    let client = ClientId { node: random.below(2), client: random.below(2) };
+    let name = pick(random, words);
     match random.below(16) {
         0..3 => keyspace.watch(client, caller.db, name, caller.now_ms),
         3..5 => reply += &keyspace.unwatch(client, caller.now_ms).to_string(),

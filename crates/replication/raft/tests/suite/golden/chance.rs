@@ -97,7 +97,9 @@ impl Run {
         let servers: Vec<NodeId> = (1..=SERVERS).map(NodeId).collect();
         let cluster = Cluster::start(setting, &servers);
         let (leaders, committed, reads) = Default::default();
-        let (reads_answered, corrupted, next) = (0, 0, 1);
+        let reads_answered = 0;
+        let corrupted = 0;
+        let next = 1;
         Self { seed, random, cluster, leaders, committed, reads, reads_answered, corrupted, next }
     }
 
@@ -106,7 +108,9 @@ impl Run {
     }
 
     fn act(&mut self) {
-        let (node, other, leader) = (self.any(), self.any(), self.a_leader());
+        let node = self.any();
+        let other = self.any();
+        let leader = self.a_leader();
         match self.random.below(1_000) {
             0..700 => self.one_arrives(),
             700..720 => self.one_is_lost_or_doubled(),
@@ -226,7 +230,8 @@ impl Run {
 
     fn snapshot(&mut self, id: NodeId) {
         let Ok(raft) = self.cluster.raft(id) else { return };
-        let (commit, base) = (raft.commit(), raft.base().index);
+        let commit = raft.commit();
+        let base = raft.base().index;
         let newer = raft.snapshot_index().is_none_or(|index| index < commit);
         if commit > base && newer && !raft.is_receiving_snapshot() {
             self.cluster.take_snapshot(id, commit, &"s".repeat(150)).expect("it is committed");
@@ -259,11 +264,13 @@ impl Run {
     fn check_server(&mut self, id: NodeId) {
         let raft = self.cluster.raft(id).expect("it is up");
         if raft.is_leader() {
-            let (term, leader) = (raft.term(), *self.leaders.entry(raft.term()).or_insert(id));
+            let term = raft.term();
+            let leader = *self.leaders.entry(raft.term()).or_insert(id);
             assert!(leader == id, "{}", self.transcript(&format!("{leader} and {id} lead {term}")));
         }
         let raft = self.cluster.raft(id).expect("it is up");
-        let (commit, base) = (raft.commit().0, raft.base().index.0);
+        let commit = raft.commit().0;
+        let base = raft.base().index.0;
         let known = self.committed.len() as u64;
         for index in (known.min(base) + 1..=commit).map(LogIndex) {
             let Some(term) = raft.term_at(index) else { continue };

@@ -198,7 +198,8 @@ impl Runner {
         for id in ids {
             let line = match self.cluster.raft(id) {
                 Ok(raft) => {
-                    let (view, log) = (View::of(raft).to_string(), event::log(raft));
+                    let view = View::of(raft).to_string();
+                    let log = event::log(raft);
                     let missing = raft.missing().map_or(String::new(), |missing| {
                         let stranded = if raft.is_stranded() { ", stranded" } else { "" };
                         format!("  ({missing}{stranded})")
@@ -305,7 +306,8 @@ fn drop_messages(cluster: &mut Cluster, rest: &[&str]) -> Done {
         cluster.in_flight.clear();
         return Ok(());
     }
-    let (from, to) = (node(rest, 0)?, node(rest, 1)?);
+    let from = node(rest, 0)?;
+    let to = node(rest, 1)?;
     cluster.in_flight.retain(|m| (m.from, m.to) != (from, to));
     Ok(())
 }
@@ -400,7 +402,8 @@ fn corrupt(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
 
 fn snapshot(cluster: &mut Cluster, rest: &[&str]) -> Done {
     let id = node(rest, 0)?;
-    let (mut bytes, mut at) = (10, cluster.raft(id)?.commit().0);
+    let mut bytes = 10;
+    let mut at = cluster.raft(id)?.commit().0;
     for word in &rest[1..] {
         match word.split_once('=') {
             Some(("bytes", value)) => bytes = parse(value)?,

@@ -133,7 +133,8 @@ impl Disk {
                 let (meta, content) = self.snapshot.clone().expect("a snapshot was taken");
                 let begin = content.len().min(offset as usize);
                 let end = content.len().min(begin + bytes_max);
-                let (bytes, last) = (content.slice(begin..end), end == content.len());
+                let bytes = content.slice(begin..end);
+                let last = end == content.len();
                 Some(SnapshotInput::Piece { meta, offset, bytes, last, to })
             }
             SnapshotOutput::Load | SnapshotOutput::SetAside => None,

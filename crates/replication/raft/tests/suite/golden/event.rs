@@ -21,7 +21,8 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn of(raft: &Raft) -> Self {
-        let (role, term) = (raft.role(), raft.term());
+        let role = raft.role();
+        let term = raft.term();
         // Omit the leader if it is this server.
         let leader = raft.leader().filter(|leader| *leader != raft.node());
         Self { role, term, leader, commit: raft.commit() }
@@ -100,8 +101,8 @@ pub(crate) fn membership(group: &Membership) -> String {
 /// Formats a vote. Returns `None` for other messages.
 pub(crate) fn of_vote(to: NodeId, message: &Message) -> Option<String> {
     let Body::Vote { pre_vote, granted } = message.body else { return None };
-    let (what, answer) =
-        (if pre_vote { "pre-vote" } else { "vote" }, if granted { "yes" } else { "no" });
+    let what = if pre_vote { "pre-vote" } else { "vote" };
+    let answer = if granted { "yes" } else { "no" };
     Some(format!("{what} for {to}: {answer}"))
 }
 

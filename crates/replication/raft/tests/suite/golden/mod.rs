@@ -70,12 +70,14 @@ fn play(name: &str, text: &str) -> String {
 
 /// The first lines that differ.
 fn difference(name: &str, expected: &str, found: &str) -> String {
-    let (mut was, mut is) = (expected.lines(), found.lines());
+    let mut was = expected.lines();
+    let mut is = found.lines();
     for number in 1.. {
         match (was.next(), is.next()) {
             (None, None) => break,
             (was, is) if was != is => {
-                let (was, is) = (was.unwrap_or("(end)"), is.unwrap_or("(end)"));
+                let was = was.unwrap_or("(end)");
+                let is = is.unwrap_or("(end)");
                 return format!("{name}:{number}\n  expected {was}\n  found    {is}");
             }
             _ => {}

@@ -21,7 +21,8 @@ impl<M: Model> Search<'_, M> {
     /// Finds the operations that can be linearized next. An operation qualifies if it was called
     /// before any of the remaining operations returned.
     pub(super) fn candidates(&mut self, draft: &Draft) -> Candidates {
-        let (mut done, mut blocked) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut blocked = Vec::new();
         let mut deadline = Moment::NEVER;
         let beyond = draft.frontier..number(self.done.len());
         for i in draft.holes.iter().copied().chain(beyond) {
@@ -71,8 +72,8 @@ impl<M: Model> Search<'_, M> {
         deadline: Moment,
     ) -> Option<StateId> {
         let Open { class, instances } = &self.open[index as usize];
-        let (class, called) =
-            (*class, instances.get(used).is_some_and(|(call, _)| *call < deadline));
+        let class = *class;
+        let called = instances.get(used).is_some_and(|(call, _)| *call < deadline);
         called.then(|| self.after(state, class)).flatten().filter(|after| *after != state)
     }
 

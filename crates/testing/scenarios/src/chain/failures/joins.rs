@@ -37,7 +37,8 @@ fn a_joining_replica_is_not_removed_during_a_slow_state_transfer() {
 #[test]
 fn a_joining_replica_with_a_full_disk_does_not_block_the_next_join() {
     let mut fixture = Fixture::new(1);
-    let (full, next) = (fixture.lose_tail(), fixture.lose_tail());
+    let full = fixture.lose_tail();
+    let next = fixture.lose_tail();
     fixture.start_joining(full);
     fixture.run.volume(full).fill(true);
     fixture.run.restart(next);
@@ -47,7 +48,8 @@ fn a_joining_replica_with_a_full_disk_does_not_block_the_next_join() {
 #[test]
 fn a_joining_replica_receives_entries_evicted_from_memory() {
     let mut fixture = Fixture::new(1);
-    let (newcomer, tail) = (fixture.lose_tail(), fixture.line()[1]);
+    let newcomer = fixture.lose_tail();
+    let tail = fixture.line()[1];
     (0..6_000).for_each(|_| _ = fixture.write(tail));
     fixture.until("the writes", LEASE, |fixture| fixture.is_answered(fixture.ticket));
     let replica = fixture.run.replica(tail).expect("the tail is up");
@@ -84,8 +86,9 @@ fn replica(node: NodeId) -> Replica<RegisterService> {
 #[test]
 fn a_newcomer_learns_that_it_is_ahead_of_the_tail() {
     for (applied, is_ahead) in [(0, false), (1, true)] {
-        let (mut tail, mut newcomer, mut out) =
-            (replica(NodeId(1)), replica(NodeId(2)), Vec::new());
+        let mut tail = replica(NodeId(1));
+        let mut newcomer = replica(NodeId(2));
+        let mut out = Vec::new();
         let body = Body::WantCopy { at_least: LogIndex(applied), copy: None, offset: 0 };
         let message = Message { epoch: Epoch(3), body };
         tail.step(Time::ZERO, Input::Received { from: NodeId(2), message }, &mut out);

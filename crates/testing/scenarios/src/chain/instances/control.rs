@@ -185,7 +185,9 @@ impl World {
         let mut reachable =
             BTreeSet::from_iter(self.nodes().filter(|it| self.peers.process(*it).is_some()));
         reachable.retain(|other| !self.peers.network().is_cut(*other, node));
-        let (placement, views, room) = (&self.placement, &volatile_state.views, &self.room);
+        let placement = &self.placement;
+        let views = &volatile_state.views;
+        let room = &self.room;
         let cluster = Cluster { key: KEY, placement, views, reachable: &reachable, room };
         let Control { versions, proposed, requests, replace_after, .. } = &mut self.control;
         let Version { records, instances, .. } = &versions[volatile_state.version];
@@ -219,7 +221,8 @@ impl World {
         }
         let Some(shard) = shard else { return Ok(()) };
         let has_files = self.volume(node, chain).has_files;
-        let (is_worker, replace_after) = (!VOTERS.contains(&node), self.control.replace_after);
+        let is_worker = !VOTERS.contains(&node);
+        let replace_after = self.control.replace_after;
         let followed = volatile_state.chains.entry(chain).or_insert_with(|| Followed {
             placer: Placer::new(PlacerConfig {
                 chain: KEY,
@@ -242,7 +245,8 @@ impl World {
         followed.placer.follow_shard(&self.placement, REPLICAS, shard, view);
         let is_asked =
             view.is_some_and(|it| Some(it.epoch) == shard.step_down && it.members[0].node == node);
-        let (step_down, writes_min) = (shard.step_down, shard.writes_min as usize);
+        let step_down = shard.step_down;
+        let writes_min = shard.writes_min as usize;
         if followed.placer.assignment() != known.as_ref() {
             self.command(node, chain, Command::Assign(followed.placer.assignment().cloned()));
         }
@@ -273,7 +277,8 @@ impl World {
     }
 
     fn supervise(&mut self, node: NodeId, chain: usize, it: &mut Followed) {
-        let (now, is_broken) = (self.peers.now(), self.control.broken == Some(chain));
+        let now = self.peers.now();
+        let is_broken = self.control.broken == Some(chain);
         match self.replica(node, chain).map(|replica| replica.status().serving) {
             Some(_) if is_broken => self.command(node, chain, Command::Kill),
             Some(is_serving) => {

@@ -40,8 +40,10 @@ const OUTAGE: Duration = Duration::from_secs(3);
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut world = World::new(seed, options.trace);
     let outcome = guarded(|| script(&mut world, options.checker_steps));
-    let (mut trace, now) = (world.peers.trace().to_vec(), world.peers.now());
-    let (events, at_ms) = (world.peers.steps(), now.as_nanos() / 1_000_000);
+    let mut trace = world.peers.trace().to_vec();
+    let now = world.peers.now();
+    let events = world.peers.steps();
+    let at_ms = now.as_nanos() / 1_000_000;
     let Err(failure) = outcome else {
         return Ok(Summary {
             seed,
@@ -95,10 +97,12 @@ fn script(world: &mut World, checker_steps: u64) -> Result<(), Failure> {
 /// Waits until every chain is in place, and stays there.
 fn converge(world: &mut World) -> Result<(), Failure> {
     let end = world.peers.now() + SETTLE_MAX;
-    let (mut seen, mut since) = (None, Time::ZERO);
+    let mut seen = None;
+    let mut since = Time::ZERO;
     loop {
         world.tick()?;
-        let (now, fault) = (world.peers.now(), misplacement(world));
+        let now = world.peers.now();
+        let fault = misplacement(world);
         let state = Some((world.instances().clone(), world.views.clone()));
         if fault.is_some() || seen != state {
             (seen, since) = (state, now);

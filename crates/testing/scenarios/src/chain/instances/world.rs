@@ -68,7 +68,8 @@ impl World {
         let mut volume = |_| Volume::new(Random::new(random.next_u64()));
         let volumes: BTreeMap<_, Vec<_>> =
             setting.members().map(|id| (id, NAMES.iter().map(&mut volume).collect())).collect();
-        let (shared, starts) = (volumes.clone(), Cell::new(0));
+        let shared = volumes.clone();
+        let starts = Cell::new(0);
         let mut peers = Peers::new(seed, NODES + 1, profile.network(), move |id, log| {
             starts.set(starts.get() + 1);
             match shared.get(&id) {
@@ -195,8 +196,8 @@ impl World {
         } = self.profile;
         let [server, other] =
             [(); 2].map(|()| NodeId(self.random.between(1, NODES + 2).min(NODES + 1)));
-        let (node, chain) =
-            (self.setting.any_member(&mut self.random), self.random.below(NAMES.len() as u64));
+        let node = self.setting.any_member(&mut self.random);
+        let chain = self.random.below(NAMES.len() as u64);
         let rates = [
             crash_ppm,
             4 * restart_ppm,

@@ -80,7 +80,8 @@ impl Command {
 
     /// Generates a pipeline with a script that must be stopped.
     pub(super) fn draw_endless(random: &mut Random) -> Vec<Self> {
-        let (busy_ms, timeout_ms) = (random.between(10, 200), random.between(100, 1_000));
+        let busy_ms = random.between(10, 200);
+        let timeout_ms = random.between(100, 1_000);
         let limits =
             format!("CONFIG SET busy-reply-threshold {busy_ms} script-timeout {timeout_ms}");
         let script =
@@ -162,7 +163,8 @@ impl Command {
 
 /// A command that the first dialect refuses, or runs differently.
 fn command_of_7_4(some: u64) -> String {
-    let (field, small) = (format!("FIELDS 1 f{}", some % 3), some % 3);
+    let field = format!("FIELDS 1 f{}", some % 3);
+    let small = some % 3;
     match some / 2 % 8 {
         0 | 1 => format!("HSETEX hash PX {some} {field} {some}"),
         2 => format!("HPEXPIRE hash {some} {field}"),

@@ -83,7 +83,9 @@ impl Direction {
 
 impl Gateways {
     pub(super) fn new(mut random: Random, replicas: Vec<NodeId>) -> Self {
-        let (guards, input_bytes, reply_bytes) = (Guards::default(), 1 << 20, 1 << 20);
+        let guards = Guards::default();
+        let input_bytes = 1 << 20;
+        let reply_bytes = 1 << 20;
         let all = GATEWAYS.map(|node| {
             let config = GatewayConfig { guards, input_bytes, reply_bytes };
             let mut gateway = Gateway::new(config, random.next_u64());
@@ -129,7 +131,8 @@ impl Gateways {
             self.all.entry(link.gateway).and_modify(|(_, input)| input.extend(request));
         }
         for node in GATEWAYS {
-            let ((gateway, input), mut out) = (self.all.get_mut(&node).expect("a gateway"), vec![]);
+            let (gateway, input) = self.all.get_mut(&node).expect("a gateway");
+            let mut out = vec![];
             gateway.step(now, std::mem::take(input), &mut out);
             out.into_iter().for_each(|action| self.act(node, action, &is_running, &mut traffic));
         }
@@ -164,8 +167,8 @@ impl Gateways {
         let response = match action {
             GatewayAction::Dial(id, replica) if is_running(replica) => {
                 self.dials += 1;
-                let (at_replica, (up, down)) =
-                    (ConnectionId(FIRST_LINK + self.dials), Default::default());
+                let at_replica = ConnectionId(FIRST_LINK + self.dials);
+                let (up, down) = Default::default();
                 self.links
                     .insert(at_replica, Link { gateway, id, replica, up, down, is_dead: false });
                 return traffic.to_replicas.push((replica, Request::Gateway(at_replica)));

@@ -119,7 +119,8 @@ impl<const RELAYS: bool> Clients<RELAYS> {
             return old;
         }
         self.last_connection += 1;
-        let (id, address) = (ConnectionId(self.last_connection), ([127, 0, 0, 1], 6379).into());
+        let id = ConnectionId(self.last_connection);
+        let address = ([127, 0, 0, 1], 6379).into();
         let peer =
             Peer { remote: address, local: address, port: Port::Data, has_certificate: false };
         self.submit(node, Request::Connected(id, Box::new(peer)));

@@ -37,7 +37,8 @@ impl Record {
     /// separate client.
     pub(super) fn begin(&mut self, now: Time, caller: ClientId, command: Command) -> Call {
         self.last_number += 1;
-        let (number, at) = (self.last_number, Nanos(now.as_nanos()));
+        let number = self.last_number;
+        let at = Nanos(now.as_nanos());
         let op = command.input(number).map(|input| self.history.invoke(caller, at, input));
         Call { command, number, op }
     }

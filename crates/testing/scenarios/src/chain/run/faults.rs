@@ -31,7 +31,9 @@ impl<W: Workload> Run<W> {
 
     pub(in crate::chain) fn harm(&mut self) {
         let profile = self.profile;
-        let (node, server, other) = (self.any_node(), self.any_server(), self.any_server());
+        let node = self.any_node();
+        let server = self.any_server();
+        let other = self.any_server();
         let mut chance = |ppm| self.random.chance_ppm(ppm);
         let [crash, blackout, restart, pause, resume, one_way, heal, remove, jump] = [
             profile.crash_ppm,

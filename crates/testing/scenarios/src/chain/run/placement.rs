@@ -250,7 +250,8 @@ impl<W: Workload> Run<W> {
     /// exactly the nodes with a replica serve their own clients.
     pub(super) fn is_placed(&self) -> bool {
         let Some(placing) = &self.placing else { return true };
-        let (row, table) = (placing.row(), placing.table.newest());
+        let row = placing.row();
+        let table = placing.table.newest();
         let living = || self.setting.members().filter(|id| !placing.is_dead(*id));
         let is_misplaced = |id: &NodeId| table.is_draining(*id) || placing.is_dead(*id);
         row.len() == placing.length as usize
