@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use quorate_contracts::{LogIndex, Progress, StateMachine, WireWriter};
+use quorate_contracts::{LogIndex, Progress, Snapshottable, StateMachine, WireWriter};
 use quorate_etcd::command::{Body, Command};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::Store;

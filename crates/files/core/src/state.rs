@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_contracts::{
     BadSnapshot, Checkpoint, DiskState, Export, Fixed, LogIndex, NodeId, Progress, Proposal,
-    RequestId, StateMachine, WireFormat, WireReader, wire_format,
+    RequestId, Snapshottable, StateMachine, WireFormat, WireReader, wire_format,
 };
 use quorate_namespace::{ChunkId, Command, Done, Namespace, Outcome};
 use quorate_pages::Pool;
@@ -234,7 +234,9 @@ impl StateMachine for State {
     fn digest(&self) -> u64 {
         self.namespace.digest() ^ u64::from(crc32c::crc32c(&self.tables.save()))
     }
+}
 
+impl Snapshottable for State {
     fn begin_snapshot(&mut self) {
         self.preamble = self.tables.save();
         self.namespace.begin_snapshot();

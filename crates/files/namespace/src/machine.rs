@@ -5,7 +5,8 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, Progress, StateMachine, WireFormat, WireReader, WireWriter,
+    BadSnapshot, LogIndex, Malformed, Progress, Snapshottable, StateMachine, WireFormat,
+    WireReader, WireWriter,
 };
 
 use crate::command::{Command, DONE, Done, Edit, Outcome};
@@ -84,7 +85,9 @@ impl StateMachine for Namespace {
     fn digest(&self) -> u64 {
         self.hash(Some(OUTCOMES))
     }
+}
 
+impl Snapshottable for Namespace {
     fn begin_snapshot(&mut self) {
         self.saving = Some(self.stream(Bytes::new()).into());
     }

@@ -167,7 +167,7 @@ impl PageVolume for PageFiles {
 
 #[cfg(test)]
 mod tests {
-    use quorate_contracts::{Progress, StateMachine};
+    use quorate_contracts::{Progress, Snapshottable, StateMachine};
     use quorate_files::State;
     use quorate_pages::{Options, Pool};
     use quorate_storage::SnapshotContent;

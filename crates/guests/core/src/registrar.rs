@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use quorate_contracts::{
-    NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
+    NodeId, Proposal, RaftService, RequestId, Service, ServiceInput, ServiceOutput, Time,
+    WireFormat,
 };
 
 use crate::draining::Drains;
@@ -109,22 +110,6 @@ impl Service for Registrar {
     type Request = Request;
     type Reply = Notice;
 
-    /// All commands are vital, because failover must work even when the disk is nearly full.
-    fn is_vital(_: &[u8]) -> bool {
-        true
-    }
-
-    /// The node chooses the request ids, and it keeps running.
-    fn restarted(&self, _: u64) -> Option<Self> {
-        let hosts = self.hosts.restarted();
-        let feeds = self.feeds.restarted();
-        Some(Self { hosts, feeds, ..Self::new(self.node) })
-    }
-
-    fn postpones_applying(&self, now: Time) -> Option<Time> {
-        (self.copied.0 == now && self.copied.1 >= COPIED_MAX).then(|| now.next())
-    }
-
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let deadlines = [
             (self.has_changes.then_some(Time::ZERO), "news of nodes"),
@@ -170,5 +155,23 @@ impl Service for Registrar {
             }
             ServiceInput::WallClock { .. } | ServiceInput::Received { .. } => {}
         }
+    }
+}
+
+impl RaftService for Registrar {
+    /// All commands are vital, because failover must work even when the disk is nearly full.
+    fn is_vital(_: &[u8]) -> bool {
+        true
+    }
+
+    /// The node chooses the request ids, and it keeps running.
+    fn restarted(&self, _: u64) -> Option<Self> {
+        let hosts = self.hosts.restarted();
+        let feeds = self.feeds.restarted();
+        Some(Self { hosts, feeds, ..Self::new(self.node) })
+    }
+
+    fn postpones_applying(&self, now: Time) -> Option<Time> {
+        (self.copied.0 == now && self.copied.1 >= COPIED_MAX).then(|| now.next())
     }
 }

@@ -9,7 +9,8 @@ use std::convert::Infallible;
 use std::io::Read;
 
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, WireFormat, wire_format,
+    BadSnapshot, LogIndex, Malformed, NodeId, Progress, Snapshottable, StateMachine, WireFormat,
+    wire_format,
 };
 use quorate_views::{Epoch, Member, View};
 use thiserror::Error;
@@ -235,7 +236,9 @@ impl StateMachine for Registry {
     fn digest(&self) -> u64 {
         crc32c::crc32c(&self.records.encoded()).into()
     }
+}
 
+impl Snapshottable for Registry {
     fn begin_snapshot(&mut self) {
         self.snapshot = vec![SNAPSHOT_VERSION];
         self.records.append_to(&mut self.snapshot);

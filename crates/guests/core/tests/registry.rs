@@ -1,6 +1,8 @@
 //! Tests of the registry's rules and formats. The protocol's tests are in `guest/replication`.
 
-use quorate_contracts::{Incarnation, LogIndex, NodeId, Random, StateMachine, WireFormat};
+use quorate_contracts::{
+    Incarnation, LogIndex, NodeId, Random, Snapshottable, StateMachine, WireFormat,
+};
 use quorate_guests::{
     Action, Command, Condition, Durability, Greeting, Observation, Options, Phase, Record,
     Registry, Rejection, Spec, check_name,

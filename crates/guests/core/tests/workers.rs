@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{
-    EntryId, Incarnation, LogIndex, NodeId, RequestId, Service, ServiceInput, ServiceOutput,
-    StateMachine, Term, Time, WireFormat,
+    EntryId, Incarnation, LogIndex, NodeId, RaftService, RequestId, Service, ServiceInput,
+    ServiceOutput, StateMachine, Term, Time, WireFormat,
 };
 use quorate_guests::{
     Action, Command, Excerpt, Follower, Hosted, NodeInfo, Notice, Registrar, Registry, Request,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{
-    NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
+    NodeId, Proposal, RaftService, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
 };
 
 use crate::agenda::Agenda;
@@ -249,25 +249,6 @@ impl Service for Server {
     type Request = Request;
     type Reply = Reply;
 
-    /// Accepts everything except submissions when disks are nearly full, so that jobs can still end
-    /// and free their space.
-    fn is_vital(command: &[u8]) -> bool {
-        !is_submission(command)
-    }
-
-    /// The worker begins a new session, so this node's attempts and map output count as lost.
-    fn restarted(&self, seed: u64) -> Option<Self> {
-        let worker_timeout = self.workers.timeout;
-        Some(Self {
-            worker: self.worker.restarted(seed),
-            feeds: self.feeds.restarted(),
-            topology: self.topology.clone(),
-            memory_limit: self.memory_limit,
-            distrusted: self.distrusted.clone(),
-            ..Self::new(Config { node: self.node, session: seed, slots: 0, worker_timeout })
-        })
-    }
-
     fn before_append(&self, now: Time, proposal: Proposal, _: Option<&[u8]>, _: &Jobs) -> Proposal {
         stamp(proposal, self.unix_ms(now), self.memory_limit)
     }
@@ -332,6 +313,27 @@ impl Service for Server {
             ServiceInput::Restored => {}
         }
         self.has_changes = true;
+    }
+}
+
+impl RaftService for Server {
+    /// Accepts everything except submissions when disks are nearly full, so that jobs can still end
+    /// and free their space.
+    fn is_vital(command: &[u8]) -> bool {
+        !is_submission(command)
+    }
+
+    /// The worker begins a new session, so this node's attempts and map output count as lost.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        let worker_timeout = self.workers.timeout;
+        Some(Self {
+            worker: self.worker.restarted(seed),
+            feeds: self.feeds.restarted(),
+            topology: self.topology.clone(),
+            memory_limit: self.memory_limit,
+            distrusted: self.distrusted.clone(),
+            ..Self::new(Config { node: self.node, session: seed, slots: 0, worker_timeout })
+        })
     }
 }
 

@@ -1,11 +1,11 @@
 //! Tells a busy replica from a dead one. One command can keep a replica from answering for seconds.
 //! Its node then reports that it is working, and every timeout that waits for it starts again.
 
-use quorate_contracts::{LogIndex, NodeId, Service, Time};
+use quorate_contracts::{ChainService, LogIndex, NodeId, Service, Time};
 
 use crate::Replica;
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Restarts the timeouts that a busy member would cause. The member may be this replica, whose
     /// inputs have waited for it.
     pub(crate) fn member_is_busy(&mut self, now: Time, member: NodeId) {

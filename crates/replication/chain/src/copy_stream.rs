@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    EntryId, LogIndex, NodeId, Output, Progress, Service, SnapshotWindow, StateMachine, Time,
-    Window,
+    ChainService, EntryId, LogIndex, NodeId, Output, Progress, Service, SnapshotWindow,
+    Snapshottable, StateMachine, Time, Window,
 };
 
 use crate::reason::{CopyCause, Transfer};
@@ -139,7 +139,7 @@ impl Position {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Handles the newcomer's request for a piece.
     pub(crate) fn give_copy(
         &mut self,

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_contracts::{LogIndex, NodeId, Output, Service, Time};
+use quorate_contracts::{ChainService, LogIndex, NodeId, Output, Service, Time};
 use quorate_digests::{Comparison, DigestMessage, Findings, ReplicaSet};
 use quorate_views::{Member, View};
 
@@ -44,7 +44,7 @@ impl ReplicaSet for Chain<'_> {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// What the comparisons of digests have shown.
     pub fn findings(&self) -> &Findings {
         self.digests.findings()

@@ -12,8 +12,8 @@
 use std::collections::VecDeque;
 
 use quorate_contracts::{
-    Entry, EntryId, EntryKind, Execution, ExecutionTurn, Output, Proposal, Service, StateMachine,
-    Time,
+    ChainService, Entry, EntryId, EntryKind, Execution, ExecutionTurn, Output, Proposal, Service,
+    StateMachine, Time,
 };
 
 use crate::Replica;
@@ -38,7 +38,7 @@ impl<M: StateMachine> Default for Executions<M> {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Whether the machine holds exactly the entries up to `applied`.
     pub(crate) fn is_state_committed(&self) -> bool {
         self.executed == self.applied && self.executions.paused.is_none()

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{Input, NodeId, Output, Process, Record, Service, Time, When};
+use quorate_contracts::{
+    ChainService, Input, NodeId, Output, Process, Record, Service, Time, When,
+};
 use quorate_views::{
     Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, ViewServerRequest, ViewUpdate,
 };
@@ -15,7 +17,7 @@ use crate::{ChainReply, ChainRequest, LeasedView, Message, Reason, Replica, Tran
 const FOUND_AGAIN: Duration = Duration::from_millis(300);
 
 /// A replica and its lease.
-pub(crate) struct LeasedReplica<S: Service> {
+pub(crate) struct LeasedReplica<S: ChainService> {
     name: String,
     replica: Replica<S>,
     holder: Holder,
@@ -47,7 +49,7 @@ pub(crate) enum LeasedReply<R> {
     Transfer(Transfer),
 }
 
-impl<S: Service> LeasedReplica<S> {
+impl<S: ChainService> LeasedReplica<S> {
     /// Wraps a replica of the named chain. `first` is the first lease nonce, and its upper 32 bits
     /// are random.
     pub(crate) fn new(
@@ -133,11 +135,11 @@ impl<S: Service> LeasedReplica<S> {
     }
 }
 
-fn reply<S: Service>(reply: LeasedReply<S::Reply>) -> Output<LeasedReplica<S>> {
+fn reply<S: ChainService>(reply: LeasedReply<S::Reply>) -> Output<LeasedReplica<S>> {
     Output::Reply { when: When::Now, reply }
 }
 
-impl<S: Service> Process for LeasedReplica<S> {
+impl<S: ChainService> Process for LeasedReplica<S> {
     type Message = Message<S::Message>;
     type Request = LeasedRequest<S::Request>;
     type Reply = LeasedReply<S::Reply>;

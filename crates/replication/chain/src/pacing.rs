@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{Memory, Service, SnapshotPace, StateMachine, Time};
+use quorate_contracts::{
+    ChainService, Memory, RaftService, Service, SnapshotPace, Snapshottable, StateMachine, Time,
+};
 
 use crate::Replica;
 
@@ -25,7 +27,7 @@ impl Default for Pacing {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Takes a measurement, which applies from the next step on.
     pub(crate) fn set_memory(&mut self, memory: Memory) {
         self.pacing.memory = memory;

@@ -1,7 +1,7 @@
 //! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one
 //! of several concurrent proposals can succeed.
 
-use quorate_contracts::{DiskSpace, LogIndex, NodeId, Output, Service, Time};
+use quorate_contracts::{ChainService, DiskSpace, LogIndex, NodeId, Output, Service, Time};
 use quorate_views::{Epoch, Member, Role, View};
 
 use crate::replica::now_reply;
@@ -18,7 +18,7 @@ pub(crate) struct Answer {
     pub(crate) at: Time,
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     pub(crate) fn presence(&self) -> Body<S::Message> {
         let may_found = matches!(self.replica_state, ReplicaState::Restarted { .. });
         let last = if may_found { self.log.last().index } else { LogIndex::ZERO };

@@ -3,14 +3,14 @@
 
 use bytes::Bytes;
 use quorate_contracts::{
-    DiskSpace, Entry, EntryId, EntryKind, NodeId, Object, Output, Proposal, Refusal, RequestId,
-    Service, ServiceInput, Time,
+    ChainService, DiskSpace, Entry, EntryId, EntryKind, NodeId, Object, Output, Proposal, Refusal,
+    RequestId, Service, ServiceInput, Time,
 };
 
 use crate::dirty::Dirty;
 use crate::{Body, Replica};
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     pub(crate) fn propose(&mut self, now: Time, proposal: Proposal) {
         match self.refuses() {
             None => self.enqueue(proposal),
@@ -114,6 +114,6 @@ pub(crate) fn proposal(entry: &Entry) -> Proposal {
         .unwrap_or_else(|| panic!("entry {} is shorter than a proposal's header", entry.id))
 }
 
-pub(crate) fn changes<S: Service>(entry: &Entry, changed: impl FnMut(Option<Object>)) {
+pub(crate) fn changes<S: ChainService>(entry: &Entry, changed: impl FnMut(Option<Object>)) {
     S::changes(proposal(entry).command(), changed);
 }

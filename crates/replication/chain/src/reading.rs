@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    LogIndex, NodeId, Output, ReadOptions, RequestId, Service, ServiceInput, Time,
+    ChainService, LogIndex, NodeId, Output, ReadOptions, RequestId, Service, ServiceInput, Time,
 };
 
 use crate::{Body, Replica};
@@ -84,7 +84,7 @@ impl Reads {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Advances `fresh_at`. If the state had all committed writes after the last step, it remained
     /// up to date for as long as the lease was valid.
     pub(crate) fn advance_fresh_at(&mut self, now: Time) {

@@ -13,7 +13,8 @@
 //! its state already contains such an entry, it gets a copy (`state_transfer`).
 
 use quorate_contracts::{
-    DiskSpace, Entry, EntryId, LogIndex, NodeId, Output, Service, StateMachine, Time,
+    ChainService, DiskSpace, Entry, EntryId, LogIndex, NodeId, Output, Service, Snapshottable,
+    StateMachine, Time,
 };
 use quorate_views::View;
 
@@ -39,7 +40,7 @@ pub(crate) struct Joins {
     is_reading: bool,
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Resets the state of joins. `view` is about to replace the current view.
     pub(crate) fn end_joins(&mut self, now: Time, view: &View) {
         if self.view().serving().any(|member| !view.members.contains(member)) {

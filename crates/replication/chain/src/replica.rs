@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{
-    DiskSpace, Entry, EntryId, Input, LogIndex, NodeId, Output, Process, Proposal, Record,
-    Recovered, Refusal, Service, ServiceInput, ServiceOutput, StateMachine, Time, When,
+    ChainService, DiskSpace, Entry, EntryId, Input, LogIndex, NodeId, Output, Process, Proposal,
+    RaftService, Record, Recovered, Refusal, Service, ServiceInput, ServiceOutput, StateMachine,
+    Time, When,
 };
 use quorate_digests::Comparison;
 use quorate_views::{Epoch, View};
@@ -29,7 +30,7 @@ use crate::view_change::{Place, ReplicaState};
 use crate::{Assignment, Body, ChainReply, ChainRequest, Config, LeasedView, Message, Status};
 
 /// A replica.
-pub struct Replica<S: Service> {
+pub struct Replica<S: ChainService> {
     pub(crate) config: Config,
     pub(crate) machine: S::Machine,
     pub(crate) service: S,
@@ -81,7 +82,7 @@ pub struct Replica<S: Service> {
     service_out: Vec<ServiceOutput<S>>,
 }
 
-impl<S: Service> Process for Replica<S> {
+impl<S: ChainService> Process for Replica<S> {
     type Message = Message<S::Message>;
     type Request = ChainRequest<S::Request>;
     type Reply = ChainReply<S::Reply>;
@@ -131,7 +132,7 @@ impl<S: Service> Process for Replica<S> {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Creates a replica. `machine` must be empty.
     pub fn new(config: Config, recovered: Recovered, machine: S::Machine, service: S) -> Self {
         let files = Files::recover(recovered.snapshot.as_ref().map(|(meta, _)| meta.last));
@@ -471,6 +472,6 @@ impl<S: Service> Replica<S> {
     }
 }
 
-pub(crate) fn now_reply<S: Service>(reply: ChainReply<S::Reply>) -> Output<Replica<S>> {
+pub(crate) fn now_reply<S: ChainService>(reply: ChainReply<S::Reply>) -> Output<Replica<S>> {
     Output::Reply { when: When::Now, reply }
 }

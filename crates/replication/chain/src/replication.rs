@@ -8,7 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{Entry, EntryId, LogIndex, NodeId, Output, Service, Time, WriteMark};
+use quorate_contracts::{
+    ChainService, Entry, EntryId, LogIndex, NodeId, Output, Service, Time, WriteMark,
+};
 
 use crate::link::{AckedPosition, Link};
 use crate::{Body, Replica};
@@ -55,7 +57,7 @@ impl Predecessor {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// The highest index that this replica and all its predecessors have synced.
     pub(crate) fn synced(&self) -> LogIndex {
         self.predecessor.synced.min(self.log.durable()).min(self.reported_max)

@@ -6,8 +6,8 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Entry, EntryId, Output, Progress, Service, ServiceInput, SnapshotInput, SnapshotMeta,
-    SnapshotOutput, StateMachine, Time,
+    ChainService, Entry, EntryId, Output, Progress, Service, ServiceInput, SnapshotInput,
+    SnapshotMeta, SnapshotOutput, Snapshottable, StateMachine, Time,
 };
 
 use crate::Replica;
@@ -106,7 +106,7 @@ impl<M> Files<M> {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Does the work on snapshots, copies and the log's files that is due at the end of a step.
     pub(crate) fn maintain_files(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.files.paused_until.take_if(|until| *until <= now);

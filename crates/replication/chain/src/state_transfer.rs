@@ -5,7 +5,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_contracts::{EntryId, LogIndex, Output, Service, SnapshotMeta, SnapshotOutput, Time};
+use quorate_contracts::{
+    ChainService, EntryId, LogIndex, Output, Service, SnapshotMeta, SnapshotOutput, Time,
+};
 
 use crate::copy_stream::PIECES_MAX;
 use crate::reason::{Reason, Transfer};
@@ -47,7 +49,7 @@ impl Copying {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     fn copying(&mut self) -> Option<&mut Copying> {
         match &mut self.replica_state {
             ReplicaState::Copying(copying) => Some(copying),

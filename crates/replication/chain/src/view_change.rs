@@ -1,6 +1,6 @@
 //! Updates the replica's state and its position in the chain when a new view arrives.
 
-use quorate_contracts::{NodeId, Output, Service, Time};
+use quorate_contracts::{ChainService, NodeId, Output, RaftService, Service, Time};
 use quorate_views::{Epoch, Role, View};
 
 use crate::link::Link;
@@ -104,7 +104,7 @@ impl Place {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Whether this replica is a full member and has every acknowledged write.
     pub(crate) fn is_serving(&self) -> bool {
         matches!(self.replica_state, ReplicaState::Serving)

@@ -6,6 +6,9 @@
 //! | [`StateMachine`] | replicated state (the znode tree) | a replica, with committed commands in log order |
 //! | [`Service`] | the client-facing part of a server | the underlying replica |
 //!
+//! A state machine is also [`Snapshottable`]. A service is also a [`RaftService`] or a [`ChainService`], depending on
+//! the replica that hosts it.
+//!
 //! All protocol logic implements one of these traits and uses no sockets, files, threads, clocks or random sources.
 //! Time and seeds are passed as arguments, and side effects are returned as a list.
 //!
@@ -40,14 +43,14 @@ pub use log::{
     DiskSpace, Entry, EntryId, EntryKind, HardState, LogIndex, Record, Recovered, SnapshotMeta,
     Term, WriteMark,
 };
-pub use machine::{BadSnapshot, NoState, PendingDigest, Progress, StateMachine};
+pub use machine::{BadSnapshot, NoState, PendingDigest, Progress, Snapshottable, StateMachine};
 pub use memory::{Defragmentation, MOVED_BYTES_MAX, Memory, SnapshotPace};
 pub use process::{Input, Output, Process, SnapshotInput, SnapshotOutput, When};
 pub use random::Random;
 pub use retry::{ProposalQueue, RetryTimer};
 pub use service::{
-    Execution, ExecutionTurn, Object, PROPOSAL_HEADER_BYTES, Proposal, ReadOptions, Refusal,
-    Service, ServiceInput, ServiceOutput,
+    ChainService, Execution, ExecutionTurn, Object, PROPOSAL_HEADER_BYTES, Proposal, RaftService,
+    ReadOptions, Refusal, Service, ServiceInput, ServiceOutput,
 };
 pub use snapshot_window::{SnapshotWindow, Window};
 pub use time::Time;

@@ -1,4 +1,4 @@
-//! The trait for deterministic, replicated state machines.
+//! The traits for deterministic, replicated state machines and their snapshots.
 
 use std::convert::Infallible;
 use std::io::{self, Read};
@@ -13,9 +13,7 @@ use crate::{DiskState, Export, LogIndex};
 /// `apply` cannot fail. A rejection (`NoNode`, `BadVersion`) is a normal outcome and must be the same on every replica.
 /// Time, random bytes, password hashes and the caller's identity must be passed inside commands. Hash map iteration
 /// order must not affect outcomes, events, the digest or the state that a snapshot represents.
-///
-/// The default value is the initial state.
-pub trait StateMachine: Default {
+pub trait StateMachine: Snapshottable {
     /// The result of a command.
     type Outcome;
     /// A notification for watchers. Events are emitted in the order in which they occur.
@@ -58,7 +56,10 @@ pub trait StateMachine: Default {
         let digest = self.digest();
         Box::new(move || Some(digest))
     }
+}
 
+/// State that can be saved and restored in slices. The default value is the initial state.
+pub trait Snapshottable: Default {
     /// Whether a chain replica should take a snapshot, however short its log is.
     fn wants_snapshot(&self) -> bool {
         false
@@ -130,7 +131,9 @@ impl StateMachine for NoState {
     fn digest(&self) -> u64 {
         0
     }
+}
 
+impl Snapshottable for NoState {
     fn begin_snapshot(&mut self) {}
 
     fn snapshot_slice(&mut self, _: usize, _: &mut Vec<u8>) -> Progress {

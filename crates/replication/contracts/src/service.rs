@@ -29,26 +29,6 @@ pub trait Service: Sized {
     /// A reply to a client.
     type Reply;
 
-    /// Whether to accept this command even when disk space is low. This is intended for small
-    /// commands that clients need in order to keep reading. Defaults to false.
-    fn is_vital(_command: &[u8]) -> bool {
-        false
-    }
-
-    /// Whether this leader must refuse writes for lack of disk space, and `voter` could accept them.
-    /// Only the leader of a state on disk is asked, about once a second.
-    fn should_hand_over_to(&self, _voter: NodeId, _machine: &Self::Machine) -> bool {
-        false
-    }
-
-    /// Creates the service that replaces this one after a panic. It is as after a restart of the
-    /// node, but has this one's settings and whatever else its host tells it only once. It must take
-    /// nothing that a step could have left half changed, and must derive new request ids from `seed`.
-    /// By default there is none, and the panic ends the thread.
-    fn restarted(&self, _seed: u64) -> Option<Self> {
-        None
-    }
-
     /// Lets the service modify a proposal just before the leader appends it. `newest` is the preceding command, or
     /// `None` if `machine` has applied all commands. By default, the proposal is unchanged.
     fn before_append(
@@ -61,6 +41,56 @@ pub trait Service: Sized {
         proposal
     }
 
+    /// Returns the next time at which the service must be woken, along with the reason.
+    fn deadline(&self) -> Option<(Time, &'static str)>;
+
+    /// Handles one input and appends the resulting outputs to `out`, in order.
+    fn step(
+        &mut self,
+        now: Time,
+        input: ServiceInput<Self>,
+        machine: &Self::Machine,
+        out: &mut Vec<ServiceOutput<Self>>,
+    );
+}
+
+/// A service that a Raft replica can host. These hooks concern full disks, memory and panics.
+pub trait RaftService: Service {
+    /// Whether to accept this command even when disk space is low. This is intended for small
+    /// commands that clients need in order to keep reading. Defaults to false.
+    fn is_vital(_command: &[u8]) -> bool {
+        false
+    }
+
+    /// Whether this leader must refuse writes for lack of disk space, and `voter` could accept them.
+    /// Only the leader of a state on disk is asked, about once a second.
+    fn should_hand_over_to(&self, _voter: NodeId, _machine: &Self::Machine) -> bool {
+        false
+    }
+
+    /// Creates the service that replaces this one after a panic. It starts empty, but keeps the
+    /// settings and other inputs that the host sends only once. It must copy nothing that a step
+    /// could have left half changed, and must derive new request ids from `seed`.
+    /// By default there is none, and the panic ends the thread.
+    fn restarted(&self, _seed: u64) -> Option<Self> {
+        None
+    }
+
+    /// The time until which a Raft replica should apply no entry, because the last ones have taken
+    /// much work. A short entry can be expensive, so sizes do not predict the cost.
+    fn postpones_applying(&self, _now: Time) -> Option<Time> {
+        None
+    }
+
+    /// The memory of the machine. A Raft replica keeps within its limit while it takes or loads a
+    /// snapshot.
+    fn memory(&self, _machine: &Self::Machine) -> Memory {
+        Memory::UNLIMITED
+    }
+}
+
+/// A service that a chain replica can host. These hooks concern reads, and execution at the head.
+pub trait ChainService: Service {
     /// Calls `changed` for each object that a command changes, or with `None` if the command may
     /// change any object. A chain replica can serve reads of unaffected objects without contacting
     /// the tail.
@@ -75,11 +105,11 @@ pub trait Service: Sized {
     }
 
     /// Whether the head of a chain passes each proposal to [`execute`](Self::execute) before it is
-    /// logged, instead of [`before_append`](Self::before_append). Once true, it must stay true.
+    /// logged, instead of [`before_append`](Service::before_append). Once true, it must stay true.
     ///
     /// The head's machine is then ahead of the commit point. The service gets one `Applied` for each
-    /// executed entry, in order, when that entry has committed. Until then it must show the entry's
-    /// changes to nobody.
+    /// executed entry, in order, when that entry has committed. Until then it must not reveal the
+    /// entry's changes.
     fn executes_first(&self) -> bool {
         false
     }
@@ -109,33 +139,9 @@ pub trait Service: Sized {
 
     /// Restarts the service's timeouts, because a replica of the chain is busy and not dead.
     fn postpone_timeouts(&mut self, _now: Time) {}
-
-    /// The time until which a Raft replica should apply no entry, because the last ones have taken
-    /// much work. A short entry can be expensive, so sizes do not tell.
-    fn postpones_applying(&self, _now: Time) -> Option<Time> {
-        None
-    }
-
-    /// The memory of the machine. A Raft replica keeps within its limit while it takes or loads a
-    /// snapshot.
-    fn memory(&self, _machine: &Self::Machine) -> Memory {
-        Memory::UNLIMITED
-    }
-
-    /// Returns the next time at which the service must be woken, along with the reason.
-    fn deadline(&self) -> Option<(Time, &'static str)>;
-
-    /// Handles one input and appends the resulting outputs to `out`, in order.
-    fn step(
-        &mut self,
-        now: Time,
-        input: ServiceInput<Self>,
-        machine: &Self::Machine,
-        out: &mut Vec<ServiceOutput<Self>>,
-    );
 }
 
-/// A call of [`Service::execute`].
+/// A call of [`ChainService::execute`].
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionTurn<'a> {
     /// The proposal.
@@ -146,7 +152,7 @@ pub struct ExecutionTurn<'a> {
     pub is_last: bool,
 }
 
-/// The result of [`Service::execute`].
+/// The result of [`ChainService::execute`].
 pub enum Execution<O> {
     /// The machine has changed.
     Done {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    GroupId, LogIndex, NodeId, Record, Service, SnapshotInput, SnapshotOutput, Time, When,
-    WireFormat, WriteMark,
+    GroupId, LogIndex, NodeId, RaftService, Record, Service, SnapshotInput, SnapshotOutput, Time,
+    When, WireFormat, WriteMark,
 };
 use quorate_raft::{ChangeOutcome, Outage, Replica, ReplicaMessage, TransferOutcome};
 use quorate_roster::Roster;
@@ -41,7 +41,7 @@ pub trait Environment {
 }
 
 /// The adapter between a group's service and its client connections.
-pub trait ClientAdapter<S: Service> {
+pub trait ClientAdapter<S: RaftService> {
     /// Appends the requests that have arrived since the last call.
     fn requests(&mut self, requests: &mut Vec<S::Request>);
 
@@ -89,7 +89,7 @@ pub trait ClientAdapter<S: Service> {
 }
 
 /// Observes a group without affecting it. Probes are used for checking, tracing and status pages.
-pub trait Probe<S: Service, E> {
+pub trait Probe<S: RaftService, E> {
     /// Called before the replica receives a member's message.
     fn received(
         &mut self,

@@ -6,8 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use quorate_contracts::{
-    GroupId, Input, LogIndex, Malformed, NodeId, Record, Service, SnapshotOutput, Time, When,
-    WireFormat, WriteMark,
+    GroupId, Input, LogIndex, Malformed, NodeId, RaftService, Record, Service, SnapshotOutput,
+    Time, When, WireFormat, WriteMark,
 };
 use quorate_raft::{
     Members, Membership, Outage, Replica, ReplicaMessage, ReplicaReply, ReplicaRequest,
@@ -27,7 +27,7 @@ use crate::{ClientAdapter, Environment, Event, Hosted, Probe};
 const KEPT: usize = 1024;
 
 /// A replica, together with its client adapter ([`ClientAdapter`]) and its observer ([`Probe`]).
-pub struct Group<S: Service, F, P> {
+pub struct Group<S: RaftService, F, P> {
     id: GroupId,
     replica: GatedProcess<Replica<S>>,
     front: F,
@@ -40,7 +40,7 @@ pub struct Group<S: Service, F, P> {
     shutdown_steps: u32,
 }
 
-impl<S: Service, F, P> Group<S, F, P> {
+impl<S: RaftService, F, P> Group<S, F, P> {
     /// Creates a group whose log is durable up to `durable`.
     pub fn new(id: GroupId, replica: Replica<S>, durable: WriteMark, front: F, probe: P) -> Self {
         Self {
@@ -296,7 +296,7 @@ struct OutputRouter<'a, F, P, E> {
 
 impl<S, F, P, E> OutputSink<Replica<S>> for OutputRouter<'_, F, P, E>
 where
-    S: Service,
+    S: RaftService,
     F: ClientAdapter<S>,
     P: Probe<S, E>,
     E: Environment,
@@ -343,7 +343,7 @@ where
 
 impl<S, F, P, E> Hosted<E> for Group<S, F, P>
 where
-    S: Service,
+    S: RaftService,
     F: ClientAdapter<S>,
     P: Probe<S, E>,
     E: Environment,

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Checkpoint, DiskState, Export, Input, NodeId, Service, SnapshotInput, SnapshotMeta,
-    StateMachine, Time, WireFormat,
+    Checkpoint, DiskState, Export, Input, NodeId, RaftService, Service, SnapshotInput,
+    SnapshotMeta, Snapshottable, StateMachine, Time, WireFormat,
 };
 
 use crate::{Limits, Replica};
@@ -111,7 +111,7 @@ impl Checkpoints {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// Starts an export of the current state, if the machine supports that. The replica must have no
     /// outage.
     pub fn export(&self) -> Option<(SnapshotMeta, Export)> {

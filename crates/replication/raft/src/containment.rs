@@ -16,7 +16,9 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, LogIndex, Service, ServiceInput, StateMachine, Term, Time};
+use quorate_contracts::{
+    EntryId, LogIndex, RaftService, Service, ServiceInput, Snapshottable, StateMachine, Term, Time,
+};
 
 use crate::Replica;
 use crate::loading::Loading;
@@ -113,7 +115,7 @@ pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message")
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// Why this replica serves no clients, if it has failed or was contradicted.
     #[inline]
     pub fn outage(&self) -> Option<Outage> {

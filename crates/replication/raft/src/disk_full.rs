@@ -26,7 +26,8 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    DiskSpace, Entry, Input, LogIndex, NodeId, Output, Proposal, Refusal, Service, Time, When,
+    DiskSpace, Entry, Input, LogIndex, NodeId, Output, Proposal, RaftService, Refusal, Service,
+    Time, When,
 };
 
 use crate::context::Context;
@@ -148,7 +149,7 @@ pub(crate) struct LeaderFull {
     asked: bool,
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     pub(crate) fn set_room(&mut self, now: Time, room: DiskSpace) {
         if room < DiskSpace::Enough {
             self.snapshot_progress.want_for_room();

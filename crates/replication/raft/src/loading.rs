@@ -4,7 +4,8 @@
 use std::io::Read;
 
 use quorate_contracts::{
-    EntryId, Memory, Output, Progress, Service, SnapshotMeta, SnapshotOutput, StateMachine, Time,
+    EntryId, Memory, Output, Progress, RaftService, Service, SnapshotMeta, SnapshotOutput,
+    Snapshottable, StateMachine, Time,
 };
 
 use crate::Replica;
@@ -42,7 +43,7 @@ impl<M> Loading<M> {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// Requests the newest snapshot from the disk, or reads its next slice.
     pub(crate) fn load(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         match self.loading {

@@ -3,12 +3,14 @@
 //! Invariant: neither the service, nor a snapshot, nor a digest sees a half-applied entry. The
 //! service's inputs wait until the entry is complete, or until a snapshot has replaced the state.
 
-use quorate_contracts::{Entry, NodeId, Refusal, RequestId, Service, ServiceInput, Time};
+use quorate_contracts::{
+    Entry, NodeId, RaftService, Refusal, RequestId, Service, ServiceInput, Time,
+};
 
 use crate::Replica;
 
 /// An entry that is partly applied.
-pub(crate) struct LongEntry<S: Service> {
+pub(crate) struct LongEntry<S: RaftService> {
     pub(crate) entry: Entry,
     /// When the next slice is due.
     pub(crate) resume_at: Time,
@@ -16,7 +18,7 @@ pub(crate) struct LongEntry<S: Service> {
 }
 
 /// The inputs of a service that can arrive in the middle of an entry.
-enum Deferred<S: Service> {
+enum Deferred<S: RaftService> {
     Requested(S::Request),
     Received(NodeId, S::Message),
     Refused(RequestId, Refusal),
@@ -24,7 +26,7 @@ enum Deferred<S: Service> {
     WallClock(i64, Time),
 }
 
-impl<S: Service> LongEntry<S> {
+impl<S: RaftService> LongEntry<S> {
     pub(crate) fn new(entry: Entry) -> Self {
         Self { entry, resume_at: Time::ZERO, deferred: Vec::new() }
     }
@@ -55,7 +57,7 @@ impl<S: Service> LongEntry<S> {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// Passes the inputs that have waited for an entry to the service. A new leader is reported
     /// first, so that the service repeats its old proposals before it makes new ones.
     pub(crate) fn serve_deferred(&mut self, now: Time, long_entry: LongEntry<S>) {

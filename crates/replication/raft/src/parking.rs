@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{
-    Entry, EntryId, Input, LogIndex, NodeId, Output, Record, Service, Time, When, wire_format,
+    Entry, EntryId, Input, LogIndex, NodeId, Output, RaftService, Record, Service, Time, When,
+    wire_format,
 };
 
 use crate::containment::Recovery;
@@ -71,7 +72,7 @@ impl Parking {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     pub(crate) fn handle_condition(&mut self, now: Time, from: NodeId, condition: Condition) {
         match condition {
             Condition::Stalled => self.raft_step(now, Input::MemberLost { member: from }),

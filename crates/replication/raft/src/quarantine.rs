@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{
-    EntryId, LogIndex, NodeId, Output, Service, ServiceInput, SnapshotMeta, SnapshotOutput,
-    SnapshotWindow, Time, When,
+    EntryId, LogIndex, NodeId, Output, RaftService, Service, ServiceInput, SnapshotMeta,
+    SnapshotOutput, SnapshotWindow, Time, When,
 };
 use quorate_digests::{Comparison, Findings, ReplicaSet};
 
@@ -207,7 +207,7 @@ impl Leader {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// What the comparisons of digests have shown.
     pub fn findings(&self) -> &Findings {
         self.digests.findings()

@@ -15,9 +15,10 @@
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, EntryId, EntryKind, Input, LogIndex, NodeId, Output, PROPOSAL_HEADER_BYTES, Process,
-    Proposal, Record, Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput,
-    SnapshotInput, SnapshotOutput, StateMachine, Term, Time, When,
+    ChainService, Entry, EntryId, EntryKind, Input, LogIndex, NodeId, Output,
+    PROPOSAL_HEADER_BYTES, Process, Proposal, RaftService, Record, Recovered, Refusal, RequestId,
+    Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotOutput, StateMachine, Term, Time,
+    When,
 };
 use quorate_digests::Comparison;
 
@@ -33,7 +34,7 @@ use crate::{
 };
 
 /// One member of a group: Raft, the state machine and the service.
-pub struct Replica<S: Service> {
+pub struct Replica<S: RaftService> {
     pub(crate) raft: Raft,
     pub(crate) machine: S::Machine,
     pub(crate) service: S,
@@ -83,7 +84,7 @@ pub struct Replica<S: Service> {
     pub(crate) events: Vec<<S::Machine as StateMachine>::Event>,
 }
 
-impl<S: Service> Process for Replica<S> {
+impl<S: RaftService> Process for Replica<S> {
     type Message = ReplicaMessage<S::Message>;
     type Request = ReplicaRequest<S::Request>;
     type Reply = ReplicaReply<S::Reply>;
@@ -153,7 +154,7 @@ impl<S: Service> Process for Replica<S> {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// Creates a replica from recovered state. `machine` must be empty, because its state is
     /// rebuilt from the snapshot and the log. `seed` determines Raft's random choices.
     pub fn new(

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{Entry, EntryId, LogIndex, Proposal, Service, Time};
+use quorate_contracts::{Entry, EntryId, LogIndex, Proposal, RaftService, Service, Time};
 
 use crate::Replica;
 
@@ -20,7 +20,7 @@ pub enum Skip {
 /// The skips of one group.
 pub type Skips = BTreeMap<EntryId, Skip>;
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// Gives a new replica the skips that its node has stored.
     #[must_use]
     pub fn with_skips(mut self, skips: Skips) -> Self {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    LogIndex, Output, Progress, Service, SnapshotInput, SnapshotMeta, SnapshotOutput, SnapshotPace,
-    StateMachine, Time, WireFormat,
+    LogIndex, Output, Progress, RaftService, Service, SnapshotInput, SnapshotMeta, SnapshotOutput,
+    SnapshotPace, Snapshottable, StateMachine, Time, WireFormat,
 };
 
 use crate::{Limits, Replica};
@@ -127,7 +127,7 @@ impl SnapshotProgress {
     }
 }
 
-impl<S: Service> Replica<S> {
+impl<S: RaftService> Replica<S> {
     /// Starts a snapshot if one is due and none is being sent or received. By default, a snapshot
     /// is due once the log has grown by 64 MiB or by the size of the last snapshot, whichever is
     /// larger.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, GroupId, LogIndex, Malformed, NodeId, Progress, Proposal, RequestId, StateMachine,
-    WireFormat, WireReader, WireWriter, wire_format,
+    BadSnapshot, GroupId, LogIndex, Malformed, NodeId, Progress, Proposal, RequestId,
+    Snapshottable, StateMachine, WireFormat, WireReader, WireWriter, wire_format,
 };
 use thiserror::Error;
 
@@ -359,7 +359,9 @@ impl StateMachine for Registry {
     fn digest(&self) -> u64 {
         u64::from(crc32c::crc32c(&self.to_bytes()))
     }
+}
 
+impl Snapshottable for Registry {
     fn begin_snapshot(&mut self) {
         self.pending_snapshot = Some(self.to_bytes());
     }

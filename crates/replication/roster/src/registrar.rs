@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{
-    LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
+    LogIndex, NodeId, Proposal, RaftService, RequestId, Service, ServiceInput, ServiceOutput, Time,
+    WireFormat,
 };
 
 use crate::change::{Change, Command, InitialMembers, NotChanged, Registry};
@@ -185,10 +186,6 @@ impl Service for Registrar {
     type Request = RegistrarRequest;
     type Reply = RegistrarReply;
 
-    fn restarted(&self, seed: u64) -> Option<Self> {
-        Some(Self::new(self.node, self.base.clone(), RequestId::first(seed)))
-    }
-
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let first = self.pending.values().map(|pending| pending.again_at.min(pending.until)).min();
         first.map(|at| (at, "retry a membership change"))
@@ -222,6 +219,12 @@ impl Service for Registrar {
             | ServiceInput::Members { .. } => {}
             ServiceInput::Received { message, .. } => match message {},
         }
+    }
+}
+
+impl RaftService for Registrar {
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        Some(Self::new(self.node, self.base.clone(), RequestId::first(seed)))
     }
 }
 

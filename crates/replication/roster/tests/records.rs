@@ -1,7 +1,7 @@
 //! The system group's records: transactions, limits, the workers' copies and the stored format.
 
 use bytes::Bytes;
-use quorate_contracts::{Random, StateMachine, WireFormat};
+use quorate_contracts::{Random, Snapshottable, StateMachine, WireFormat};
 use quorate_roster::{NotChanged, Records, Registry, Section};
 
 fn sample() -> Records {

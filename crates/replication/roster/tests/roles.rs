@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::{
-    Incarnation, LogIndex, NodeId, RequestId, Service, ServiceInput, ServiceOutput, StateMachine,
-    Time,
+    Incarnation, LogIndex, NodeId, RequestId, Service, ServiceInput, ServiceOutput, Snapshottable,
+    StateMachine, Time,
 };
 use quorate_roster::RoleChange::{Abandon, Begin, Demote, Finish};
 use quorate_roster::{

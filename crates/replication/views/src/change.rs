@@ -6,8 +6,8 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, NodeId, Progress, StateMachine, WireFormat, WireReader,
-    WireWriter, wire_format,
+    BadSnapshot, LogIndex, Malformed, NodeId, Progress, Snapshottable, StateMachine, WireFormat,
+    WireReader, WireWriter, wire_format,
 };
 use thiserror::Error;
 
@@ -162,7 +162,9 @@ impl StateMachine for Views {
     fn digest(&self) -> u64 {
         u64::from(crc32c::crc32c(&self.to_bytes()))
     }
+}
 
+impl Snapshottable for Views {
     fn begin_snapshot(&mut self) {
         self.pending_snapshot = Some(self.to_bytes());
     }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{
-    LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time, WireFormat,
+    LogIndex, NodeId, Proposal, RaftService, RequestId, Service, ServiceInput, ServiceOutput, Time,
+    WireFormat,
 };
 
 use crate::change::{Command, Views};
@@ -311,11 +312,6 @@ impl Service for ViewServer {
     /// An update, and the node that must get it: this one or a worker.
     type Reply = (NodeId, ViewUpdate);
 
-    /// If this node still leads, the new server waits for the old one's leases as any new leader does.
-    fn restarted(&self, seed: u64) -> Option<Self> {
-        Some(Self::new(self.node, self.terms, RequestId::first(seed)))
-    }
-
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let wake_at = self.leader_state.as_ref().and_then(|leader_state| leader_state.wake_at);
         wake_at.map(|at| (at, "the end of a lease"))
@@ -350,6 +346,13 @@ impl Service for ViewServer {
             | ServiceInput::WallClock { .. }
             | ServiceInput::Members { .. } => {}
         }
+    }
+}
+
+impl RaftService for ViewServer {
+    /// If this node still leads, the new server waits for the old one's leases as any new leader does.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        Some(Self::new(self.node, self.terms, RequestId::first(seed)))
     }
 }
 

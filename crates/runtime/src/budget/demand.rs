@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::Service;
+use quorate_contracts::{RaftService, Service};
 use quorate_raft::Replica;
 use tokio::sync::Notify;
 
@@ -118,7 +118,7 @@ impl DemandGauge {
     }
 
     /// Reports the data of a Raft group. `data_bytes` is not called during an outage.
-    pub fn observe<S: Service>(
+    pub fn observe<S: RaftService>(
         &self,
         replica: &Replica<S>,
         data_bytes: impl FnOnce() -> Option<u64>,

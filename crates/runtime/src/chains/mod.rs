@@ -57,7 +57,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use quorate_chain::{ChainKey, Placer, PlacerConfig, Replica};
-use quorate_contracts::{GroupId, Service, Time};
+use quorate_contracts::{ChainService, GroupId, Service, Time};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
@@ -101,7 +101,7 @@ impl ChainName {
 /// The adapter between a chain's service and its clients. It runs in the replica's process.
 pub trait ChainAdapter: 'static {
     /// The protocol that the clients speak.
-    type Service: Service;
+    type Service: ChainService;
 
     /// Creates the service for a new replica. Any clients of the previous replica are disconnected.
     fn start_service(&mut self, seed: u64) -> Self::Service;

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use quorate_contracts::{EntryId, GroupId, NodeId, Recovered, RequestId, Service, Term};
+use quorate_contracts::{
+    EntryId, GroupId, NodeId, RaftService, Recovered, RequestId, Service, Term,
+};
 use quorate_node::Group;
 use quorate_raft::{Replica, Skips, Timing};
 use quorate_roster::{GroupRow, Replicas};
@@ -89,7 +91,7 @@ impl<'c> GroupBuilder<'c> {
     }
 
     /// Starts a group that stays on the control thread.
-    pub fn host<S: Service + 'static>(
+    pub fn host<S: RaftService + 'static>(
         &mut self,
         id: GroupId,
         name: Option<&'static str>,
@@ -101,7 +103,7 @@ impl<'c> GroupBuilder<'c> {
     }
 
     /// Like [`Self::host`], but lets the caller override the configured timeouts.
-    pub fn host_timed<S: Service + 'static>(
+    pub fn host_timed<S: RaftService + 'static>(
         &mut self,
         id: GroupId,
         name: Option<&'static str>,
@@ -152,7 +154,7 @@ impl<'c> GroupBuilder<'c> {
         Ok(())
     }
 
-    fn build<S: Service, F>(
+    fn build<S: RaftService, F>(
         &mut self,
         id: GroupId,
         name: Option<&'static str>,

@@ -1,8 +1,8 @@
 //! Connects a node's groups (`quorate_node`) to the disk, the network and monitoring.
 
 use quorate_contracts::{
-    ClusterId, EntryId, Export, GroupId, LogIndex, NodeId, Record, Service, SnapshotInput,
-    SnapshotOutput, Time, When, WireFormat, WriteMark,
+    ClusterId, EntryId, Export, GroupId, LogIndex, NodeId, RaftService, Record, Service,
+    SnapshotInput, SnapshotOutput, Time, When, WireFormat, WriteMark,
 };
 use quorate_digests::Alarm;
 use quorate_node::{ClientAdapter, Environment, Event, Group, Hosted, Probe};
@@ -119,7 +119,7 @@ pub trait Administered: Hosted<Shared> {
 }
 
 /// Extends a group's client adapter with monitoring queries.
-pub trait Inspect<S: Service>: ClientAdapter<S> {
+pub trait Inspect<S: RaftService>: ClientAdapter<S> {
     /// Adds the status of the group and its service.
     fn report(&self, replica: &Replica<S>, status: &mut NodeStatus);
 
@@ -216,7 +216,7 @@ impl GroupMonitor {
 
     /// Logs a message when no member is able to repair this node's Raft log, and another when a
     /// repair becomes possible.
-    fn log_stranded<S: Service>(&mut self, replica: &Replica<S>) {
+    fn log_stranded<S: RaftService>(&mut self, replica: &Replica<S>) {
         self.stranded = !self.stranded;
         let group = self.id;
         let missing = replica.raft().missing();
@@ -229,7 +229,7 @@ impl GroupMonitor {
     }
 }
 
-impl<S: Service, E> Probe<S, E> for GroupMonitor {
+impl<S: RaftService, E> Probe<S, E> for GroupMonitor {
     fn requested(&mut self) {
         if let Some(tracer) = &mut self.tracer {
             tracer.0.received();
@@ -309,7 +309,7 @@ impl<S: Service, E> Probe<S, E> for GroupMonitor {
     }
 }
 
-impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
+impl<S: RaftService, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
     fn report(&self, status: &mut NodeStatus) {
         let own = status.groups.len();
         self.front().report(self.replica(), status);
@@ -322,7 +322,7 @@ impl<S: Service, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
 }
 
 /// Completes what a group's adapter has reported, which begins at `status.groups[own]`.
-pub(super) fn add_details<S: Service, F>(
+pub(super) fn add_details<S: RaftService, F>(
     group: &Group<S, F, GroupMonitor>,
     own: usize,
     status: &mut NodeStatus,
@@ -348,7 +348,7 @@ pub(super) fn add_details<S: Service, F>(
     }
 }
 
-pub(super) fn run_admin_command<S: Service, F: Inspect<S>>(
+pub(super) fn run_admin_command<S: RaftService, F: Inspect<S>>(
     group: &mut Group<S, F, GroupMonitor>,
     now: Time,
     order: AdminCommand,

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use quorate_contracts::{NoState, Service, ServiceInput, ServiceOutput, Time};
+use quorate_contracts::{NoState, RaftService, Service, ServiceInput, ServiceOutput, Time};
 use quorate_node::ClientAdapter;
 use quorate_raft::Replica;
 
@@ -34,6 +34,8 @@ impl Service for Idle {
     ) {
     }
 }
+
+impl RaftService for Idle {}
 
 /// A client adapter that never receives requests.
 pub struct Closed;

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{EntryKind, GroupId, Malformed, NodeId, Service, StateMachine, Time};
+use quorate_contracts::{
+    EntryKind, GroupId, Malformed, NodeId, RaftService, Service, StateMachine, Time,
+};
 use quorate_node::{Event, Group, Hosted, Summary};
 use quorate_raft::Replica;
 use quorate_roster::{Convergence, Roster};
@@ -24,7 +26,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 pub type Arrival<F> = Box<dyn FnOnce() -> F + Send>;
 
 /// The client adapter of a group that gets its own thread.
-pub trait Movable<S: Service>: Inspect<S> + Sized + 'static {
+pub trait Movable<S: RaftService>: Inspect<S> + Sized + 'static {
     /// Whether the service writes to its log although nobody uses it. Otherwise the first command
     /// moves the group, before it is applied.
     const LOGS_WHILE_UNUSED: bool = false;
@@ -38,14 +40,18 @@ pub trait Movable<S: Service>: Inspect<S> + Sized + 'static {
 
 /// A service whose replica can change threads.
 pub trait SendService:
-    Service<Machine: Send + StateMachine<Event: Send>, Message: Send, Request: Send, Reply: Send>
-    + Send
+    RaftService<
+        Machine: Send + StateMachine<Event: Send>,
+        Message: Send,
+        Request: Send,
+        Reply: Send,
+    > + Send
     + 'static
 {
 }
 
 impl<S> SendService for S where
-    S: Service<
+    S: RaftService<
             Machine: Send + StateMachine<Event: Send>,
             Message: Send,
             Request: Send,

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{Service, Time, WriteMark};
+use quorate_contracts::{RaftService, Service, Time, WriteMark};
 use quorate_node::{Delivery, DeliveryQueue, Event, Group, Hosted, Summary};
 
 use super::batch::{Batch, GroupEvent};
@@ -89,7 +89,7 @@ pub(super) fn channel(group_waker: &GroupWaker) -> (Sender, Receiver) {
     (sender, Receiver { thread_inputs, handled, group_waker: group_waker.clone() })
 }
 
-struct GroupDriver<S: Service, F> {
+struct GroupDriver<S: RaftService, F> {
     group: Group<S, F, GroupMonitor>,
     receiver: Receiver,
     control: Mailbox<GroupEvent>,
@@ -101,7 +101,7 @@ struct GroupDriver<S: Service, F> {
 }
 
 /// Runs a group until the control thread drops its [`Sender`].
-pub(super) async fn run<S: Service, F: Inspect<S>>(
+pub(super) async fn run<S: RaftService, F: Inspect<S>>(
     group: Group<S, F, GroupMonitor>,
     receiver: Receiver,
     mut uptime: Uptime,
@@ -124,7 +124,7 @@ pub(super) async fn run<S: Service, F: Inspect<S>>(
     event_loop.run(&mut driver).await;
 }
 
-impl<S: Service, F: Inspect<S>> Driver for GroupDriver<S, F> {
+impl<S: RaftService, F: Inspect<S>> Driver for GroupDriver<S, F> {
     type End = ();
 
     fn deadline(&mut self) -> Instant {
@@ -174,7 +174,7 @@ impl<S: Service, F: Inspect<S>> Driver for GroupDriver<S, F> {
     }
 }
 
-impl<S: Service, F: Inspect<S>> GroupDriver<S, F> {
+impl<S: RaftService, F: Inspect<S>> GroupDriver<S, F> {
     fn due_at(&self) -> Option<Time> {
         Hosted::<Batch>::deadline(&self.group)
     }

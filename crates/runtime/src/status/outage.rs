@@ -1,6 +1,6 @@
 //! Shows operators which replicas have failed or stalled.
 
-use quorate_contracts::{EntryId, LogIndex, Service, Term};
+use quorate_contracts::{EntryId, LogIndex, RaftService, Service, Term};
 use quorate_raft::{Outage, Replica};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ pub struct OutageStatus {
 }
 
 impl OutageStatus {
-    pub(crate) fn of<S: Service>(replica: &Replica<S>) -> Option<Self> {
+    pub(crate) fn of<S: RaftService>(replica: &Replica<S>) -> Option<Self> {
         let outage = replica.outage()?;
         let kind = match outage {
             Outage::Rebuilding => OutageKind::Rebuilding,
@@ -124,7 +124,7 @@ pub(super) fn add_metrics(metrics: &mut Metrics, groups: &[GroupStatus]) {
 }
 
 /// Logs that a replica's outage has begun, changed or ended.
-pub(crate) fn log_outage<S: Service>(group: &dyn std::fmt::Display, replica: &Replica<S>) {
+pub(crate) fn log_outage<S: RaftService>(group: &dyn std::fmt::Display, replica: &Replica<S>) {
     let cause = &replica.failures().cause;
     match replica.outage() {
         None => tracing::info!(%group, "the replica is rebuilt, and serves again"),

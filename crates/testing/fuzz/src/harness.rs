@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_contracts::{LogIndex, PendingDigest, Progress, StateMachine};
+use quorate_contracts::{LogIndex, PendingDigest, Progress, Snapshottable, StateMachine};
 
 use crate::choices::Choices;
 use crate::generator::{EventOf, Generator, OutcomeOf};

@@ -7,8 +7,8 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, LogIndex, NodeId, Progress, Proposal, Refusal, RequestId, Service, ServiceInput,
-    ServiceOutput, StateMachine, Time, WireReader,
+    BadSnapshot, LogIndex, NodeId, Progress, Proposal, RaftService, Refusal, RequestId, Service,
+    ServiceInput, ServiceOutput, Snapshottable, StateMachine, Time, WireReader,
 };
 
 /// An append-only list with a digest and incremental snapshots.
@@ -110,7 +110,9 @@ impl StateMachine for Ledger {
     fn digest(&self) -> u64 {
         self.values.digest()
     }
+}
 
+impl Snapshottable for Ledger {
     fn begin_snapshot(&mut self) {
         self.values.begin_snapshot();
     }
@@ -319,3 +321,5 @@ impl Service for Clerk {
         }
     }
 }
+
+impl RaftService for Clerk {}

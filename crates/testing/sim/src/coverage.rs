@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{EntryId, LogIndex, NodeId, Service, Term};
+use quorate_contracts::{EntryId, LogIndex, NodeId, RaftService, Service, Term};
 use quorate_raft::{Body, Raft, ReplicaMessage, RoleName};
 
 macro_rules! situations {
@@ -209,7 +209,11 @@ impl Coverage {
     }
 
     /// Updates the counters when a message arrives at a running server.
-    pub(crate) fn arrives<S: Service>(&mut self, at: &Raft, message: &ReplicaMessage<S::Message>) {
+    pub(crate) fn arrives<S: RaftService>(
+        &mut self,
+        at: &Raft,
+        message: &ReplicaMessage<S::Message>,
+    ) {
         let ReplicaMessage::Raft(message) = message else { return };
         match &message.body {
             Body::Vote { pre_vote: true, granted: false } => {

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::rc::Rc;
 
-use quorate_contracts::{GroupId, NodeId, Recovered, RequestId, Service, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, Recovered, RequestId, Service, Time};
 use quorate_node::{ClientAdapter, Group, Hosted};
 use quorate_raft::{Config, Raft, Replica};
 use quorate_roster::{List, Registrar, Registry};
@@ -20,13 +20,13 @@ use crate::thread::Threaded;
 type Replies<R> = Rc<RefCell<Vec<(NodeId, R)>>>;
 
 /// A typed handle to a group and its service.
-pub struct Handle<S: Service> {
+pub struct Handle<S: RaftService> {
     pub(crate) id: GroupId,
     replies: Replies<S::Reply>,
     service: PhantomData<S>,
 }
 
-impl<S: Service> Handle<S> {
+impl<S: RaftService> Handle<S> {
     /// Takes the replies sent since the last call.
     pub fn take_replies(&self) -> Vec<(NodeId, S::Reply)> {
         self.replies.take()
@@ -38,20 +38,20 @@ impl<S: Service> Handle<S> {
     }
 }
 
-impl<S: Service> Clone for Handle<S> {
+impl<S: RaftService> Clone for Handle<S> {
     fn clone(&self) -> Self {
         Self { id: self.id, replies: self.replies.clone(), service: PhantomData }
     }
 }
 
 /// The clients of one server.
-pub(crate) struct Clients<S: Service> {
+pub(crate) struct Clients<S: RaftService> {
     node: NodeId,
     replies: Replies<S::Reply>,
 }
 
 /// This front end never produces requests, because the scenario submits them directly.
-impl<S: Service> ClientAdapter<S> for Clients<S> {
+impl<S: RaftService> ClientAdapter<S> for Clients<S> {
     fn requests(&mut self, _: &mut Vec<S::Request>) {}
 
     fn reply(&mut self, reply: S::Reply) {
@@ -69,20 +69,20 @@ pub(crate) trait AnyGroup: Hosted<SimEnvironment> + Any {
     fn stall(&mut self, _until: Time) {}
 }
 
-impl<S: Service + 'static> AnyGroup for Simulated<S> {
+impl<S: RaftService + 'static> AnyGroup for Simulated<S> {
     fn raft(&self) -> &Raft {
         self.replica().raft()
     }
 }
 
 /// Downcasts a group to the given service.
-pub(crate) fn of_service<S: Service + 'static>(group: &dyn AnyGroup) -> Option<&Simulated<S>> {
+pub(crate) fn of_service<S: RaftService + 'static>(group: &dyn AnyGroup) -> Option<&Simulated<S>> {
     let group = group as &dyn Any;
     group.downcast_ref().or_else(|| group.downcast_ref::<Threaded<S>>().map(|it| &it.group))
 }
 
 /// Mutably downcasts a group to the given service.
-pub(crate) fn of_service_mut<S: Service + 'static>(
+pub(crate) fn of_service_mut<S: RaftService + 'static>(
     group: &mut dyn AnyGroup,
 ) -> Option<&mut Simulated<S>> {
     (group as &mut dyn Any).downcast_mut()
@@ -120,7 +120,7 @@ impl Groups {
 
     /// Adds a group. `make` receives a server id and a seed, and returns an empty state machine and
     /// a service for that server.
-    pub fn add<S: Service + 'static>(
+    pub fn add<S: RaftService + 'static>(
         &mut self,
         id: GroupId,
         mut make: impl FnMut(NodeId, u64) -> (S::Machine, S) + 'static,

@@ -1,7 +1,9 @@
 //! Checks each group after every step. This module verifies Raft's safety properties and confirms
 //! that acknowledged data is really on disk. It also updates the coverage counters.
 
-use quorate_contracts::{EntryId, HardState, LogIndex, NodeId, Record, Service, StateMachine};
+use quorate_contracts::{
+    EntryId, HardState, LogIndex, NodeId, RaftService, Record, Service, StateMachine,
+};
 use quorate_contracts::{Time, When, WriteMark};
 use quorate_node::Probe;
 use quorate_raft::{Body, ChangeOutcome, Message, Replica, ReplicaMessage, TransferOutcome};
@@ -78,7 +80,7 @@ impl Watched {
     }
 
     /// Records a server's state after a step.
-    fn observe<S: Service>(&mut self, id: NodeId, replica: &Replica<S>) {
+    fn observe<S: RaftService>(&mut self, id: NodeId, replica: &Replica<S>) {
         let now = CoverageState::of(replica.raft());
         let before = self.seen.get(id).copied().unwrap_or_default();
         self.seen.set(id, now);
@@ -92,7 +94,7 @@ impl Watched {
 
 impl SimEnvironment {
     /// Records that a server started a group from its recovered state.
-    pub(crate) fn started<S: Service>(&mut self, group: usize, replica: &Replica<S>) {
+    pub(crate) fn started<S: RaftService>(&mut self, group: usize, replica: &Replica<S>) {
         let watched = &mut self.groups[group].1;
         watched.seen.set(replica.raft().node(), CoverageState::of(replica.raft()));
         let started = watched.safety.started(replica);
@@ -104,7 +106,7 @@ impl SimEnvironment {
     }
 
     /// Checks Raft's properties after a step.
-    fn check<S: Service>(&mut self, group: usize, replica: &Replica<S>) {
+    fn check<S: RaftService>(&mut self, group: usize, replica: &Replica<S>) {
         let raft = replica.raft();
         self.hash.mix(self.now.as_nanos() ^ self.at.0 << 56 ^ (group as u64) << 48);
         self.hash.mix(raft.last().index.0 << 32 ^ raft.commit().0 << 8 ^ raft.term().0);
@@ -124,7 +126,7 @@ impl SimEnvironment {
     }
 
     /// Adds a server's state to the trace if it has changed.
-    fn note_state<S: Service>(&mut self, replica: &Replica<S>) {
+    fn note_state<S: RaftService>(&mut self, replica: &Replica<S>) {
         let state = state_of(replica);
         if self.shown.insert(state.node, state) != Some(state) {
             self.note(|| TraceEventKind::State(state));
@@ -132,7 +134,7 @@ impl SimEnvironment {
     }
 }
 
-fn state_of<S: Service>(replica: &Replica<S>) -> NodeState {
+fn state_of<S: RaftService>(replica: &Replica<S>) -> NodeState {
     let raft = replica.raft();
     NodeState {
         node: raft.node(),
@@ -155,7 +157,7 @@ pub(crate) struct Checks {
     pub(crate) nth: usize,
 }
 
-impl<S: Service> Probe<S, SimEnvironment> for Checks {
+impl<S: RaftService> Probe<S, SimEnvironment> for Checks {
     fn received(
         &mut self,
         replica: &Replica<S>,

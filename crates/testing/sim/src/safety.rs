@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_contracts::{EntryId, LogIndex, NodeId, Record, Service, StateMachine, Term};
+use quorate_contracts::{
+    EntryId, LogIndex, NodeId, RaftService, Record, Service, StateMachine, Term,
+};
 use quorate_raft::{Body, Message, Replica};
 
 use crate::servers::Servers;
@@ -56,7 +58,7 @@ struct View {
 }
 
 impl View {
-    fn of<S: Service>(replica: &Replica<S>) -> Self {
+    fn of<S: RaftService>(replica: &Replica<S>) -> Self {
         let raft = replica.raft();
         Self {
             term: raft.term(),
@@ -84,7 +86,7 @@ impl Safety {
 
     /// Records a restart and checks **Log Matching** on the recovered log: each entry must have the
     /// same predecessor as when it was first written.
-    pub fn started<S: Service>(&mut self, replica: &Replica<S>) -> Checked {
+    pub fn started<S: RaftService>(&mut self, replica: &Replica<S>) -> Checked {
         let raft = replica.raft();
         // A restart may reset the term to its last durable value. This is safe because no sent
         // message depended on a higher term.
@@ -128,7 +130,7 @@ impl Safety {
     /// same data and predecessor in every log, which implies that all earlier entries match too.
     /// **Leader Completeness** requires that no server removes a committed entry. If the write
     /// removes entries, returns the terms of the first and last of them.
-    pub fn writes<S: Service>(
+    pub fn writes<S: RaftService>(
         &mut self,
         replica: &Replica<S>,
         record: &Record,
@@ -173,7 +175,7 @@ impl Safety {
     }
 
     /// Checks a server after a step. `durable_on_majority` is called for each newly committed entry.
-    pub fn stepped<S: Service>(
+    pub fn stepped<S: RaftService>(
         &mut self,
         replica: &Replica<S>,
         durable_on_majority: impl Fn(EntryId) -> bool,
@@ -199,7 +201,12 @@ impl Safety {
         Ok(())
     }
 
-    fn leads<S: Service>(&mut self, replica: &Replica<S>, before: &View, view: &View) -> Checked {
+    fn leads<S: RaftService>(
+        &mut self,
+        replica: &Replica<S>,
+        before: &View,
+        view: &View,
+    ) -> Checked {
         let raft = replica.raft();
         let node = raft.node();
         if before.leads && before.term == view.term {
@@ -225,7 +232,7 @@ impl Safety {
 
     /// **State Machine Safety**: different entries are never committed at the same index. An entry must be durable on a
     /// majority when it is first committed.
-    fn commits<S: Service>(
+    fn commits<S: RaftService>(
         &mut self,
         replica: &Replica<S>,
         commit: LogIndex,
@@ -276,7 +283,7 @@ impl Safety {
 }
 
 /// **Leader Append-Only**: a leader never removes or replaces an entry of its log.
-fn leader_append_only<S: Service>(replica: &Replica<S>, before: &View, view: &View) -> Checked {
+fn leader_append_only<S: RaftService>(replica: &Replica<S>, before: &View, view: &View) -> Checked {
     let raft = replica.raft();
     let kept = raft.base().index >= before.last.index
         || raft.term_at(before.last.index) == Some(before.last.term);

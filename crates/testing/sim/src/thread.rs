@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Input, Malformed, NodeId, Service, Time};
+use quorate_contracts::{GroupId, Input, Malformed, NodeId, RaftService, Service, Time};
 use quorate_node::{Delivery, DeliveryQueue, Event, Hosted, Proxy, Summary};
 use quorate_raft::{Raft, ReplicaRequest};
 use quorate_roster::{Convergence, Roster};
@@ -31,7 +31,7 @@ impl DeliveryQueue for Letters {
     }
 }
 
-pub(crate) struct Threaded<S: Service> {
+pub(crate) struct Threaded<S: RaftService> {
     pub(crate) group: Simulated<S>,
     proxy: Proxy<Letters>,
     summary: Summary,
@@ -41,7 +41,7 @@ pub(crate) struct Threaded<S: Service> {
     stalled_until: Time,
 }
 
-impl<S: Service> Threaded<S> {
+impl<S: RaftService> Threaded<S> {
     pub(crate) fn new(group: Simulated<S>) -> Self {
         let proxy = Proxy::new(
             Hosted::<SimEnvironment>::id(&group),
@@ -86,7 +86,7 @@ impl<S: Service> Threaded<S> {
     }
 }
 
-impl<S: Service> Hosted<SimEnvironment> for Threaded<S> {
+impl<S: RaftService> Hosted<SimEnvironment> for Threaded<S> {
     fn id(&self) -> GroupId {
         self.hosted().id()
     }
@@ -145,7 +145,7 @@ impl<S: Service> Hosted<SimEnvironment> for Threaded<S> {
     }
 }
 
-impl<S: Service + 'static> AnyGroup for Threaded<S> {
+impl<S: RaftService + 'static> AnyGroup for Threaded<S> {
     fn raft(&self) -> &Raft {
         self.group.replica().raft()
     }
@@ -156,7 +156,9 @@ impl<S: Service + 'static> AnyGroup for Threaded<S> {
 }
 
 /// Downcasts a group that has a thread.
-pub(crate) fn threaded<S: Service + 'static>(group: &mut dyn AnyGroup) -> Option<&mut Threaded<S>> {
+pub(crate) fn threaded<S: RaftService + 'static>(
+    group: &mut dyn AnyGroup,
+) -> Option<&mut Threaded<S>> {
     (group as &mut dyn Any).downcast_mut()
 }
 

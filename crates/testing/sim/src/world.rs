@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use quorate_contracts::{GroupId, NodeId, Service, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, Service, Time};
 use quorate_raft::Replica;
 
 use crate::Violation;
@@ -16,12 +16,12 @@ const GROUP: GroupId = GroupId(1);
 
 /// A cluster with one group, which runs the service `S`. See [`Cluster`] for the operations that do
 /// not depend on the service.
-pub struct World<S: Service> {
+pub struct World<S: RaftService> {
     cluster: Cluster,
     group: Handle<S>,
 }
 
-impl<S: Service> Deref for World<S> {
+impl<S: RaftService> Deref for World<S> {
     type Target = Cluster;
 
     fn deref(&self) -> &Cluster {
@@ -29,13 +29,13 @@ impl<S: Service> Deref for World<S> {
     }
 }
 
-impl<S: Service> DerefMut for World<S> {
+impl<S: RaftService> DerefMut for World<S> {
     fn deref_mut(&mut self) -> &mut Cluster {
         &mut self.cluster
     }
 }
 
-impl<S: Service + 'static> World<S> {
+impl<S: RaftService + 'static> World<S> {
     /// Creates servers with empty disks. `make` receives a server id and a seed, and returns an
     /// empty state machine and a service for that server.
     pub fn new(
@@ -55,7 +55,7 @@ impl<S: Service + 'static> World<S> {
 
     /// Swaps clusters with another world, so that two workloads can take turns on the same servers. Call it again to
     /// swap back.
-    pub fn lend<T: Service>(&mut self, to: &mut World<T>) {
+    pub fn lend<T: RaftService>(&mut self, to: &mut World<T>) {
         std::mem::swap(&mut self.cluster, &mut to.cluster);
     }
 
@@ -96,7 +96,7 @@ impl<S: Service + 'static> World<S> {
 
 impl Cluster {
     /// A group's replica on a server, if the server is up.
-    pub fn replica<S: Service + 'static>(
+    pub fn replica<S: RaftService + 'static>(
         &self,
         group: &Handle<S>,
         id: NodeId,
@@ -107,7 +107,7 @@ impl Cluster {
 
     /// Submits a client request to a service. Returns false if the server is down or paused, or if
     /// it does not host the service.
-    pub fn request<S: Service + 'static>(
+    pub fn request<S: RaftService + 'static>(
         &mut self,
         group: &Handle<S>,
         node: NodeId,

@@ -3,7 +3,9 @@
 
 use std::time::Instant;
 
-use quorate_contracts::{LogIndex, NodeId, Progress, Random, RequestId, StateMachine, WireWriter};
+use quorate_contracts::{
+    LogIndex, NodeId, Progress, Random, RequestId, Snapshottable, StateMachine, WireWriter,
+};
 use quorate_zk::command::{AclEntry, Attachment, Body, Command, CreateMode, Op, SessionId};
 use quorate_zk::tree::{Tree, anyone, perms};
 

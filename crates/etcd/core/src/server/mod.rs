@@ -43,7 +43,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Memory, NodeId, Proposal, Random, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
+    Memory, NodeId, Proposal, RaftService, Random, RequestId, Service, ServiceInput, ServiceOutput,
+    Term, Time,
 };
 
 pub use call::{
@@ -288,14 +289,6 @@ impl Service for Server {
     type Request = ClientRequest;
     type Reply = ClientReply;
 
-    /// The counts of memory stay, because replies that are on their way to clients hold a part.
-    fn restarted(&self, seed: u64) -> Option<Self> {
-        let config = ServerConfig { first_request: RequestId::first(seed), ..self.config.clone() };
-        let replies = self.replies.clone();
-        let watch_registry = WatchRegistry::new(self.events().clone());
-        Some(Self { replies, watch_registry, ..Self::new(config, seed) })
-    }
-
     /// Replaces the proposer's limits with the leader's.
     fn before_append(&self, _: Time, proposal: Proposal, _: Option<&[u8]>, _: &Store) -> Proposal {
         match Limits::split(proposal.command()) {
@@ -307,15 +300,6 @@ impl Service for Server {
             }
             _ => proposal,
         }
-    }
-
-    fn memory(&self, store: &Store) -> Memory {
-        let used_bytes = store.memory_bytes() + store.snapshot_memory_bytes();
-        Memory::with_headroom(used_bytes, self.config.limits.data_memory_bytes)
-    }
-
-    fn postpones_applying(&self, now: Time) -> Option<Time> {
-        self.applying.waits_until(now)
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -360,6 +344,25 @@ impl Service for Server {
             ServiceInput::Received { from, message } => self.handle_message(from, message, step),
         }
         self.send_barrier(step.out);
+    }
+}
+
+impl RaftService for Server {
+    /// The counts of memory stay, because replies that are on their way to clients hold a part.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        let config = ServerConfig { first_request: RequestId::first(seed), ..self.config.clone() };
+        let replies = self.replies.clone();
+        let watch_registry = WatchRegistry::new(self.events().clone());
+        Some(Self { replies, watch_registry, ..Self::new(config, seed) })
+    }
+
+    fn memory(&self, store: &Store) -> Memory {
+        let used_bytes = store.memory_bytes() + store.snapshot_memory_bytes();
+        Memory::with_headroom(used_bytes, self.config.limits.data_memory_bytes)
+    }
+
+    fn postpones_applying(&self, now: Time) -> Option<Time> {
+        self.applying.waits_until(now)
     }
 }
 

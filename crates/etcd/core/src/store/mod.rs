@@ -51,7 +51,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_contracts::{BadSnapshot, LogIndex, Progress, StateMachine, Term};
+use quorate_contracts::{BadSnapshot, LogIndex, Progress, Snapshottable, StateMachine, Term};
 
 pub use archive::{Archive, EagerArchive, Page};
 pub use auth::{Access, Auth, ROOT};
@@ -309,7 +309,9 @@ impl StateMachine for Store {
         let numbers = numbers.into_iter().fold(0, |hash, number| mix(hash ^ number as u64));
         parts.into_iter().chain(alarms).fold(numbers, u64::wrapping_add)
     }
+}
 
+impl Snapshottable for Store {
     fn blank(&self) -> Self {
         let archive = self.mvcc.versions.pages.archive.clone();
         Self {

@@ -200,7 +200,7 @@ fn decode_head(version: u32, head: &[u8]) -> Result<Store, Malformed> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_contracts::{LogIndex, StateMachine};
+    use quorate_contracts::{LogIndex, Snapshottable, StateMachine};
 
     use super::*;
     use crate::command::{Outcome, Reply, Tag};

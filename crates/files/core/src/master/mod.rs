@@ -22,7 +22,7 @@ mod sweep;
 mod work;
 
 use quorate_contracts::{
-    Memory, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput, Time,
+    Memory, NodeId, Proposal, RaftService, RequestId, Service, ServiceInput, ServiceOutput, Time,
 };
 use quorate_namespace::Command;
 
@@ -248,28 +248,6 @@ impl Service for Master {
     type Request = Request;
     type Reply = Reply;
 
-    /// The new master has new sessions, so the chunkservers report all their replicas again.
-    fn restarted(&self, seed: u64) -> Option<Self> {
-        let first = RequestId::first(seed);
-        Some(Self {
-            chunk_manager: self.chunk_manager.restarted(first.0),
-            limit: self.limit,
-            ..Self::new(self.node, self.config.clone(), first)
-        })
-    }
-
-    fn memory(&self, state: &State) -> Memory {
-        let names = state.namespace();
-        match names.pages().pool() {
-            Some(pool) => Memory::with_headroom(0, pool.cache_bytes() as u64),
-            None => Memory::with_headroom(names.memory_bytes(), self.limit.unwrap_or(u64::MAX)),
-        }
-    }
-
-    fn is_vital(command: &[u8]) -> bool {
-        frees_space(command)
-    }
-
     fn before_append(
         &self,
         _: Time,
@@ -281,10 +259,6 @@ impl Service for Master {
             Some(limit) => limited(proposal, limit),
             None => proposal,
         }
-    }
-
-    fn should_hand_over_to(&self, voter: NodeId, state: &State) -> bool {
-        room::own_room(state.namespace()) == Some(0) && self.room.could_grow_under(voter)
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -357,5 +331,33 @@ impl Service for Master {
                 });
             out.extend(outputs);
         }
+    }
+}
+
+impl RaftService for Master {
+    /// The new master has new sessions, so the chunkservers report all their replicas again.
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        let first = RequestId::first(seed);
+        Some(Self {
+            chunk_manager: self.chunk_manager.restarted(first.0),
+            limit: self.limit,
+            ..Self::new(self.node, self.config.clone(), first)
+        })
+    }
+
+    fn memory(&self, state: &State) -> Memory {
+        let names = state.namespace();
+        match names.pages().pool() {
+            Some(pool) => Memory::with_headroom(0, pool.cache_bytes() as u64),
+            None => Memory::with_headroom(names.memory_bytes(), self.limit.unwrap_or(u64::MAX)),
+        }
+    }
+
+    fn is_vital(command: &[u8]) -> bool {
+        frees_space(command)
+    }
+
+    fn should_hand_over_to(&self, voter: NodeId, state: &State) -> bool {
+        room::own_room(state.namespace()) == Some(0) && self.room.could_grow_under(voter)
     }
 }

@@ -126,7 +126,9 @@ impl Unanswered {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_contracts::{RequestId, Service, ServiceInput, ServiceOutput, Term, Time};
+    use quorate_contracts::{
+        RaftService, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
+    };
     use quorate_namespace::Command;
 
     use super::*;

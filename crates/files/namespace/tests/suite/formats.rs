@@ -1,7 +1,7 @@
 //! Tests of the command and snapshot formats. Each file in `tests/formats/` was written by the
 //! first build that used its format version, and must never change.
 
-use quorate_contracts::{BadSnapshot, LogIndex, Random, StateMachine, WireReader};
+use quorate_contracts::{BadSnapshot, LogIndex, Random, Snapshottable, StateMachine, WireReader};
 use quorate_namespace::{
     AclChange, AclEntry, CallId, Change, Command, Edit, Namespace, RenameMode, XattrChange,
 };

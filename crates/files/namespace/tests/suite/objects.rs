@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{LogIndex, Random, StateMachine, WireReader};
+use quorate_contracts::{LogIndex, Random, Snapshottable, StateMachine, WireReader};
 use quorate_namespace::objects::{
     Algorithm, Attributes, Checksum, Condition, Content, Digest, Etag, Object, ObjectAnswer,
     ObjectAsk, ObjectChange, Opened, Parts, Selection, Span, Target, Write,

@@ -1,6 +1,6 @@
 //! Runs random commands and compares the results with the model. `SEEDS=1000` runs more seeds.
 
-use quorate_contracts::{Progress, Random, StateMachine};
+use quorate_contracts::{Progress, Random, Snapshottable, StateMachine};
 use quorate_namespace::{Change, Done, Inode, Namespace, Outcome, RenameMode};
 
 use crate::model::{Model, Tree, leaf};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{LogIndex, Progress, StateMachine};
+use quorate_contracts::{LogIndex, Progress, Snapshottable, StateMachine};
 use quorate_namespace::{
     Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Inode,
     Namespace, Outcome, Query,

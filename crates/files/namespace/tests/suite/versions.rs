@@ -1,7 +1,7 @@
 //! Versions under quotas, snapshots and restores, and their format. The unit tests of `objects`
 //! compare them with a model. The files in `tests/formats/versions/` must never change.
 
-use quorate_contracts::{StateMachine, WireReader};
+use quorate_contracts::{Snapshottable, StateMachine, WireReader};
 use quorate_namespace::objects::{
     Attributes, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectAsk, ObjectChange,
     Period, Position, Retention, RetentionMode, Rewind, Selection, Span, Target, Terms, VersionId,

@@ -13,7 +13,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 use std::sync::Arc;
 
-use quorate_contracts::{BadSnapshot, LogIndex, PendingDigest, Progress, Random, StateMachine};
+use quorate_contracts::{
+    BadSnapshot, LogIndex, PendingDigest, Progress, Random, Snapshottable, StateMachine,
+};
 
 use crate::api::{JobSpec, JobState};
 use crate::command::{Command, Rejection};
@@ -224,7 +226,9 @@ impl StateMachine for Jobs {
             (progress == Progress::Done).then_some(summary ^ u64::from(checksum))
         })
     }
+}
 
+impl Snapshottable for Jobs {
     fn begin_snapshot(&mut self) {
         self.writer = self.freeze();
     }

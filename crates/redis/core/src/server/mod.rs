@@ -70,8 +70,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_contracts::{
-    Execution, ExecutionTurn, Object, Proposal, Random, ReadOptions, Refusal, RequestId, Service,
-    ServiceInput, ServiceOutput, Time,
+    ChainService, Execution, ExecutionTurn, Object, Proposal, Random, ReadOptions, Refusal,
+    RequestId, Service, ServiceInput, ServiceOutput, Time,
 };
 use quorate_keyspace::Event;
 use rustc_hash::FxHashMap;
@@ -413,15 +413,6 @@ impl Service for Server {
     type Request = Vec<Request>;
     type Reply = Response;
 
-    fn changes(entry: &[u8], mut changed: impl FnMut(Option<Object>)) {
-        match Entry::decode(entry) {
-            Ok((stamp, Entry::Batch(batch))) if !stamp.evicts && !batch.touches_any => {
-                batch.objects().map(Some).for_each(changed);
-            }
-            _ => changed(None),
-        }
-    }
-
     fn before_append(
         &self,
         now: Time,
@@ -430,42 +421,6 @@ impl Service for Server {
         store: &Store,
     ) -> Proposal {
         head::stamped(&proposal, self.stamp(self.unix_ms(now), &proposal, store))
-    }
-
-    fn executes_first(&self) -> bool {
-        self.is_upgraded
-    }
-
-    fn execute(
-        &mut self,
-        now: Time,
-        turn: ExecutionTurn<'_>,
-        store: &mut Store,
-        events: &mut Vec<Event>,
-    ) -> Execution<Applied> {
-        self.now = now;
-        self.settings.refresh(store.keyspace());
-        let execution = self.execute_proposal(turn, store, events);
-        let execution = execution.unwrap_or_else(|error| panic!("entry {}: {error}", turn.at));
-        self.uncommitted.executed += u64::from(matches!(execution, Execution::Done { .. }));
-        execution
-    }
-
-    fn is_reading(&self) -> bool {
-        self.scripts.is_reading()
-    }
-
-    fn reads_uncommitted(&mut self, barrier: RequestId) {
-        self.uncommitted.dirty_barrier = Some(barrier);
-    }
-
-    fn postpone_timeouts(&mut self, now: Time) {
-        self.waits_since = now;
-        self.scripts.postpone_timeouts(now);
-    }
-
-    fn read_options(&self, barrier: RequestId) -> ReadOptions {
-        self.barriers.get(&barrier).map(|(_, options)| *options).unwrap_or_default()
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -533,5 +488,52 @@ impl Service for Server {
         self.schedule_upgrade(store);
         self.run_turns(store, out);
         self.gateways.flush(out);
+    }
+}
+
+impl ChainService for Server {
+    fn changes(entry: &[u8], mut changed: impl FnMut(Option<Object>)) {
+        match Entry::decode(entry) {
+            Ok((stamp, Entry::Batch(batch))) if !stamp.evicts && !batch.touches_any => {
+                batch.objects().map(Some).for_each(changed);
+            }
+            _ => changed(None),
+        }
+    }
+
+    fn executes_first(&self) -> bool {
+        self.is_upgraded
+    }
+
+    fn execute(
+        &mut self,
+        now: Time,
+        turn: ExecutionTurn<'_>,
+        store: &mut Store,
+        events: &mut Vec<Event>,
+    ) -> Execution<Applied> {
+        self.now = now;
+        self.settings.refresh(store.keyspace());
+        let execution = self.execute_proposal(turn, store, events);
+        let execution = execution.unwrap_or_else(|error| panic!("entry {}: {error}", turn.at));
+        self.uncommitted.executed += u64::from(matches!(execution, Execution::Done { .. }));
+        execution
+    }
+
+    fn is_reading(&self) -> bool {
+        self.scripts.is_reading()
+    }
+
+    fn reads_uncommitted(&mut self, barrier: RequestId) {
+        self.uncommitted.dirty_barrier = Some(barrier);
+    }
+
+    fn postpone_timeouts(&mut self, now: Time) {
+        self.waits_since = now;
+        self.scripts.postpone_timeouts(now);
+    }
+
+    fn read_options(&self, barrier: RequestId) -> ReadOptions {
+        self.barriers.get(&barrier).map(|(_, options)| *options).unwrap_or_default()
     }
 }

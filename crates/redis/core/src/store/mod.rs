@@ -20,8 +20,8 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, NodeId, PendingDigest, Progress, StateMachine, WireReader,
-    WireWriter,
+    BadSnapshot, LogIndex, Malformed, NodeId, PendingDigest, Progress, Snapshottable, StateMachine,
+    WireReader, WireWriter,
 };
 use quorate_keyspace::{Event, Keyspace};
 
@@ -242,7 +242,9 @@ impl StateMachine for Store {
         let mut keyspace = self.keyspace.begin_digest();
         Box::new(move || Some(keyspace()? ^ tables))
     }
+}
 
+impl Snapshottable for Store {
     /// After a snapshot, no later build has to replay scripts of the old kind.
     fn wants_snapshot(&self) -> bool {
         self.has_old_batches && self.has_switched

@@ -101,7 +101,7 @@ impl WireFormat for Stages {
 
 #[cfg(test)]
 mod tests {
-    use quorate_contracts::{Progress, StateMachine};
+    use quorate_contracts::{Progress, Snapshottable, StateMachine};
 
     use super::*;
     use crate::Store;

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    EntryId, Execution, ExecutionTurn, LogIndex, NodeId, Progress, Proposal, Refusal, RequestId,
-    Service, ServiceInput, ServiceOutput, StateMachine, Term, Time,
+    ChainService, EntryId, Execution, ExecutionTurn, LogIndex, NodeId, Progress, Proposal, Refusal,
+    RequestId, Service, ServiceInput, ServiceOutput, Snapshottable, StateMachine, Term, Time,
 };
 use quorate_keyspace::Event;
 use quorate_redis::{

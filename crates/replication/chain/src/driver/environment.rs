@@ -2,7 +2,7 @@
 
 use std::io;
 
-use quorate_contracts::{NodeId, Service, Time};
+use quorate_contracts::{ChainService, NodeId, Service, Time};
 use quorate_digests::Findings;
 use quorate_storage::{Completion, Disk, Identity};
 use quorate_views::{Nonce, View, ViewServerRequest};
@@ -12,7 +12,7 @@ use crate::{Message, Reason, Replica, Transfer};
 /// The disk, the connections and the clients of one replica.
 pub trait ChainEnvironment {
     /// The replicated service.
-    type Service: Service;
+    type Service: ChainService;
     /// The directory of the log and the snapshots.
     type Disk: Disk;
     /// The client requests of one round.

@@ -15,8 +15,8 @@ use std::io;
 use std::time::Duration;
 
 use quorate_contracts::{
-    GroupId, Input, LogIndex, Memory, NodeId, Process, Record, Service, SnapshotInput,
-    SnapshotOutput, Time, When, WriteMark,
+    ChainService, GroupId, Input, LogIndex, Memory, NodeId, Process, Record, Service,
+    SnapshotInput, SnapshotOutput, Time, When, WriteMark,
 };
 use quorate_digests::Alarm;
 use quorate_node::{GatedProcess, OutputSink};
@@ -395,7 +395,7 @@ impl<E: ChainEnvironment> Driver<E> {
     }
 }
 
-impl<S: Service, E: ChainEnvironment<Service = S>> OutputSink<LeasedReplica<S>> for Sink<E> {
+impl<S: ChainService, E: ChainEnvironment<Service = S>> OutputSink<LeasedReplica<S>> for Sink<E> {
     fn persist(&mut self, _: &LeasedReplica<S>, mark: WriteMark, record: Record) {
         self.log.persist(mark, record);
     }

@@ -1,10 +1,10 @@
 //! Decides when a replica that is not placed may leave the chain, and when its files may go.
 
-use quorate_contracts::{NodeId, Service, Time};
+use quorate_contracts::{ChainService, NodeId, Service, Time};
 
 use crate::Replica;
 
-impl<S: Service> Replica<S> {
+impl<S: ChainService> Replica<S> {
     /// Whether the chain's row names this node. Without a row, every replica is placed.
     pub fn is_placed(&self) -> bool {
         self.assignment.as_ref().is_none_or(|it| it.nodes.contains(&self.config.node))

@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use quorate_contracts::{
     Entry, EntryId, EntryKind, Incarnation, Input, LogIndex, NoState, NodeId, Output, Process,
-    Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, Term,
-    Time, WireFormat,
+    RaftService, Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput,
+    SnapshotMeta, Term, Time, WireFormat,
 };
 use quorate_raft::{
     Attempt, Body, Config, Membership, Message, Replica, ReplicaMessage, ReplicaReply,
@@ -48,6 +48,8 @@ impl Service for Reader {
         out.push(ServiceOutput::Reply(reported));
     }
 }
+
+impl RaftService for Reader {}
 
 const ME: NodeId = NodeId(2);
 const LEADER: NodeId = NodeId(1);

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 
 use quorate_contracts::{
-    Input, LogIndex, NoState, NodeId, Output, Process, Proposal, Recovered, RequestId, Service,
-    ServiceInput, ServiceOutput, Time,
+    Input, LogIndex, NoState, NodeId, Output, Process, Proposal, RaftService, Recovered, RequestId,
+    Service, ServiceInput, ServiceOutput, Time,
 };
 use quorate_raft::{Config, Replica, ReplicaRequest, RoleName};
 
@@ -50,6 +50,8 @@ impl Service for Counter {
         }
     }
 }
+
+impl RaftService for Counter {}
 
 /// A single server becomes leader and appends two commands before applying either.
 #[test]

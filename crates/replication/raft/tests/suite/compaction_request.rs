@@ -4,8 +4,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use quorate_contracts::{
-    Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal, Recovered, RequestId,
-    Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, SnapshotOutput, Time,
+    Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal, RaftService,
+    Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta,
+    SnapshotOutput, Time,
 };
 use quorate_raft::{Body, Config, Limits, Message, Replica, ReplicaMessage, ReplicaRequest};
 
@@ -35,6 +36,8 @@ impl Service for Proposer {
         }
     }
 }
+
+impl RaftService for Proposer {}
 
 const ME: NodeId = NodeId(1);
 const LEARNER: NodeId = NodeId(2);

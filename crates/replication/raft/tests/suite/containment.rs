@@ -6,8 +6,9 @@ use std::panic::resume_unwind;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Proposal, Recovered,
-    RequestId, Service, ServiceInput, ServiceOutput, StateMachine, Term, Time,
+    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Proposal,
+    RaftService, Recovered, RequestId, Service, ServiceInput, ServiceOutput, Snapshottable,
+    StateMachine, Term, Time,
 };
 use quorate_raft::{Config, Outage, Replica, ReplicaRequest, Skip};
 
@@ -33,7 +34,9 @@ impl StateMachine for Letters {
     fn digest(&self) -> u64 {
         0
     }
+}
 
+impl Snapshottable for Letters {
     fn begin_snapshot(&mut self) {}
 
     fn snapshot_slice(&mut self, _: usize, _: &mut Vec<u8>) -> Progress {
@@ -58,10 +61,6 @@ impl Service for Writer {
     type Request = &'static str;
     type Reply = Infallible;
 
-    fn restarted(&self, _: u64) -> Option<Self> {
-        Some(Self)
-    }
-
     fn deadline(&self) -> Option<(Time, &'static str)> {
         None
     }
@@ -76,6 +75,12 @@ impl Service for Writer {
         let ServiceInput::Requested(text) = input else { return };
         let proposal = |letter| Proposal::encode(ME, RequestId(0), |out| out.u8(letter));
         out.extend(text.bytes().map(proposal).map(ServiceOutput::Propose));
+    }
+}
+
+impl RaftService for Writer {
+    fn restarted(&self, _: u64) -> Option<Self> {
+        Some(Self)
     }
 }
 

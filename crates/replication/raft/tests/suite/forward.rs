@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_contracts::{
     DiskSpace, EntryId, Incarnation, Input, LogIndex, NoState, NodeId, Output, Process, Proposal,
-    Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
+    RaftService, Recovered, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Term, Time,
 };
 use quorate_raft::{Body, Config, Message, Replica, ReplicaMessage, ReplicaRequest};
 
@@ -25,10 +25,6 @@ impl Service for Reproposer {
     type Message = Infallible;
     type Request = u64;
     type Reply = Infallible;
-
-    fn is_vital(command: &[u8]) -> bool {
-        command.last().is_some_and(|byte| byte % 2 == 0)
-    }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         None
@@ -52,6 +48,12 @@ impl Service for Reproposer {
             }
             _ => {}
         }
+    }
+}
+
+impl RaftService for Reproposer {
+    fn is_vital(command: &[u8]) -> bool {
+        command.last().is_some_and(|byte| byte % 2 == 0)
     }
 }
 

@@ -5,9 +5,9 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, Recovered, Service,
-    ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, SnapshotOutput, StateMachine, Term,
-    Time, WireFormat,
+    BadSnapshot, EntryId, Input, LogIndex, NodeId, Output, Process, Progress, RaftService,
+    Recovered, Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotMeta, SnapshotOutput,
+    Snapshottable, StateMachine, Term, Time, WireFormat,
 };
 use quorate_raft::{Config, Limits, Membership, Replica};
 
@@ -24,7 +24,9 @@ impl StateMachine for Text {
     fn digest(&self) -> u64 {
         0
     }
+}
 
+impl Snapshottable for Text {
     fn begin_snapshot(&mut self) {}
 
     fn snapshot_slice(&mut self, _: usize, _: &mut Vec<u8>) -> Progress {
@@ -68,6 +70,8 @@ impl Service for Silent {
     ) {
     }
 }
+
+impl RaftService for Silent {}
 
 const ME: NodeId = NodeId(2);
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use quorate_contracts::{
     BadSnapshot, EntryId, Incarnation, Input, LogIndex, Memory, NodeId, Output, Process, Progress,
-    Proposal, Recovered, RequestId, Service, ServiceInput, ServiceOutput, SnapshotInput,
-    SnapshotMeta, SnapshotOutput, StateMachine, Term, Time, WireFormat,
+    Proposal, RaftService, Recovered, RequestId, Service, ServiceInput, ServiceOutput,
+    SnapshotInput, SnapshotMeta, SnapshotOutput, Snapshottable, StateMachine, Term, Time,
+    WireFormat,
 };
 use quorate_raft::{
     Body, Config, Membership, Message, Outage, Replica, ReplicaMessage, ReplicaRequest,
@@ -37,7 +38,9 @@ impl StateMachine for Counter {
     fn digest(&self) -> u64 {
         0
     }
+}
 
+impl Snapshottable for Counter {
     fn begin_snapshot(&mut self) {
         self.kept_bytes = Some(0);
     }
@@ -76,15 +79,6 @@ impl Service for Writer {
     type Request = usize;
     type Reply = Infallible;
 
-    fn restarted(&self, _: u64) -> Option<Self> {
-        Some(Self { ..*self })
-    }
-
-    fn memory(&self, counter: &Counter) -> Memory {
-        let used_bytes = DATA_BYTES + counter.kept_bytes.unwrap_or(0);
-        Memory { used_bytes, limit_bytes: self.limit_bytes }
-    }
-
     fn deadline(&self) -> Option<(Time, &'static str)> {
         None
     }
@@ -99,6 +93,17 @@ impl Service for Writer {
         let ServiceInput::Requested(count) = input else { return };
         let proposal = |_| ServiceOutput::Propose(Proposal::encode(ME, RequestId(0), |_| {}));
         out.extend((0..count).map(proposal));
+    }
+}
+
+impl RaftService for Writer {
+    fn restarted(&self, _: u64) -> Option<Self> {
+        Some(Self { ..*self })
+    }
+
+    fn memory(&self, counter: &Counter) -> Memory {
+        let used_bytes = DATA_BYTES + counter.kept_bytes.unwrap_or(0);
+        Memory { used_bytes, limit_bytes: self.limit_bytes }
     }
 }
 

@@ -14,7 +14,8 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, Progress, StateMachine, WireFormat, WireReader, WireWriter,
+    BadSnapshot, LogIndex, Malformed, Progress, Snapshottable, StateMachine, WireFormat,
+    WireReader, WireWriter,
 };
 
 /// The maximum number of clients in the table.
@@ -129,7 +130,12 @@ where
     fn digest(&self) -> u64 {
         self.inner.digest() ^ u64::from(crc32c::crc32c(&self.table()))
     }
+}
 
+impl<M: StateMachine> Snapshottable for ExactlyOnce<M>
+where
+    M::Outcome: Clone + WireFormat,
+{
     fn begin_snapshot(&mut self) {
         self.pending_snapshot = Some(self.table());
         self.inner.begin_snapshot();
@@ -265,6 +271,9 @@ mod tests {
         fn digest(&self) -> u64 {
             self.0
         }
+    }
+
+    impl Snapshottable for Sum {
         fn begin_snapshot(&mut self) {}
         fn snapshot_slice(&mut self, _: usize, out: &mut Vec<u8>) -> Progress {
             out.extend_from_slice(&self.0.to_be_bytes());

@@ -7,8 +7,9 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Malformed, NodeId, Object, Progress, Proposal, ReadOptions, RequestId,
-    Service, ServiceInput, ServiceOutput, StateMachine, Time, WireFormat, WireReader, WireWriter,
+    BadSnapshot, ChainService, LogIndex, Malformed, NodeId, Object, Progress, Proposal,
+    RaftService, ReadOptions, RequestId, Service, ServiceInput, ServiceOutput, Snapshottable,
+    StateMachine, Time, WireFormat, WireReader, WireWriter,
 };
 
 use super::exactly_once::{Call, CallResult, ClientId, ExactlyOnce};
@@ -104,7 +105,9 @@ impl StateMachine for Registers {
     fn digest(&self) -> u64 {
         self.digest
     }
+}
 
+impl Snapshottable for Registers {
     fn begin_snapshot(&mut self) {
         self.pending_snapshot = self.encode();
     }
@@ -282,14 +285,6 @@ impl Service for RegisterService {
     type Request = (Ticket, Ask);
     type Reply = Reply;
 
-    fn changes(command: &[u8], mut changed: impl FnMut(Option<Object>)) {
-        changed(match Call::decode(command) {
-            Ok(Call::Do { command: [key, ..], .. }) => Some(Object(u64::from(*key))),
-            Ok(Call::Open) => Some(Object(u64::MAX)),
-            _ => None,
-        });
-    }
-
     fn before_append(
         &self,
         now: Time,
@@ -304,11 +299,6 @@ impl Service for RegisterService {
         let command = encode(key, Op::Stamp(now.as_nanos() / 1_000));
         let call = Call::Do { client, number, command: &command };
         Proposal::encode(proposal.origin(), proposal.id(), |out| call.encode(out))
-    }
-
-    fn read_options(&self, barrier: RequestId) -> ReadOptions {
-        let (_, key, staleness_max) = self.reads[&barrier];
-        ReadOptions { object: Some(Object(u64::from(key))), staleness_max }
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -348,5 +338,22 @@ impl Service for RegisterService {
             ServiceInput::Wake => self.propose_again(now, |call| call.again_at <= now, out),
             _ => {}
         }
+    }
+}
+
+impl RaftService for RegisterService {}
+
+impl ChainService for RegisterService {
+    fn changes(command: &[u8], mut changed: impl FnMut(Option<Object>)) {
+        changed(match Call::decode(command) {
+            Ok(Call::Do { command: [key, ..], .. }) => Some(Object(u64::from(*key))),
+            Ok(Call::Open) => Some(Object(u64::MAX)),
+            _ => None,
+        });
+    }
+
+    fn read_options(&self, barrier: RequestId) -> ReadOptions {
+        let (_, key, staleness_max) = self.reads[&barrier];
+        ReadOptions { object: Some(Object(u64::from(key))), staleness_max }
     }
 }

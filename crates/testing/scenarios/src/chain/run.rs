@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use quorate_chain::{Durability, Replica, Status};
 use quorate_checker::models::Kv;
-use quorate_contracts::{EntryId, LogIndex, NodeId, Progress, Random, Service, StateMachine, Time};
+use quorate_contracts::{
+    EntryId, LogIndex, NodeId, Progress, Random, Service, Snapshottable, StateMachine, Time,
+};
 use quorate_sim::{Clock, DiskFaults, Peers, TraceEvent, TraceEventKind, TraceHash};
 use quorate_storage::SnapshotContent;
 use quorate_views::{Epoch, Member, Role, View};

@@ -3,7 +3,7 @@
 use quorate_chain::Config;
 use quorate_checker::HistoryOf;
 use quorate_checker::models::Kv;
-use quorate_contracts::{NodeId, Random, Service, Time};
+use quorate_contracts::{ChainService, NodeId, Random, Service, Time};
 
 use super::fault_profile::FaultProfile;
 use crate::Failure;
@@ -15,7 +15,7 @@ pub(super) type ReplyOf<W> = <<W as Workload>::Service as Service>::Reply;
 
 /// A service and its clients.
 pub(super) trait Workload: 'static {
-    type Service: Service<Message: Clone + std::fmt::Debug>;
+    type Service: ChainService<Message: Clone + std::fmt::Debug>;
 
     /// The scenario's name.
     const NAME: &str;

@@ -8,8 +8,9 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    BadSnapshot, LogIndex, NodeId, PendingDigest, Progress, Proposal, Random, RequestId, Service,
-    ServiceInput, ServiceOutput, StateMachine, Time, WireReader,
+    BadSnapshot, ChainService, LogIndex, NodeId, PendingDigest, Progress, Proposal, RaftService,
+    Random, RequestId, Service, ServiceInput, ServiceOutput, Snapshottable, StateMachine, Time,
+    WireReader,
 };
 use quorate_digests::Findings;
 
@@ -54,7 +55,9 @@ impl StateMachine for Tally {
         let mut slices = 0..self.hash % 4;
         Box::new(move || slices.next().is_none().then_some(digest))
     }
+}
 
+impl Snapshottable for Tally {
     fn begin_snapshot(&mut self) {
         self.snapshot = [self.hash, self.error()].map(u64::to_be_bytes).concat();
         self.snapshot.resize(SNAPSHOT_BYTES, 0);
@@ -105,10 +108,6 @@ impl Service for TallyServer {
     type Request = Request;
     type Reply = ();
 
-    fn executes_first(&self) -> bool {
-        true
-    }
-
     fn deadline(&self) -> Option<(Time, &'static str)> {
         None
     }
@@ -132,6 +131,14 @@ impl Service for TallyServer {
             }
             _ => {}
         }
+    }
+}
+
+impl RaftService for TallyServer {}
+
+impl ChainService for TallyServer {
+    fn executes_first(&self) -> bool {
+        true
     }
 }
 

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, LogIndex, Memory, NodeId, PendingDigest, Progress, Proposal, Service,
-    ServiceInput, ServiceOutput, StateMachine, Time,
+    BadSnapshot, LogIndex, Memory, NodeId, PendingDigest, Progress, Proposal, RaftService, Service,
+    ServiceInput, ServiceOutput, Snapshottable, StateMachine, Time,
 };
 
 use crate::Failure;
@@ -121,7 +121,9 @@ impl StateMachine for Fragile {
             slices.next().is_none().then_some(digest)
         })
     }
+}
 
+impl Snapshottable for Fragile {
     fn begin_snapshot(&mut self) {
         self.ledger.begin_snapshot();
     }
@@ -168,17 +170,6 @@ impl Service for FragileClerk {
     type Request = Ask;
     type Reply = LedgerReply;
 
-    fn restarted(&self, seed: u64) -> Option<Self> {
-        Some(Self::new(self.node, seed, self.bugs.clone()))
-    }
-
-    fn memory(&self, machine: &Fragile) -> Memory {
-        match self.bugs.is_short_of_memory.get() {
-            true => Memory { used_bytes: machine.snapshot_bytes_estimate(), limit_bytes: 0 },
-            false => Memory::UNLIMITED,
-        }
-    }
-
     fn before_append(
         &self,
         _: Time,
@@ -221,6 +212,19 @@ impl Service for FragileClerk {
             ServiceOutput::ReadBarrier { id } => ServiceOutput::ReadBarrier { id },
             ServiceOutput::Reply(reply) => ServiceOutput::Reply(reply),
         }));
+    }
+}
+
+impl RaftService for FragileClerk {
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        Some(Self::new(self.node, seed, self.bugs.clone()))
+    }
+
+    fn memory(&self, machine: &Fragile) -> Memory {
+        match self.bugs.is_short_of_memory.get() {
+            true => Memory { used_bytes: machine.snapshot_bytes_estimate(), limit_bytes: 0 },
+            false => Memory::UNLIMITED,
+        }
     }
 }
 

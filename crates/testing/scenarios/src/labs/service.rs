@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::io::Read;
 
 use quorate_contracts::{
-    BadSnapshot, LogIndex, NodeId, Progress, Proposal, RequestId, Service, ServiceInput,
-    ServiceOutput, StateMachine, Time,
+    BadSnapshot, LogIndex, NodeId, Progress, Proposal, RaftService, RequestId, Service,
+    ServiceInput, ServiceOutput, Snapshottable, StateMachine, Time,
 };
 
 use crate::ledger::Values;
@@ -40,7 +40,9 @@ impl StateMachine for Commands {
     fn digest(&self) -> u64 {
         self.0.digest()
     }
+}
 
+impl Snapshottable for Commands {
     fn begin_snapshot(&mut self) {
         self.0.begin_snapshot();
     }
@@ -132,3 +134,5 @@ impl Service for Starter {
         self.next = id.next();
     }
 }
+
+impl RaftService for Starter {}

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, RequestId, Service, StateMachine, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, RequestId, Service, StateMachine, Time};
 use quorate_raft::Raft;
 use quorate_roster::{
     Change, Convergence, GroupMembers, List, NotChanged, Placement, Records, Registrar,
@@ -40,7 +40,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn add<S: Service + 'static>(
+    fn add<S: RaftService + 'static>(
         &mut self,
         id: u64,
         make: impl FnMut(NodeId, u64) -> (S::Machine, S) + 'static,
@@ -247,7 +247,7 @@ impl Cluster {
         self.agreements.iter().try_for_each(|agreement| agreement(self, &roster))
     }
 
-    fn agreement_in<S: Service + 'static>(
+    fn agreement_in<S: RaftService + 'static>(
         &self,
         group: &Handle<S>,
         id: GroupId,
@@ -277,7 +277,7 @@ impl Cluster {
     }
 
     /// Lists the state of a group's replicas, because the trace covers only the system group.
-    fn describe<S: Service + 'static>(&self, group: &Handle<S>) -> String {
+    fn describe<S: RaftService + 'static>(&self, group: &Handle<S>) -> String {
         let line = |id| {
             let replica = self.servers.replica(group, id)?;
             let raft = replica.raft();

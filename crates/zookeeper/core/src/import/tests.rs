@@ -1,7 +1,7 @@
 //! Tests the import with synthetic files in ZooKeeper's format. `interop/zookeeper/import_zookeeper.py` tests files written by a real
 //! ZooKeeper.
 
-use quorate_contracts::{LogIndex, StateMachine};
+use quorate_contracts::{LogIndex, Snapshottable, StateMachine};
 
 use super::adler;
 use super::*;

@@ -70,7 +70,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Memory, NodeId, Proposal, Refusal, RequestId, Service, ServiceInput, ServiceOutput, Time,
+    Memory, NodeId, Proposal, RaftService, Refusal, RequestId, Service, ServiceInput,
+    ServiceOutput, Time,
 };
 
 use crate::codec::time_of;
@@ -591,22 +592,6 @@ impl Service for Server {
     type Request = ClientRequest;
     type Reply = ClientReply;
 
-    fn restarted(&self, seed: u64) -> Option<Self> {
-        Some(Self::new(ServerConfig {
-            first_request: RequestId::first(seed),
-            ..self.config.clone()
-        }))
-    }
-
-    fn memory(&self, tree: &Tree) -> Memory {
-        let used_bytes = tree.occupied_bytes() + tree.snapshot_memory_bytes();
-        Memory::with_headroom(used_bytes, self.config.limits.data_bytes)
-    }
-
-    fn is_vital(command: &[u8]) -> bool {
-        disk_full::is_vital(command)
-    }
-
     fn before_append(
         &self,
         now: Time,
@@ -617,10 +602,6 @@ impl Service for Server {
         let proposal = self.admit(proposal, newest.is_none(), tree);
         let newest = newest.and_then(time_of).unwrap_or_else(|| tree.newest_ms());
         dated(proposal, newest, self.time_of_day.unix_ms(now))
-    }
-
-    fn postpones_applying(&self, now: Time) -> Option<Time> {
-        self.replies.has_enough_events(now).then(|| now.next())
     }
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -665,6 +646,28 @@ impl Service for Server {
             ServiceInput::Received { from, message } => self.handle_message(from, message, step),
         }
         self.release_held_reads(step);
+    }
+}
+
+impl RaftService for Server {
+    fn restarted(&self, seed: u64) -> Option<Self> {
+        Some(Self::new(ServerConfig {
+            first_request: RequestId::first(seed),
+            ..self.config.clone()
+        }))
+    }
+
+    fn memory(&self, tree: &Tree) -> Memory {
+        let used_bytes = tree.occupied_bytes() + tree.snapshot_memory_bytes();
+        Memory::with_headroom(used_bytes, self.config.limits.data_bytes)
+    }
+
+    fn is_vital(command: &[u8]) -> bool {
+        disk_full::is_vital(command)
+    }
+
+    fn postpones_applying(&self, now: Time) -> Option<Time> {
+        self.replies.has_enough_events(now).then(|| now.next())
     }
 }
 

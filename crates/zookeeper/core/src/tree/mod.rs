@@ -27,7 +27,8 @@ use std::io::Read;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    BadSnapshot, Defragmentation, LogIndex, NodeId, Progress, RequestId, StateMachine,
+    BadSnapshot, Defragmentation, LogIndex, NodeId, Progress, RequestId, Snapshottable,
+    StateMachine,
 };
 
 pub(crate) use acl::masked;
@@ -347,7 +348,9 @@ impl StateMachine for Tree {
             .as_ref()
             .map_or(self.digest.wrapping_add(self.acls.digest()), |it| it.digest)
     }
+}
 
+impl Snapshottable for Tree {
     fn begin_snapshot(&mut self) {
         self.begin_snapshotting();
     }

@@ -1,7 +1,9 @@
 //! Tests that a snapshot captures the state from the moment it started, despite concurrent writes
 //! (RAFT-19). Also tests that sequence counters do not overflow.
 
-use quorate_contracts::{LogIndex, NodeId, Progress, Random, RequestId, StateMachine, WireWriter};
+use quorate_contracts::{
+    LogIndex, NodeId, Progress, Random, RequestId, Snapshottable, StateMachine, WireWriter,
+};
 
 use super::{Tree, anyone, perms};
 use crate::command::{

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{LogIndex, NodeId, Progress, Service, StateMachine, WireWriter};
+use quorate_contracts::{
+    LogIndex, NodeId, Progress, RaftService, Service, Snapshottable, StateMachine, WireWriter,
+};
 use quorate_etcd::command::{AuthChange, Body, Command, Tag};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_contracts::{
     LogIndex, NodeId, Progress, Proposal, Refusal as NotTaken, RequestId, ServiceInput,
-    StateMachine, hex,
+    Snapshottable, StateMachine, hex,
 };
 use quorate_etcd::Refusal;
 use quorate_etcd::command::AuthChange;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
-use quorate_contracts::{Progress, StateMachine};
+use quorate_contracts::{Progress, Snapshottable, StateMachine};
 use quorate_etcd::command::{Body, Command};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::{Archive, Page, Store};

@@ -16,7 +16,7 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use quorate_contracts::{LogIndex, Progress, StateMachine, Term, WireWriter};
+use quorate_contracts::{LogIndex, Progress, Snapshottable, StateMachine, Term, WireWriter};
 use quorate_etcd::command::{AuthChange, Body, Caller, Command, Event, Outcome, Reply, Tag};
 use quorate_etcd::messages::authpb::{Permission, permission::Type};
 use quorate_etcd::messages::etcdserverpb as pb;

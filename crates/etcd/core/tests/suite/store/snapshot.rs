@@ -1,6 +1,6 @@
 //! Tests of incremental snapshots with concurrent writes.
 
-use quorate_contracts::{Progress, StateMachine, Term};
+use quorate_contracts::{Progress, Snapshottable, StateMachine, Term};
 use quorate_etcd::command::{Body, Command, Event, Tag};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::store::Store;
