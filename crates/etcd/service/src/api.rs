@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{ClusterId, NodeId};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_runtime::groups::Inbox;
@@ -139,7 +139,7 @@ impl ApiLimits {
 #[derive(Clone)]
 pub(crate) struct NodeInfo {
     pub(super) control: Remote<Control>,
-    pub(super) cluster_id: u64,
+    pub(super) cluster_id: ClusterId,
     pub(super) node: NodeId,
     pub(super) schemes: Schemes,
     pub(super) limits: Cell<ApiLimits>,
@@ -165,7 +165,7 @@ impl NodeInfo {
             Schemes { peer: scheme(config.member_tls.is_some()), client: scheme(etcd.needs_tls()) };
         Self {
             control,
-            cluster_id: node.data_dir.identity().cluster.0,
+            cluster_id: node.data_dir.identity().cluster,
             node: node.node(),
             schemes,
             limits: Cell::new(ApiLimits::new(etcd, budget)),
@@ -177,7 +177,7 @@ impl NodeInfo {
     }
 
     pub(super) fn header(&self, term: u64, revision: i64) -> Option<pb::ResponseHeader> {
-        let cluster_id = self.cluster_id;
+        let cluster_id = self.cluster_id.0;
         let member_id = self.node.0;
         Some(pb::ResponseHeader { cluster_id, member_id, revision, raft_term: term })
     }

@@ -49,7 +49,7 @@ impl Api {
             raft_applied_index: group.applied,
             errors: errors(group.leader.is_some(), &kv.alarms),
             db_size_in_use: bytes,
-            is_learner: group.role == "learner",
+            is_learner: group.role.is_learner(),
             storage_version: ETCD_MINOR.to_string(),
             db_size_quota: self.info.limits.get().quota_bytes as i64,
             // No downgrade is ever in progress.
@@ -93,7 +93,7 @@ impl Api {
     ) -> Result<pb::MoveLeaderResponse, Status> {
         self.check_grant(context, |user| user.may_change_members, "move-leader").await?;
         let (status, group) = self.node_status().await?;
-        if group.role != "leader" {
+        if !group.role.is_leader() {
             return Err(Refusal::NotLeader.into());
         }
         let to = NodeId(request.target_id);

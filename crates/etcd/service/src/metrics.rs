@@ -41,8 +41,8 @@ fn numbers(api: &Api, counts: &Counters, status: &NodeStatus, group: &GroupStatu
     let started = status.unix_ms.saturating_sub(status.uptime_ms) as f64 / 1e3;
     let numbers = [
         ("etcd_server_has_leader", "gauge", u64::from(group.leader.is_some()) as f64),
-        ("etcd_server_is_leader", "gauge", u64::from(group.role == "leader") as f64),
-        ("etcd_server_is_learner", "gauge", u64::from(group.role == "learner") as f64),
+        ("etcd_server_is_leader", "gauge", u64::from(group.role.is_leader()) as f64),
+        ("etcd_server_is_learner", "gauge", u64::from(group.role.is_learner()) as f64),
         ("etcd_server_leader_changes_seen_total", "counter", group.leaders_seen as f64),
         ("etcd_server_proposals_committed_total", "gauge", group.commit as f64),
         ("etcd_server_proposals_applied_total", "gauge", group.applied as f64),

@@ -95,7 +95,7 @@ impl Check {
             Self::LinearizableRead => read_error(api, false).await,
             Self::NonLearner => {
                 let (_, group) = api.node_status().await.ok()?;
-                (group.role == "learner").then(|| "not supported for learner".to_string())
+                (group.role.is_learner()).then(|| "not supported for learner".to_string())
             }
         }
     }

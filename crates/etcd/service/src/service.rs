@@ -229,7 +229,7 @@ fn server_config(
     budget: &Budget,
 ) -> Result<ServerConfig, ServeError> {
     let mut server = ServerConfig {
-        cluster_id: node.data_dir.identity().cluster.0,
+        cluster_id: node.data_dir.identity().cluster,
         limits: budget.limits,
         logs_limits: node.level.get() >= BOUNDED_WORK,
         resubmits: node.level.get() >= SAFEGUARDS,

@@ -46,8 +46,8 @@ pub use quorate_runtime::net::Port;
 pub use quorate_runtime::net::http::cross_site_error;
 pub use quorate_runtime::os::{raise_open_files, random_u64, unix_ms};
 pub use quorate_runtime::status::{
-    BUILD_LEVEL, ClockStatus, DiskState, Expiry, GroupStatus, SettingsStatus, Stats, TimeSource,
-    ViewStatus, WritesStatus, seconds_between,
+    BUILD_LEVEL, ClockStatus, DiskState, Expiry, GroupStatus, RaftRole, SettingsStatus, Stats,
+    TimeSource, ViewStatus, WritesStatus, seconds_between,
 };
 pub use quorate_runtime::tls::{CertificateUse, ClientCertificate, ClientTls, MemberTls};
 pub use quorate_storage::SnapshotContent;

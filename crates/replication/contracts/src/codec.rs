@@ -11,8 +11,8 @@ use std::convert::Infallible;
 use bytes::Bytes;
 
 use crate::{
-    Entry, EntryId, EntryKind, GroupId, Incarnation, LogIndex, Malformed, NodeId, Refusal,
-    RequestId, SnapshotMeta, Term, WireReader, WireWriter,
+    ClusterId, Entry, EntryId, EntryKind, GroupId, Incarnation, LogIndex, Malformed, NodeId,
+    Refusal, RequestId, SnapshotMeta, Term, WireReader, WireWriter,
 };
 
 /// A value with a binary format in the encoding `E`. Most types implement it for one encoding, with
@@ -195,6 +195,7 @@ macro_rules! wire_format {
 
 wire_format!(struct NodeId { 0 });
 wire_format!(struct GroupId { 0 });
+wire_format!(struct ClusterId { 0 });
 wire_format!(struct Incarnation { 0 });
 wire_format!(struct RequestId { 0 });
 wire_format!(struct LogIndex { 0 });

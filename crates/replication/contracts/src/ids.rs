@@ -1,11 +1,16 @@
 //! Newtypes for ids. Each type has a short display format that is used throughout the project.
+//! In JSON and TOML, an id is a plain number.
 
 use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident, $prefix:literal) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+        #[derive(Serialize, Deserialize)]
+        #[serde(transparent)]
         pub struct $name(pub u64);
 
         impl fmt::Display for $name {

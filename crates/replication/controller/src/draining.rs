@@ -29,8 +29,8 @@ pub struct Holdings {
 pub struct DrainProgress {
     /// The node's id.
     pub node: u64,
-    /// `voter`, `learner` or `worker`.
-    pub role: String,
+    /// The node's role.
+    pub role: Role,
     /// Whether a voter is connected to the node.
     pub up: bool,
     /// Whether the node is being drained.
@@ -46,6 +46,11 @@ pub struct DrainProgress {
 }
 
 impl DrainProgress {
+    /// Whether the node holds no Raft state.
+    pub fn is_worker(&self) -> bool {
+        self.role == Role::Worker
+    }
+
     /// Lists what is left, as in `12 chunks, an unknown number of guests`.
     pub fn left(&self) -> String {
         let words = |(what, count): (&String, &Option<u64>)| match count {
@@ -75,7 +80,7 @@ impl DrainProgress {
                         promote a worker with `quorate member promote`";
         Self {
             node: node.0,
-            role: role.name().into(),
+            role,
             up,
             draining,
             drained: draining && is_settled && holdings.values().all(|count| *count == Some(0)),
@@ -87,7 +92,7 @@ impl DrainProgress {
 
     /// Decides about an operator's wish to remove the node, which must be a worker.
     pub fn removal(&self, force: bool) -> Result<Change, Refusal> {
-        if self.role == Role::Worker.name() && self.up && !self.drained && !force {
+        if self.is_worker() && self.up && !self.drained && !force {
             let state = if self.draining { "is still draining" } else { "is not drained" };
             return Err(Refusal::Refused(format!("it runs and {state}; it holds {}", self.left())));
         }

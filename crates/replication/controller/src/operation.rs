@@ -33,7 +33,7 @@ impl Operation {
 
     pub(crate) fn current(view: View<'_>) -> Option<Self> {
         Self::last(view).filter(|operation| match operation {
-            Self::Restart(restart) => restart.end.is_none() && restart.cluster == view.cluster.0,
+            Self::Restart(restart) => restart.end.is_none() && restart.cluster == view.cluster,
             Self::Demote { roster, .. } => *roster == view.placement.roster.version.0,
         })
     }

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Time};
+use quorate_contracts::{ClusterId, NodeId, Time};
 use quorate_roster::{Change, Role};
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,7 @@ pub struct Restart {
     /// Tells it from earlier and later ones.
     pub id: u64,
     /// The cluster's id. A recovery ends the restart.
-    pub cluster: u64,
+    pub cluster: ClusterId,
     /// What was asked for.
     pub wish: RestartRequest,
     /// The nodes that have not had their turn.
@@ -105,7 +105,7 @@ pub fn begin(survey: Survey<'_>, wish: RestartRequest) -> Result<(u64, Option<Ch
             .map_err(|obstacle| Refused(obstacle.to_string()))?;
     }
     let id = view.records.version();
-    let cluster = view.cluster.0;
+    let cluster = view.cluster;
     let restart = Restart { id, cluster, wish, waiting, turn: None, done: Vec::new(), end: None };
     Ok((id, Some(Operation::Restart(restart).begin(view)?)))
 }

@@ -26,7 +26,7 @@ pub struct Directory(PathBuf);
 /// log checksums depend on that id and `quorate recover` gives the node a new one.
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
-    cluster: u64,
+    cluster: ClusterId,
     incarnation: u64,
     /// Builds that run a replica on every member do not write this field.
     #[serde(default)]
@@ -100,11 +100,7 @@ impl Directory {
         };
         let IdentityFile { cluster, incarnation, .. } =
             file.map_err(|error| self.locate(&error))?;
-        Ok(Some(Identity {
-            cluster: ClusterId(cluster),
-            incarnation: Incarnation(incarnation),
-            ..node
-        }))
+        Ok(Some(Identity { cluster, incarnation: Incarnation(incarnation), ..node }))
     }
 
     /// Returns the identity of the replica's log, creating the directory if it is missing.
@@ -117,7 +113,7 @@ impl Directory {
 
     fn create(&self, node: Identity) -> io::Result<Identity> {
         let file =
-            IdentityFile { cluster: node.cluster.0, incarnation: random_u64()?, is_placed: true };
+            IdentityFile { cluster: node.cluster, incarnation: random_u64()?, is_placed: true };
         fs::create_dir_all(&self.0)?;
         write_atomically(&self.identity_path(), &serde_json::to_vec(&file)?)?;
         fs::create_dir_all(self.log())?;

@@ -101,9 +101,9 @@ pub enum DataDirError {
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
     format: u32,
-    cluster: u64,
-    node: u64,
-    incarnation: u64,
+    cluster: ClusterId,
+    node: NodeId,
+    incarnation: Incarnation,
     /// The name of the subdirectory that holds this incarnation's files, or an empty string if they
     /// are directly in the data directory.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -178,9 +178,6 @@ impl DataDir {
         member_state: MemberState,
     ) -> Result<(), DataDirError> {
         let Identity { cluster, node, incarnation } = identity;
-        let cluster = cluster.0;
-        let node = node.0;
-        let incarnation = incarnation.0;
         let identity =
             IdentityFile { format: FORMAT, cluster, node, incarnation, home, member_state };
         let text = serde_json::to_vec_pretty(&identity).unwrap_or_default();
@@ -309,11 +306,8 @@ impl DataDir {
         if found.format != FORMAT {
             return Err(DataDirError::Version { path: path.to_path_buf(), found: found.format });
         }
-        let identity = Identity {
-            cluster: ClusterId(found.cluster),
-            node: NodeId(found.node),
-            incarnation: Incarnation(found.incarnation),
-        };
+        let identity =
+            Identity { cluster: found.cluster, node: found.node, incarnation: found.incarnation };
         let home = if found.home.is_empty() { path.to_path_buf() } else { path.join(found.home) };
         Ok((identity, home, found.member_state))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use quorate_contracts::{
-    EntryId, GroupId, NodeId, RaftService, Recovered, RequestId, Service, Term,
+    ClusterId, EntryId, GroupId, NodeId, RaftService, Recovered, RequestId, Service, Term,
 };
 use quorate_node::Group;
 use quorate_raft::{Replica, Skips, Timing};
@@ -31,7 +31,7 @@ pub type AllRecovered = BTreeMap<GroupId, Recovered>;
 pub struct GroupBuilder<'c> {
     config: &'c NodeConfig,
     raft: quorate_raft::Config,
-    cluster_id: u64,
+    cluster_id: ClusterId,
     recovered: AllRecovered,
     /// The trace exporter, if tracing is on.
     exporter: Option<Exporter>,
@@ -64,7 +64,7 @@ impl<'c> GroupBuilder<'c> {
             None => None,
         };
         let mut raft = config.raft(data_dir.incarnation());
-        let cluster_id = data_dir.identity().cluster.0;
+        let cluster_id = data_dir.identity().cluster;
         buffers.fit_raft(&mut raft.limits);
         raft.contains_panics = true;
         let (hosted, group_wakers, skips, service, rows) = Default::default();

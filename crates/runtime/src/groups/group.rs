@@ -136,7 +136,7 @@ const STRANDED: &str = "part of this node's log is damaged or lost, and no leade
 /// and leadership transfers, and traces writes.
 #[derive(Default)]
 pub(crate) struct GroupMonitor {
-    cluster: u64,
+    cluster: ClusterId,
     id: GroupId,
     service: &'static str,
     backups: Backups,
@@ -160,7 +160,7 @@ pub(crate) struct GroupMonitor {
 
 impl GroupMonitor {
     pub(crate) fn new(
-        cluster: u64,
+        cluster: ClusterId,
         id: GroupId,
         service: &'static str,
         tracer: Option<Tracer>,
@@ -367,7 +367,7 @@ pub(super) fn run_admin_command<S: RaftService, F: Inspect<S>>(
         AdminCommand::Export(answer) => {
             let GroupMonitor { cluster, id, .. } = *group.probe();
             let file = |(meta, content)| {
-                Box::new(SnapshotFile::new(ClusterId(cluster), id, &meta, content)) as Export
+                Box::new(SnapshotFile::new(cluster, id, &meta, content)) as Export
             };
             _ = answer.send(group.replica().export().map(file));
             return;

@@ -11,7 +11,7 @@ use crate::tls::Reloadable;
 /// A node's identity and the members' secret.
 #[derive(Clone)]
 pub(crate) struct Credentials {
-    cluster: u64,
+    cluster: ClusterId,
     pub(crate) node: NodeId,
     incarnation: Incarnation,
     joined: bool,
@@ -27,7 +27,7 @@ impl Credentials {
         tls: Option<(Reloadable<ServerConfig>, Reloadable<ClientConfig>)>,
     ) -> Connector {
         let Self { cluster, node, incarnation, joined, ref secret } = *self;
-        let identity = Identity { cluster: ClusterId(cluster), node, incarnation };
+        let identity = Identity { cluster, node, incarnation };
         let auth = MemberAuth { secret: secret.as_deref().map(Secret::new), tls };
         let own = LocalMember { identity, joined, lane };
         Connector {
@@ -45,7 +45,7 @@ impl Connector {
         let LocalMember { identity: Identity { cluster, node, incarnation }, joined, .. } =
             self.own;
         let secret = self.auth.secret.as_ref().map(|secret| secret.bytes().to_vec());
-        Credentials { cluster: cluster.0, node, incarnation, joined, secret }
+        Credentials { cluster, node, incarnation, joined, secret }
     }
 
     /// The TLS configuration of the member port, if it has one.

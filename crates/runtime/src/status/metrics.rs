@@ -91,7 +91,7 @@ fn groups(metrics: &mut Metrics, groups: &[GroupStatus]) {
         ("quorate_raft_commit_index", "highest index known to be committed", |group| group.commit),
         ("quorate_raft_applied_index", "highest index applied", |group| group.applied),
         ("quorate_raft_last_index", "last index of the log", |group| group.last),
-        ("quorate_raft_is_leader", "1 on the leader", |group| u64::from(group.role == "leader")),
+        ("quorate_raft_is_leader", "1 on the leader", |group| u64::from(group.role.is_leader())),
         ("quorate_raft_has_leader", "1 where a leader is known", |group| {
             u64::from(group.leader.is_some())
         }),

@@ -7,6 +7,7 @@ mod expiry;
 mod failures;
 mod metrics;
 mod outage;
+mod role;
 mod sections;
 mod stats;
 mod text;
@@ -35,6 +36,7 @@ pub use expiry::{Expiry, Holder};
 pub use metrics::Metrics;
 pub(crate) use outage::log_outage;
 pub use outage::{OutageKind, OutageStatus};
+pub use role::RaftRole;
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
 pub use text::{bytes, duration, names};
@@ -315,8 +317,8 @@ pub struct GroupStatus {
     pub id: u64,
     /// The group's name.
     pub name: String,
-    /// `leader`, `follower`, `candidate` or `learner`.
-    pub role: String,
+    /// This replica's role.
+    pub role: RaftRole,
     /// The current term.
     pub term: u64,
     /// Highest index known to be committed.
@@ -409,15 +411,9 @@ const TERMS_MAX: usize = 64;
 impl GroupStatus {
     /// Summarizes a replica of the named group.
     pub fn new(name: &str, status: &Status) -> Self {
-        let role = match status.role {
-            RoleName::Leader => "leader",
-            RoleName::Follower => "follower",
-            RoleName::PreCandidate | RoleName::Candidate => "candidate",
-            RoleName::Learner => "learner",
-        };
         Self {
             name: name.to_string(),
-            role: role.to_string(),
+            role: status.role.into(),
             term: status.term.0,
             commit: status.commit.0,
             applied: status.applied.0,

@@ -26,7 +26,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Entry, EntryId, EntryKind, LogIndex, NodeId, Proposal, Random, Record, RequestId, WriteMark,
+    ClusterId, Entry, EntryId, EntryKind, LogIndex, NodeId, Proposal, Random, Record, RequestId,
+    WriteMark,
 };
 
 use crate::os::since_1970;
@@ -95,11 +96,11 @@ impl Tracer {
     pub(crate) fn new(
         group: &'static str,
         node: NodeId,
-        cluster: u64,
+        cluster: ClusterId,
         share: f64,
         exporter: Exporter,
     ) -> Self {
-        let seed = Random::new(cluster).derive(group).next_u64();
+        let seed = Random::new(cluster.0).derive(group).next_u64();
         Self {
             group,
             node,
@@ -276,7 +277,7 @@ mod tests {
 
     fn tracer(node: u64, share: f64) -> (Tracer, Receiver<Span>) {
         let (exporter, spans) = Exporter::for_test(64);
-        (Tracer::new("kv", NodeId(node), 7, share, exporter), spans)
+        (Tracer::new("kv", NodeId(node), ClusterId(7), share, exporter), spans)
     }
 
     fn entry(index: u64, origin: u64, request: u64) -> Entry {

@@ -158,7 +158,7 @@ impl Server {
     /// Builds a response header.
     pub(super) fn header(&self, revision: Revision) -> pb::ResponseHeader {
         pb::ResponseHeader {
-            cluster_id: self.config.cluster_id,
+            cluster_id: self.config.cluster_id.0,
             member_id: self.config.node.0,
             revision: revision.0,
             raft_term: self.term.0,

@@ -1,7 +1,7 @@
 //! The service's requests and replies, expressed in the API's message types.
 
 use bytes::Bytes;
-use quorate_contracts::{NodeId, RequestId};
+use quorate_contracts::{ClusterId, NodeId, RequestId};
 
 use crate::command::{AuthChange, Caller, Tag};
 use crate::messages::etcdserverpb as pb;
@@ -304,7 +304,7 @@ pub struct ServerConfig {
     /// This server's id.
     pub node: NodeId,
     /// The cluster id reported in response headers.
-    pub cluster_id: u64,
+    pub cluster_id: ClusterId,
     /// The maximum size of a request or watch response fragment, in bytes.
     pub request_bytes_max: usize,
     /// The limits for this server's reads, and for all writes while it leads.
@@ -336,7 +336,7 @@ impl ServerConfig {
     pub fn new(node: NodeId, first_request: RequestId) -> Self {
         Self {
             node,
-            cluster_id: 1,
+            cluster_id: ClusterId(1),
             request_bytes_max: 3 << 19,
             limits: Limits::default(),
             logs_limits: true,

@@ -317,7 +317,7 @@ impl Session {
 fn leader(nodes: &[NodeEntry]) -> Result<&NodeEntry, Failure> {
     let leads = |node: &&NodeEntry| {
         ask_status::<Readiness>(node.admin)
-            .is_ok_and(|s| s.groups.first().is_some_and(|group| group.role == "leader"))
+            .is_ok_and(|s| s.groups.first().is_some_and(|group| group.role.is_leader()))
     };
     nodes.iter().find(leads).ok_or_else(|| failed(&"no node leads"))
 }

@@ -132,7 +132,7 @@ fn has_moved(old: &DrainProgress, new: &DrainProgress) -> bool {
 
 fn state(progress: &DrainProgress) -> String {
     let node = progress.node;
-    let command = if progress.role == "worker" { "node" } else { "member" };
+    let command = if progress.is_worker() { "node" } else { "member" };
     match progress {
         DrainProgress { draining: false, .. } => format!("node {node} is not draining"),
         DrainProgress { drained: true, .. } => format!(

@@ -9,7 +9,7 @@ use crate::{FilesState, FilesStatus, NodeStatus};
 pub fn newest<'a>(cluster: &Cluster<'a>) -> Option<&'a FilesStatus> {
     let masters = cluster.answers().filter_map(|node| {
         let group = node.groups.iter().find(|group| group.name == "files")?;
-        Some(((group.term, group.role == "leader", group.applied), &node.services.files))
+        Some(((group.term, group.role.is_leader(), group.applied), &node.services.files))
     });
     masters.max_by_key(|(rank, _)| *rank).map(|(_, files)| files)
 }

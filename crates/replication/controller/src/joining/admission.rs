@@ -74,7 +74,7 @@ pub fn admit(view: View<'_>, application: &Application) -> Result<Admitted, Refu
         applicant: applicant.clone(),
         pending: Some(role),
         joined_unix_s: view.unix_s,
-        cluster: view.cluster.0,
+        cluster: view.cluster,
     };
     let edits = match used {
         Some(used) => enrolled.add(records, node).into_iter().chain([used]).collect(),

@@ -12,7 +12,7 @@ mod admission;
 mod invitations;
 pub(crate) mod settling;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{ClusterId, NodeId};
 use quorate_roster::{RecordEdit, Records, Section};
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +75,7 @@ pub struct Enrolled {
     /// When it was admitted.
     pub joined_unix_s: u64,
     /// The cluster's id when the node was last listed. A recovery changes that id.
-    pub cluster: u64,
+    pub cluster: ClusterId,
 }
 
 impl Enrolled {

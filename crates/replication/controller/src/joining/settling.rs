@@ -28,11 +28,11 @@ fn due(view: View<'_>, node: NodeId, enrolled: &Enrolled, voters: usize) -> Opti
     let is_needed = placement.roster.voters().len() < voters;
     Some(match (placement.role(node), enrolled.pending) {
         // A recovery has given it up, and it may come back.
-        (None, _) if enrolled.cluster != view.cluster.0 => return None,
+        (None, _) if enrolled.cluster != view.cluster => return None,
         (None, _) if placement.table.has_removed(node) => Due::Revoke,
         (None, Some(_)) if view.unix_s < enrolled.joined_unix_s + START_WITHIN_S => Due::Wait,
         (None, _) => Due::Revoke,
-        (Some(_), None) if enrolled.cluster == view.cluster.0 => return None,
+        (Some(_), None) if enrolled.cluster == view.cluster => return None,
         (Some(Role::Voter), _) | (Some(_), None | Some(JoinRole::Worker)) => Due::Settle,
         _ if placement.table.promotion.is_some() => Due::Wait,
         (Some(Role::Worker), Some(role)) if role == JoinRole::Voter || is_needed => Due::Promote,
@@ -65,7 +65,7 @@ pub(crate) fn decisions(view: View<'_>) -> Vec<Decision> {
             Due::Wait | Due::Promote => return None,
             Due::Revoke => (revoke(view.records, node), "revoked a node's certificates"),
             Due::Settle => {
-                let settled = Enrolled { pending: None, cluster: view.cluster.0, ..enrolled };
+                let settled = Enrolled { pending: None, cluster: view.cluster, ..enrolled };
                 (vec![settled.store(view.records, node)], "a new node has its role")
             }
         };

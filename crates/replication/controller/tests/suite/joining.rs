@@ -1,6 +1,6 @@
 //! Nodes join, settle and move, and the former authority is retired.
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{ClusterId, NodeId};
 use quorate_controller::joining::Replaces::{Node, Nothing, SameAddress};
 use quorate_controller::joining::{
     Admitted, Applicant, Application, Enrolled, Invitation, JoinRole, Replaces, Shape, Terms,
@@ -26,8 +26,12 @@ fn token() -> TokenKey {
 
 fn enrol(cluster: &mut Cluster, id: u64, pending: Option<JoinRole>) {
     let applicant = applicant(&format!("key {id}"), &format!("h{id}"));
-    let enrolled =
-        Enrolled { applicant, pending, joined_unix_s: cluster.unix_s, cluster: cluster.id };
+    let enrolled = Enrolled {
+        applicant,
+        pending,
+        joined_unix_s: cluster.unix_s,
+        cluster: ClusterId(cluster.id),
+    };
     cluster.store(|records| enrolled.add(records, NodeId(id)).into());
 }
 

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_contracts::{GroupId, Incarnation, LogIndex, NodeId, wire_format};
+use serde::{Deserialize, Serialize};
 
 use crate::list::Roster;
 use crate::roles::Promotion;
@@ -25,9 +26,11 @@ pub use edit::{NODES_MAX, REMOVED, TableEdit};
 pub use update::TableUpdate;
 
 /// What a node holds.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Role {
     /// A voting replica of every Raft group.
+    #[default]
     Voter,
     /// A replica of every Raft group that does not vote.
     Learner,

@@ -191,7 +191,7 @@ impl Reporter {
         let status = self.status().await?;
         // Only leaders measure round-trip times, because the dashboard shows them only between a
         // leader and its followers.
-        if status.groups.iter().any(|group| group.role == "leader") {
+        if status.groups.iter().any(|group| group.role.is_leader()) {
             self.measure();
         } else {
             self.0.trips_us.borrow_mut().clear();

@@ -79,7 +79,7 @@ impl Enrolment {
         let replaced = replaced.map(|it| it.0);
         tracing::info!(node = node.0, address, replaced, "admitted a node");
         Ok(Welcome {
-            cluster: known.view().cluster.0,
+            cluster: known.view().cluster,
             node: node.0,
             shape: Shape::wanted(&records).ok_or_else(not_ready)?,
             voters: voters(&self.placement()),

@@ -31,7 +31,7 @@ impl Founding {
         shape: Shape,
         applicant: Applicant,
     ) -> io::Result<Self> {
-        let cluster = random_u64()?;
+        let cluster = ClusterId(random_u64()?);
         let joined_unix_s = unix_s();
         authority.check_names(&applicant.hosts)?;
         let certificates = authority.issue_node(FIRST, &applicant.public_key, &applicant.hosts)?;
@@ -64,8 +64,8 @@ impl Founding {
         fill: impl FnOnce(&mut Bootstrap) -> io::Result<()>,
     ) -> io::Result<()> {
         let directories = [(FIRST, data_dir.to_owned())];
-        let mut bootstrap = Bootstrap::begin(ClusterId(self.welcome.cluster), &directories)
-            .map_err(io::Error::other)?;
+        let mut bootstrap =
+            Bootstrap::begin(self.welcome.cluster, &directories).map_err(io::Error::other)?;
         bootstrap.add_records(&self.records).map_err(io::Error::other)?;
         fill(&mut bootstrap)?;
         bootstrap.seal().map_err(io::Error::other)

@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{ClusterId, NodeId};
 use quorate_controller::{Refusal, RunId};
 use quorate_roster::{NotChanged, Placement};
 use quorate_runtime::address::reachable;
@@ -144,7 +144,7 @@ pub struct Renewed {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Welcome {
     /// The cluster's id.
-    pub cluster: u64,
+    pub cluster: ClusterId,
     /// The node's id.
     pub node: u64,
     /// What `init` has chosen.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Time};
+use quorate_contracts::{ClusterId, NodeId, Time};
 use quorate_controller::draining::{DrainProgress, Holdings};
 use quorate_controller::joining::{
     self, Admitted, Application, Enrolled, Invitation, JoinRole, Replaces, Shape, Terms, TokenKey,
@@ -68,8 +68,12 @@ pub(super) fn first_records(unix_s: u64) -> Change {
     let none = Records::default();
     let shape = Shape { voters: FOUNDERS as usize, services: None };
     let founder = |id| {
-        let enrolled =
-            Enrolled { applicant: applicant(id), pending: None, joined_unix_s: unix_s, cluster: 1 };
+        let enrolled = Enrolled {
+            applicant: applicant(id),
+            pending: None,
+            joined_unix_s: unix_s,
+            cluster: ClusterId(1),
+        };
         enrolled.add(&none, NodeId(id))
     };
     let others =

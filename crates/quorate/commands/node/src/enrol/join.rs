@@ -84,7 +84,7 @@ impl Join {
     fn create(&self, token: &Token, directory: &Unfinished) -> Result<(), Failure> {
         let unwritable = |error| unwritable(&directory.path, error);
         let (applicant, welcome) = self.ask(token, &directory.tls().key().map_err(unwritable)?)?;
-        DataDir::format(&directory.data(), ClusterId(welcome.cluster), NodeId(welcome.node))
+        DataDir::format(&directory.data(), welcome.cluster, NodeId(welcome.node))
             .map_err(|error| explain_data_dir(WHAT, error))?;
         let secrets = [self.secret_file.as_deref(), self.token_file.as_deref()];
         self.host.finish(directory, &applicant, &welcome, &secrets).map_err(unwritable)?;

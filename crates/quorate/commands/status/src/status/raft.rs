@@ -1,7 +1,7 @@
 //! The table of Raft groups that `quorate status --raft` adds.
 
 use quorate_cli::terminal::{Cell, Table, Tone, left, right};
-use quorate_server::GroupStatus;
+use quorate_server::{GroupStatus, RaftRole};
 
 use crate::Row;
 
@@ -43,9 +43,9 @@ pub(super) fn table(rows: &[Row]) -> Table<8> {
 }
 
 fn of_member(name: &str, row: &Row, group: &GroupStatus, newest: u64) -> [Cell; 8] {
-    let role = match group.role.as_str() {
-        "leader" => Tone::Good,
-        "candidate" => Tone::Odd,
+    let role = match group.role {
+        RaftRole::Leader => Tone::Good,
+        RaftRole::Candidate => Tone::Odd,
         _ => Tone::Plain,
     };
     let lag = newest.saturating_sub(group.applied);
@@ -53,7 +53,7 @@ fn of_member(name: &str, row: &Row, group: &GroupStatus, newest: u64) -> [Cell; 
     [
         name.into(),
         row.name().into(),
-        Cell::new(&group.role, role),
+        Cell::new(group.role.name(), role),
         group.term.into(),
         group.commit.into(),
         group.applied.into(),

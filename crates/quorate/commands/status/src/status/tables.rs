@@ -115,7 +115,7 @@ pub(super) fn state(row: &Row, status: &NodeStatus) -> Cell {
 
 /// The groups that a node leads.
 fn leads(status: &NodeStatus) -> String {
-    let led = status.groups.iter().filter(|group| group.role == "leader");
+    let led = status.groups.iter().filter(|group| group.role.is_leader());
     let names: Vec<&str> = led.map(|group| group.name.as_str()).collect();
     match names.len() {
         0 => "-".to_string(),
@@ -127,15 +127,15 @@ fn leads(status: &NodeStatus) -> String {
 #[cfg(test)]
 mod tests {
     use quorate_cli::admin::Address;
-    use quorate_server::GroupStatus;
     use quorate_server::health::assess;
+    use quorate_server::{GroupStatus, RaftRole};
 
     use super::*;
 
-    fn row(id: u64, role: &str, applied: u64) -> Row {
+    fn row(id: u64, role: RaftRole, applied: u64) -> Row {
         let group = GroupStatus {
             name: "kv".into(),
-            role: role.into(),
+            role,
             term: 3,
             commit: 20_120,
             applied,
@@ -163,7 +163,7 @@ mod tests {
     fn the_findings_come_first_and_the_indexes_only_on_request() {
         let down =
             Row { id: Some(3), admin: Address::resolve("127.0.0.1:8082").ok(), ..Row::default() };
-        let rows = [row(1, "leader", 20_120), row(2, "follower", 7), down];
+        let rows = [row(1, RaftRole::Leader, 20_120), row(2, RaftRole::Follower, 7), down];
         let health = assess(&cluster_of(&rows));
         let shown =
             |raft, colours| text(&rows, &health, Detail { raft, ..Detail::default() }, colours);

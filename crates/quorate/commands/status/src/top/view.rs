@@ -150,7 +150,7 @@ impl Samples {
                 continue;
             };
             let groups = look.status.iter().flat_map(|status| &status.groups);
-            let led = groups.filter(|group| group.role == "leader").count();
+            let led = groups.filter(|group| group.role.is_leader()).count();
             let leads = match led {
                 0 => Cell::new("-", Tone::Faint),
                 1 => Cell::new("1 group", Tone::Good),
@@ -223,7 +223,7 @@ fn time(us: Option<u64>) -> Cell {
 mod tests {
     use std::collections::BTreeMap;
 
-    use quorate_server::{GroupStatus, NodeStatus};
+    use quorate_server::{GroupStatus, NodeStatus, RaftRole};
 
     use super::super::rates::ClientCounts;
     use super::*;
@@ -238,7 +238,7 @@ mod tests {
             mean_ms: Some(0.5),
             ..ClientCounts::default()
         };
-        let leader = GroupStatus { role: "leader".to_string(), ..GroupStatus::default() };
+        let leader = GroupStatus { role: RaftRole::Leader, ..GroupStatus::default() };
         let mut status = NodeStatus {
             uptime_ms: seconds * 1_000,
             groups: vec![leader],

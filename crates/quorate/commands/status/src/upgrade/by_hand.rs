@@ -89,7 +89,7 @@ const USE_RUN: &str = "restart the nodes with a command of your own, with --run"
 pub(super) fn order(survey: &Survey, only: &[u64]) -> Result<Vec<u64>, Failure> {
     let groups_led = |id: &u64| {
         let groups = survey.nodes().filter(|node| node.id == *id).flat_map(|node| &node.groups);
-        groups.filter(|group| group.role == "leader").count()
+        groups.filter(|group| group.role.is_leader()).count()
     };
     let mut ids: Vec<u64> =
         survey.cluster.workers.keys().chain(survey.cluster.members.keys()).copied().collect();
