@@ -1,4 +1,4 @@
-//! Sends requests as each site wishes: by its `robots.txt`, its pauses and the rate limit.
+//! Sends requests within each site's rules: its `robots.txt`, its pauses and the rate limit.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

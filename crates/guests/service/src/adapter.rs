@@ -52,7 +52,7 @@ impl GuestsAdapter {
         }
     }
 
-    /// Sends news after the list of guests that preceded them.
+    /// Sends an event, after any earlier list of guests.
     fn send(&mut self, event: RegistryEvent) {
         self.send_guests();
         _ = self.control.send(event);

@@ -74,7 +74,7 @@ impl Shared {
     }
 }
 
-/// Handles the news of the registry's group, until the node stops.
+/// Handles the events of the registry's group, until the node stops.
 pub(super) async fn serve(
     local_guests: Rc<LocalGuests>,
     mut events: mpsc::UnboundedReceiver<RegistryEvent>,

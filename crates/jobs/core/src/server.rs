@@ -60,7 +60,7 @@ pub struct Server {
     decision: Option<(RequestId, Time)>,
     heartbeat_at: Option<Time>,
     has_changes: bool,
-    /// The earliest time at which news start another pass.
+    /// The earliest time at which a change starts another pass.
     rested_at: Time,
     memory_limit: Option<u64>,
     /// See [`Request::Unparked`].

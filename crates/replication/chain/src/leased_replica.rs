@@ -45,7 +45,7 @@ pub(crate) enum LeasedReply<R> {
     Views(ViewServerRequest),
     /// A proposal to the configuration service, and the reason for it.
     Change(Change, Reason),
-    /// News for operators.
+    /// An event for operators.
     Transfer(Transfer),
 }
 

@@ -90,7 +90,7 @@ impl DrainProgress {
         }
     }
 
-    /// Decides about an operator's wish to remove the node, which must be a worker.
+    /// Decides on an operator's request to remove the node, which must be a worker.
     pub fn removal(&self, force: bool) -> Result<Change, Refusal> {
         if self.is_worker() && self.up && !self.drained && !force {
             let state = if self.draining { "is still draining" } else { "is not drained" };

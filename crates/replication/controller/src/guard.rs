@@ -99,8 +99,8 @@ fn cut_links(survey: Survey<'_>, except: NodeId) -> Vec<(NodeId, NodeId)> {
     cut
 }
 
-/// Checks that every node is up, and that all data has its replicas. `except` may be sick, because a
-/// restart may be its cure.
+/// Checks that every node is up, and that all data has its replicas. `except` may be impaired, because a
+/// restart may repair it.
 pub(crate) fn is_whole(survey: Survey<'_>, except: Option<NodeId>) -> Result<(), Obstacle> {
     let placement = survey.view.placement;
     for node in placement.addresses().into_keys() {

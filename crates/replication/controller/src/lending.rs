@@ -122,7 +122,7 @@ impl Pool {
         self.held(claims, service).max(claims.0.get(service).map_or(0, |claim| claim.promised))
     }
 
-    /// Whether a wish is so far below the claim that memory should be given back.
+    /// Whether a request is so far below the claim that memory should be given back.
     pub fn has_excess(&self, claims: &Claims, service: &str, request: LoanRequest) -> bool {
         let Some((terms, claim)) = self.0.get(service).zip(claims.0.get(service)) else {
             return false;
@@ -131,7 +131,7 @@ impl Pool {
             || (claim.keeps_share && !request.is_used)
     }
 
-    /// Adapts a service's claim to its wish. The claim moves in steps, and falls only if `may_fall`.
+    /// Adapts a service's claim to its request. The claim moves in steps, and falls only if `may_fall`.
     pub fn claim(&self, claims: &mut Claims, service: &str, request: LoanRequest, may_fall: bool) {
         let Some(terms) = self.0.get(service) else { return };
         let wanted = request.bytes.min(self.most(claims, service)).max(terms.floor);

@@ -2,7 +2,7 @@
 //! placement table and the records. Nodes describe their actual state in [`Report`]s.
 //!
 //! ```text
-//!  a command ──wish──▶ any voter ──▶ system group ──▶ View ──▶ Controller, on the leader ──▶ Step
+//!  a command ─request▶ any voter ──▶ system group ──▶ View ──▶ Controller, on the leader ──▶ Step
 //!                                         ▲                         ▲ Reports                 │
 //!                                         └─────────────────────────┴─────── nodes ◀──────────┘
 //! ```
@@ -20,9 +20,9 @@
 //! | `controller` | which nodes the leader asks, and its next steps |
 //! | `guard` | whether it is safe to lose a node |
 //! | `operation`, `restarts` | demotions and rolling restarts |
-//! | `joining/` | who may join, under which id and in which role |
+//! | `joining/` | which hosts may join, under which id and in which role |
 //! | `replacer`, `silence` | which worker becomes a voter, and when a voter is dead |
-//! | `draining` | when a node is drained, and who takes over its leaderships |
+//! | `draining` | when a node is drained, and which voter takes over its leaderships |
 //! | `addresses` | a node's change of address or names |
 //! | `rotation` | when the former certificate authority can be retired |
 //! | `levels` | when the cluster takes up a new build's formats |

@@ -60,11 +60,11 @@ impl Operation {
 pub struct Demotion {
     /// Claims the turn.
     pub wish: Change,
-    /// Changes the roster. It may be proposed only once the wish has been applied.
+    /// Changes the roster. It may be proposed only once the request has been applied.
     pub change: Change,
 }
 
-/// Decides about an operator's wish to make a voter or a learner a worker.
+/// Decides on an operator's request to make a voter or a learner a worker.
 pub fn demote(survey: Survey<'_>, node: NodeId) -> Result<Demotion, Refusal> {
     let view = survey.view;
     view.placement.check(RoleChange::Demote(node)).map_err(|cause| Refused(cause.into()))?;

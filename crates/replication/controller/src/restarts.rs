@@ -89,7 +89,7 @@ fn current(view: View<'_>) -> Option<Restart> {
     Operation::current(view).and_then(|_| last(view))
 }
 
-/// Decides about a wish. Returns the restart's id, and no change if the same one is under way.
+/// Decides on a request. Returns the restart's id, and no change if the same one is under way.
 pub fn begin(survey: Survey<'_>, wish: RestartRequest) -> Result<(u64, Option<Change>), Refusal> {
     let view = survey.view;
     if let Some(same) = current(view).filter(|restart| restart.wish == wish) {
@@ -139,7 +139,7 @@ impl Restart {
     }
 
     /// Workers come first, because the level rises as soon as all members have a new build. Leaders
-    /// come last, which saves elections. A sick node comes before all, since it blocks the others.
+    /// come last, which saves elections. An impaired node comes before all, since it blocks the others.
     fn next_node(&self, survey: Survey<'_>) -> Option<NodeId> {
         let placement = survey.view.placement;
         let nodes = self.waiting.iter().map(|node| NodeId(*node));

@@ -73,7 +73,7 @@ pub fn all(view: View<'_>) -> BTreeMap<GroupId, Skips> {
     all
 }
 
-/// Decides about an operator's wish. `give_up` must name exactly the replicas that do not answer.
+/// Decides on an operator's request. `give_up` must name exactly the replicas that do not answer.
 pub fn propose(
     survey: Survey<'_>,
     group: GroupId,

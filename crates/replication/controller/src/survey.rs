@@ -165,7 +165,7 @@ impl Survey<'_> {
     }
 }
 
-/// Why a wish is not granted. Nothing is changed.
+/// Why a request is not granted. Nothing is changed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
     /// A token or a key is not valid.
@@ -174,7 +174,7 @@ pub enum Refusal {
     /// Something must change first.
     #[error("{0}")]
     Refused(String),
-    /// The same wish may be granted in a moment.
+    /// The same request may be granted in a moment.
     #[error("{0}")]
     NotYet(String),
 }

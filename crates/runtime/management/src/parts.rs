@@ -1,5 +1,5 @@
 //! Notices that a part of the data directory is gone, as happens when its disk is not mounted. The
-//! node would otherwise make it anew: a member would forget its votes and entries, and a service
+//! node would otherwise create it again: a member would forget its votes and entries, and a service
 //! would fill the wrong disk.
 
 use std::collections::BTreeSet;

@@ -12,7 +12,7 @@
 //! | --- | --- | --- |
 //! | `mod` | node | the interface for services |
 //! | `supervisor` | node | starts, watches and restarts the process, as `quorate_chain::Supervisor` decides |
-//! | `gateways` | node | who accepts clients; connections from nodes without a replica |
+//! | `gateways` | node | which process accepts clients; connections from nodes without a replica |
 //! | `proxy` | node | the replica's place in the node's event loop, where it follows the placement table |
 //! | `notices` | node | tells the other nodes that a replica is busy or has died of a command |
 //! | `instances` | node | the chains of the service's named instances, which come and go |

@@ -117,7 +117,7 @@ impl<'c> GroupBuilder<'c> {
         Ok(())
     }
 
-    /// The bell of a group that [`Self::host_service`] starts.
+    /// The waker of a group that [`Self::host_service`] starts.
     pub fn group_waker(&mut self, id: GroupId) -> GroupWaker {
         self.group_wakers
             .entry(id)

@@ -99,7 +99,7 @@ pub trait Administered: Hosted<Shared> {
     /// Answers a dashboard query about the group's state.
     fn query(&mut self, _looking: PendingQuery) {}
 
-    /// Carries out an order. Only Raft groups know others than queries.
+    /// Runs an operator's command. Groups other than Raft groups support only queries.
     fn order(&mut self, _now: Time, order: AdminCommand, _: &mut Shared) {
         if let AdminCommand::Query(pending) = order {
             self.query(pending);

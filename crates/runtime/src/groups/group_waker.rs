@@ -15,7 +15,7 @@ use crate::net::Port;
 use crate::sync::lock;
 use crate::tasks::spawn_essential;
 
-/// Makes a group call its adapter's `requests`. Any thread can ring it.
+/// Makes a group call its adapter's `requests`. Any thread can use it.
 #[derive(Clone)]
 pub struct GroupWaker(Arc<State>);
 
@@ -35,7 +35,7 @@ impl GroupWaker {
         Self(Arc::new(State { group, is_woken, needs_thread, has_thread, waker, control }))
     }
 
-    /// Says that requests wait.
+    /// Signals that requests are waiting.
     pub fn wake(&self) {
         match self.0.is_woken.swap(true, SeqCst) {
             true => {}
@@ -83,7 +83,7 @@ impl GroupWaker {
         RequestQueue::new(move || group_waker.wake())
     }
 
-    /// Returns whether the bell was rung. The group must then take its requests.
+    /// Returns whether the group was woken. The group must then take its requests.
     pub(super) fn take(&self) -> bool {
         self.0.is_woken.swap(false, SeqCst)
     }
@@ -96,7 +96,7 @@ impl GroupWaker {
         self.0.waker.clone()
     }
 
-    /// Directs later rings to the group's thread, which begins by taking its requests.
+    /// Directs later wake-ups to the group's thread, which begins by taking its requests.
     pub(super) fn follow_group(&self) {
         self.0.has_thread.store(true, SeqCst);
         self.0.is_woken.store(true, SeqCst);

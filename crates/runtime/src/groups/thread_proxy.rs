@@ -16,7 +16,7 @@ use crate::status::NodeStatus;
 use crate::supervision::restart_node;
 use crate::traces::stamp;
 
-/// A stalled group is given this many orders. Further ones are dropped, and so fail.
+/// A stalled group is given this many commands. Further ones are dropped, and so fail.
 const COMMANDS_MAX: usize = 256;
 /// A stalled group pins the shared log, and only a restart can end its thread.
 const STALL_MAX: Duration = Duration::from_secs(600);

@@ -37,7 +37,7 @@ impl Server {
                         self.probe_applied(probe, step);
                     }
                 }
-                // A leader answers lease queries only once it reigns.
+                // A leader answers lease queries only once it has taken over expiry.
                 Event::TakeOverExpiry(_) => {
                     self.keep_time(event, step.store);
                     self.ask_new_leader(step);

@@ -1,7 +1,7 @@
 //! Confines a caller to what the cluster has granted its user. The store's own users and roles apply
 //! in addition.
 //!
-//! Whoever can revoke or renew a lease controls the keys that are attached to it. So a user with
+//! A user who can revoke or renew a lease controls the keys that are attached to it. So a user with
 //! prefixes may use only leases whose id starts with that user's number. This needs no state, and
 //! holds on a replica that lags. A prefix can be revoked, so the user must also have every key that
 //! is attached to the lease.

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! version 4 | head length 4
-//! head:  revision 8 | compacted 8 | floor 8 + 4 | reign 8 | alarms | leases | receivers | users and roles | clients
+//! head:  revision 8 | compacted 8 | floor 8 + 4 | expiry term 8 | alarms | leases | receivers | users and roles | clients
 //! versions: (key length 4 | data length 4 | data) ... | 0 (4)
 //! ```
 //!

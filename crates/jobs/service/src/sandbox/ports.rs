@@ -40,7 +40,7 @@ pub(crate) struct ClosedPorts {
 
 impl ClosedPorts {
     /// Calls `spawn` while a child would inherit the rules that close these ports, and gives it their
-    /// descriptor. There is none if no port is to be closed, or if the kernel cannot do it.
+    /// descriptor. There is none if no port must be closed, or if the kernel cannot do it.
     /// With `only`, all ports but that one are closed too.
     pub(crate) fn pass<T>(
         &mut self,

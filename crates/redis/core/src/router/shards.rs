@@ -112,7 +112,7 @@ struct Shard {
     gateway: Gateway,
     inbox: Vec<Request>,
     wanted_until: Time,
-    /// Since when a link has been needed in vain.
+    /// When the wait for a link began.
     unlinked_since: Option<Time>,
     /// From when clients may be redirected to its primary.
     settled_at: Time,
@@ -176,7 +176,7 @@ impl Shards {
         self.shards.iter().map(|shard| &shard.gateway)
     }
 
-    /// Asks for links to some shards. Returns for how long the newest request has been in vain.
+    /// Asks for links to some shards. Returns how long the newest request has waited.
     fn want(&mut self, set: ShardSet) -> Option<Duration> {
         let now = self.now;
         let mut shortest = None;

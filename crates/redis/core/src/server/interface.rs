@@ -81,7 +81,7 @@ impl Default for SentinelConfig {
 /// Who may use the Sentinel port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SentinelAccess {
-    /// Whoever may use the data port, with the same passwords.
+    /// Any client that may use the data port, with the same passwords.
     AsData,
     /// Also clients without a password.
     Anonymous,

@@ -18,7 +18,7 @@ use crate::store::Place;
 /// The largest request: a value of Redis' maximum size, with its command.
 const REQUEST_BYTES_MAX: usize = 513 << 20;
 
-/// Who uses the node's stage, and how much of its request has been proposed.
+/// The client that uses the node's stage, and how much of its request has been proposed.
 #[derive(Clone, Copy)]
 pub(super) struct Staging {
     connection: ConnectionId,

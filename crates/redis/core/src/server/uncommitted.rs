@@ -14,7 +14,7 @@ use super::{ConnectionId, Outputs, Response, Server};
 pub(super) struct Uncommitted {
     pub(super) executed: u64,
     committed: u64,
-    /// Who waits, and for how many entries.
+    /// The waiters, each with the number of entries that it waits for.
     waiting: VecDeque<(u64, Holder)>,
     /// The barrier that is about to pass although its object has uncommitted changes.
     pub(super) dirty_barrier: Option<RequestId>,

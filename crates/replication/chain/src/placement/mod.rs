@@ -2,7 +2,7 @@
 //!
 //! The chain's row in the placement table names those nodes, and its view says which of them have
 //! the data. Two different Raft groups store the two, so any node may see either one late. The row
-//! is therefore only a wish, and the data is protected by rules that rest on the view alone:
+//! is therefore only a target, and the data is protected by rules that rest on the view alone:
 //!
 //! 1. A node that has a replica's files runs that replica, whether or not the row names it. So the
 //!    members of the last view can restore the chain after a total outage.

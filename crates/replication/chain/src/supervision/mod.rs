@@ -2,7 +2,7 @@
 //!
 //! | file | what it decides |
 //! | --- | --- |
-//! | `placer` | whether a replica must run here, where clients go, and who plans |
+//! | `placer` | whether a replica must run here, where clients go, and which node plans |
 //! | `supervisor` | when the process is started and killed, and when its files are deleted |
 //! | `notices` | the way of a notice to the chain's other nodes |
 //!

@@ -12,7 +12,7 @@ use quorate_views::View;
 
 use crate::{Assignment, ChainKey, Planner, Shard};
 
-/// The first clients wait this long for the chain's row, which says who must accept them.
+/// The first clients wait this long for the chain's row, which says which nodes must accept them.
 const ROW_WAIT: Duration = Duration::from_secs(5);
 
 /// The replicas that can serve a node's clients.

@@ -19,7 +19,7 @@ const RENEW_AFTER: Duration = Duration::from_secs(4);
 pub const CLAIM_EXPIRES: Duration = Duration::from_secs(20);
 /// How long each voter leaves a run to the one before it.
 const TURN: Duration = Duration::from_secs(2);
-/// How long a sick or draining voter leaves a run to the others. If all are sick, a backup matters most.
+/// How long an impaired or draining voter leaves a run to the others. If all are impaired, a backup matters most.
 const UNFIT_WAITS: Duration = Duration::from_secs(30);
 /// The pause after the first failure. It doubles with each further one.
 const RETRY_S: u64 = 5;

@@ -43,7 +43,7 @@ pub struct Admitted {
     pub replaced: Option<NodeId>,
 }
 
-/// Decides about a request. A repeated request gets the same id, and costs no further use.
+/// Decides on a request. A repeated request gets the same id, and costs no further use.
 pub fn admit(view: View<'_>, application: &Application) -> Result<Admitted, Refusal> {
     let View { records, placement, .. } = view;
     let Application { token, applicant, replaces } = application;

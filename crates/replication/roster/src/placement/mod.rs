@@ -1,7 +1,7 @@
 //! The placement table: every node with its rack and capacity, and every group with its replicas.
 //!
 //! The table and the roster together give a node's role. A node in the roster is a voter or a
-//! learner, and any other node in the table is a worker. So the roster alone decides who holds Raft
+//! learner, and any other node in the table is a worker. So the roster alone decides which nodes hold Raft
 //! state, and no change of the table can create a second majority.
 //!
 //! | file | what it does |

@@ -1,4 +1,4 @@
-//! A node's private key. The node proves with it who it is when it joins or renews, so neither needs
+//! A node's private key. The node proves its identity with it when it joins or renews, so neither needs
 //! a valid certificate.
 
 use std::io;

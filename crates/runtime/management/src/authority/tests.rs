@@ -1,4 +1,4 @@
-//! Who accepts which certificate, before, during and after a replacement of the authority.
+//! Which certificates are accepted before, during and after a replacement of the authority.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The shell of scheduled backups. `quorate_controller::backups` decides who runs when.
+//! The shell of scheduled backups. `quorate_controller::backups` decides which voter runs one, and when.
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -97,7 +97,7 @@ pub(super) fn key_of(secret: &str) -> TokenKey {
     TokenKey { id: fingerprint(digest.as_bytes())[..12].to_owned(), digest }
 }
 
-/// Shows that whoever has these CAs knows a token's key.
+/// Proves that the holder of these CAs knows a token's key.
 pub(super) fn prove(key: &str, bundle: &str) -> String {
     hex(hmac::sign(&mac_key(key), bundle.as_bytes()).as_ref())
 }

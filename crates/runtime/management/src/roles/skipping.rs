@@ -27,7 +27,7 @@ const DECISION_TIMEOUT: Duration = Duration::from_secs(15);
 
 const _: () = assert!(skips::LEVEL == CONTAINMENT);
 
-/// An operator's wish to skip an entry.
+/// An operator's request to skip an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SkipRequest {
     /// The name of the group, or of its service.
@@ -125,7 +125,7 @@ impl Roles {
         Ok(())
     }
 
-    /// Proposes a skip, and waits until the leader has decided it. A repeated wish succeeds.
+    /// Proposes a skip, and waits until the leader has decided it. A repeated request succeeds.
     pub(super) async fn skip(&self, request: &SkipRequest) -> Result<Skipped, Attempt> {
         let status = self.node.client.inbox.status().await;
         let groups = status.ok_or_else(|| Refused("this node is stopping".into()))?.groups;

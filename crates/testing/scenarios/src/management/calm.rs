@@ -39,7 +39,7 @@ impl Run {
         Ok(())
     }
 
-    /// Repeats a wish at any member until nothing is missing in the newest state.
+    /// Repeats a request at any member until nothing is missing in the newest state.
     fn repeat_until_done(
         &mut self,
         property: &'static str,

@@ -1,12 +1,12 @@
-//! Runs the controller on a cluster with all its Raft groups. An operator states random wishes while
+//! Runs the controller on a cluster with all its Raft groups. An operator makes random requests while
 //! nodes crash, links are cut, clocks are wrong and builds are mixed. Each seed draws its own kinds of
-//! wishes, so that some runs have many of one kind.
+//! requests, so that some runs have many of one kind.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | here | the storm |
 //! | `calm` | what must come to an end once the faults do |
-//! | `operator` | the wishes |
+//! | `operator` | the requests |
 //! | `checks` | what must hold at all times, besides Raft's properties, which exclude two majorities |
 //! | `site`, `host` | the hosts and their links. A certificate is an issuer, an address and a lifetime |
 //! | `chores`, `leading` | what the nodes do with the controller's decisions |
@@ -55,7 +55,7 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     script::run(Script { plan, ..script }, options, Run::new)
 }
 
-/// A kind of wish, or of bad luck.
+/// A kind of request, or of fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Join,

@@ -1,4 +1,4 @@
-//! An operator who states random wishes at random members, whatever else is going on.
+//! An operator who makes random requests at random members, whatever else is going on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -230,7 +230,7 @@ impl Operator {
     }
 }
 
-/// The wishes that need no memory.
+/// The requests that need no memory.
 impl Site {
     pub(super) fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.random.below(all.len() as u64) as usize]
