@@ -239,7 +239,7 @@ impl Kv {
         self.asked.send(asked).map_err(|_| KvError::Unknown)?;
         match answer.await.unwrap_or(Answer::Unknown) {
             Answer::Done(response) => Ok(*response),
-            Answer::Refused(Refusal::Timeout) => match self.servers.trouble() {
+            Answer::Refused(Refusal::Timeout) => match self.servers.last_error() {
                 Some(cause) => Err(KvError::Unreachable(cause)),
                 None => Err(KvError::Refused(Refusal::Timeout)),
             },

@@ -44,7 +44,7 @@ pub(super) struct Servers {
     /// The cached auth token.
     token: tokio::sync::Mutex<Option<String>>,
     /// The most recent error, cleared on success.
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 impl Servers {
@@ -54,17 +54,17 @@ impl Servers {
             preferred: AtomicUsize::new(0),
             user,
             token: tokio::sync::Mutex::new(None),
-            trouble: Mutex::new(None),
+            last_error: Mutex::new(None),
         }
     }
 
     /// The latest connection error, if no server is reachable.
-    pub(super) fn trouble(&self) -> Option<String> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn last_error(&self) -> Option<String> {
+        self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn note(&self, trouble: Option<String>) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+    fn note(&self, last_error: Option<String>) {
+        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = last_error;
     }
 
     fn channel(&self, server: NodeId) -> &Arc<Channel> {
@@ -172,14 +172,14 @@ impl Servers {
     /// Sends a write without a sequence number to the first reachable server. The write is not
     /// retried.
     pub(super) async fn write_once(&self, request: &Request) -> Result<Response, KvError> {
-        let mut trouble = String::new();
+        let mut last_error = String::new();
         for at in self.in_turn() {
             let called = async {
                 self.reach(at).await?;
                 self.attempt(&self.channels[at], None, request).await
             };
             match called.await {
-                Err(CallError::NotSent(cause)) => trouble = cause,
+                Err(CallError::NotSent(cause)) => last_error = cause,
                 Err(CallError::Lost(_)) => return Err(KvError::Unknown),
                 Err(CallError::Refused(status)) if leaves_open(&status) => {
                     return Err(KvError::Unknown);
@@ -187,7 +187,7 @@ impl Servers {
                 done => return done.map_err(KvError::from),
             }
         }
-        Err(KvError::Unreachable(trouble))
+        Err(KvError::Unreachable(last_error))
     }
 
     /// Makes one attempt at a call, refreshing the token if it is stale.

@@ -45,7 +45,7 @@ impl Lock {
     }
 
     async fn acquire_with(&self, sharing: Sharing, data: &[u8]) -> Result<Held, Failure> {
-        let (place, token) = self.stand_in_line(sharing, data).await?;
+        let (place, token) = self.enqueue(sharing, data).await?;
         while let Turn::After(predecessor) = self.turn_of(&place).await? {
             until_gone(&self.client, &format!("{}/{predecessor}", self.root)).await?;
         }
@@ -54,7 +54,7 @@ impl Lock {
 
     /// Tries to acquire the lock without waiting.
     pub async fn try_acquire(&self) -> Result<Option<Held>, Failure> {
-        let (place, token) = self.stand_in_line(Sharing::Alone, b"").await?;
+        let (place, token) = self.enqueue(Sharing::Alone, b"").await?;
         match self.turn_of(&place).await? {
             Turn::Own => Ok(Some(Held { place, token })),
             _ => place.leave().await.map(|()| None),
@@ -71,7 +71,7 @@ impl Lock {
     }
 
     /// Creates the contender's znode. This runs in a separate task so that cancellation cannot leak the znode.
-    async fn stand_in_line(&self, sharing: Sharing, data: &[u8]) -> Result<(Place, Zxid), Failure> {
+    async fn enqueue(&self, sharing: Sharing, data: &[u8]) -> Result<(Place, Zxid), Failure> {
         let (stands, standing) = oneshot::channel();
         let lock = self.clone();
         let data = data.to_vec();

@@ -18,7 +18,7 @@ const ROUND_PAUSE_MAX_MS: u64 = 500;
 
 impl Session {
     pub(super) fn on_wake(&mut self, now: Time, out: &mut Vec<Output>) {
-        self.refuse_the_impatient(now, out);
+        self.fail_timed_out(now, out);
         if self.closing.is_some_and(|(_, since)| now >= since + CLOSE_TIMEOUT) {
             return self.finish(Ending::Closed, out);
         }
@@ -171,7 +171,7 @@ impl Session {
         );
     }
 
-    fn refuse_the_impatient(&mut self, now: Time, out: &mut Vec<Output>) {
+    fn fail_timed_out(&mut self, now: Time, out: &mut Vec<Output>) {
         while self.queue.front().is_some_and(|waiting| now >= waiting.since + self.options.patience)
         {
             let Some(waiting) = self.queue.pop_front() else { return };

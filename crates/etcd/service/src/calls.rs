@@ -41,7 +41,7 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// processing it.
 const UNDER_WAY_MAX: usize = 20_000;
 /// The same for a connection that has served no user, and so can only log in.
-const STRANGER_UNDER_WAY_MAX: usize = 16;
+const UNAUTHENTICATED_CALLS_MAX: usize = 16;
 /// The memory of a stream and its task, besides its headers.
 const STREAM_BYTES: usize = 4 << 10;
 
@@ -121,7 +121,7 @@ impl Calls {
         let under_way = self.client.under_way();
         if queued > QUEUED_BYTES_MAX
             || under_way >= UNDER_WAY_MAX
-            || under_way >= STRANGER_UNDER_WAY_MAX && self.client.is_stranger()
+            || under_way >= UNAUTHENTICATED_CALLS_MAX && self.client.is_unauthenticated()
         {
             return self.wire.output().reset(stream, ErrorCode::REFUSED_STREAM);
         }

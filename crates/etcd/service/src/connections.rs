@@ -115,7 +115,7 @@ impl Client {
     }
 
     /// Whether the cluster has users, and this connection has served none of them.
-    pub(super) fn is_stranger(&self) -> bool {
+    pub(super) fn is_unauthenticated(&self) -> bool {
         self.admission.borrow().as_ref().is_some_and(|admission| !admission.is_known())
     }
 

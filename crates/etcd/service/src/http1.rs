@@ -84,7 +84,9 @@ async fn answer(
     let open = api.stopping.open_response();
     let upload = match &answered {
         // The gateway reads a stranger's request, and only if it is a short login.
-        Some(answered) if !client.is_stranger() => answered.whole(Upload::Http1(body), api).await,
+        Some(answered) if !client.is_unauthenticated() => {
+            answered.whole(Upload::Http1(body), api).await
+        }
         _ => Ok(Upload::Http1(body)),
     };
     let response = match upload {

@@ -61,7 +61,7 @@ pub struct Server {
     heartbeat_at: Option<Time>,
     has_changes: bool,
     /// The earliest time at which a change starts another pass.
-    rested_at: Time,
+    next_pass_at: Time,
     memory_limit: Option<u64>,
     /// See [`Request::Unparked`].
     distrusted: BTreeSet<AttemptId>,
@@ -86,7 +86,7 @@ impl Server {
             decision: None,
             heartbeat_at: None,
             has_changes: false,
-            rested_at: Time::ZERO,
+            next_pass_at: Time::ZERO,
             memory_limit: None,
             distrusted: BTreeSet::new(),
         }
@@ -179,7 +179,7 @@ impl Server {
     fn act(&mut self, now: Time, jobs: &Jobs, out: &mut Outputs) {
         self.has_changes = false;
         let items = (jobs.running_tasks() + self.feeds.count()) as u64;
-        self.rested_at = now + Duration::from_millis(items * REST_PER_ITEM_US / 1_000);
+        self.next_pass_at = now + Duration::from_millis(items * REST_PER_ITEM_US / 1_000);
         self.work(now, jobs, out);
         self.send_updates(now, jobs, out);
         self.send_heartbeat(now, jobs, out);
@@ -255,7 +255,7 @@ impl Service for Server {
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let deadlines = [
-            (self.has_changes.then_some(self.rested_at), "news of jobs"),
+            (self.has_changes.then_some(self.next_pass_at), "news of jobs"),
             (self.feeds.deadline(), "first updates of workers"),
             (self.heartbeat_at, "worker's heartbeat"),
             (self.scheduler.as_ref().and_then(Scheduler::deadline), "first attempts"),

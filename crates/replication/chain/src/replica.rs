@@ -113,7 +113,7 @@ impl<S: ChainService> Process for Replica<S> {
                 self.serve(now, ServiceInput::Requested(request));
             }
             Input::Requested(ChainRequest::ViewChanged(leased_view)) => {
-                self.look(now, leased_view, out)
+                self.handle_view(now, leased_view, out)
             }
             Input::Requested(ChainRequest::Busy(member)) => self.member_is_busy(now, member),
             Input::Requested(ChainRequest::Upgrade) => self.is_upgraded = true,

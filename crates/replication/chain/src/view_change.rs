@@ -120,7 +120,12 @@ impl<S: ChainService> Replica<S> {
     }
 
     /// Handles an update from the configuration service.
-    pub(crate) fn look(&mut self, now: Time, leased_view: LeasedView, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn handle_view(
+        &mut self,
+        now: Time,
+        leased_view: LeasedView,
+        out: &mut Vec<Output<Self>>,
+    ) {
         let known = self.epoch();
         assert!(leased_view.view.epoch >= known, "the view went back from {known}");
         let is_new = leased_view.view.epoch > known;

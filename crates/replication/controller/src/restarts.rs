@@ -21,7 +21,7 @@ use crate::{Decision, Refusal, RunId, Step, Survey, View};
 
 /// How long the cluster must have been whole. Nodes need a moment to notice what a restarted one
 /// has missed.
-const CALM: Duration = Duration::from_secs(1);
+const STABLE_FOR: Duration = Duration::from_secs(1);
 
 /// What an operator asks for.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -198,7 +198,7 @@ impl Pacer {
             let summary = format!("stopped the rolling restart: {cause}");
             return propose(Restart { end: Some(End::Stopped(cause)), ..restart }, summary);
         }
-        let is_calm = now.since(self.whole_since?) >= CALM;
+        let is_calm = now.since(self.whole_since?) >= STABLE_FOR;
         match (restart.turn, restart.next_node(survey)) {
             (Some(turn), _) if !turn.is_granted => {
                 let summary = format!("n{} may restart", turn.node);

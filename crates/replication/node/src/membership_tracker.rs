@@ -54,7 +54,7 @@ pub struct MembershipTracker {
     /// The last roster version that was reported to the groups' client adapters.
     announced: RosterVersion,
     /// The time of the next progress check. `None` if the roster has never changed.
-    look_at: Option<Time>,
+    check_at: Option<Time>,
 }
 
 impl MembershipTracker {
@@ -62,13 +62,13 @@ impl MembershipTracker {
     pub fn new(node: NodeId, roster: Roster) -> Self {
         // The node may have restarted during a membership change, so schedule a progress check to
         // resume the change.
-        let (convergence, look_at) = match roster.version {
+        let (convergence, check_at) = match roster.version {
             RosterVersion(0) => (Convergence::Complete, None),
             _ => (Convergence::Unsettled, Some(Time::ZERO)),
         };
         let taken_at = Time::ZERO;
         let announced = RosterVersion(0);
-        Self { node, roster, taken_at, convergence, announced, look_at }
+        Self { node, roster, taken_at, convergence, announced, check_at }
     }
 
     /// The id of this node.
@@ -94,12 +94,12 @@ impl MembershipTracker {
     /// Whether a progress check is due. During a membership change, this is always true.
     /// Afterwards, checks are due at regular intervals.
     pub fn is_due(&self, now: Time) -> bool {
-        self.look_at.is_some_and(|at| at <= now || self.convergence != Convergence::Complete)
+        self.check_at.is_some_and(|at| at <= now || self.convergence != Convergence::Complete)
     }
 
     /// The time of the next progress check.
     pub fn deadline(&self) -> Option<Time> {
-        self.look_at
+        self.check_at
     }
 
     /// Switches to the given roster, unless this node already has a newer one.
@@ -114,7 +114,7 @@ impl MembershipTracker {
         }
         self.taken_at = now;
         self.convergence = Convergence::Unsettled;
-        self.look_at = Some(Time::ZERO);
+        self.check_at = Some(Time::ZERO);
         RosterComparison::Newer
     }
 
@@ -125,10 +125,10 @@ impl MembershipTracker {
         self.convergence = if parted { Convergence::Complete } else { convergence };
         let mut due = Due::default();
         if self.convergence == Convergence::Complete {
-            self.look_at = self.look_at.map(|_| now + REVIEW);
-        } else if self.look_at.is_none_or(|at| at <= now) {
+            self.check_at = self.check_at.map(|_| now + REVIEW);
+        } else if self.check_at.is_none_or(|at| at <= now) {
             let soon = now < self.taken_at + SOON;
-            self.look_at = Some(now + if soon { STEP } else { LATE_STEP });
+            self.check_at = Some(now + if soon { STEP } else { LATE_STEP });
             due.confirm = true;
         }
         if self.convergence >= Convergence::Settled && self.announced < self.roster.version {
@@ -147,7 +147,7 @@ impl MembershipTracker {
             "Newest roster: {version:?} must not be older than the announced {announced:?}"
         );
         assert!(
-            self.convergence == Convergence::Complete || self.look_at.is_some(),
+            self.convergence == Convergence::Complete || self.check_at.is_some(),
             "Resumed changes: the change to {version:?} must have a next check"
         );
     }

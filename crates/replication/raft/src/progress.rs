@@ -27,7 +27,7 @@ pub(crate) struct Progress {
     pub(crate) proven_in: u64,
     /// The first round from which acknowledgements are trusted. Earlier ones are ignored, because
     /// the follower has since lost entries or been replaced.
-    pub(crate) believed_since: u64,
+    pub(crate) trusted_since: u64,
     /// The latest round sent to the follower.
     pub(crate) announced_round: u64,
     /// The latest round that the follower acknowledged.
@@ -90,7 +90,7 @@ impl Progress {
             incarnation: None,
             probing_since: 0,
             proven_in: round,
-            believed_since: round,
+            trusted_since: round,
             announced_round: 0,
             answered_round: 0,
             asleep: false,
@@ -185,7 +185,7 @@ impl Progress {
     /// `round` are ignored from now on, because they may refer to the lost entries.
     pub(crate) fn record_loss(&mut self, next: LogIndex, round: u64) {
         self.matched = self.matched.min(next.prev().unwrap_or_default());
-        (self.proven_in, self.believed_since) = (round, round);
+        (self.proven_in, self.trusted_since) = (round, round);
     }
 
     /// Whether a rejection at `prev` proves that the follower lost acknowledged entries. It does so

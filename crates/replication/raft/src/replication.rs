@@ -155,7 +155,7 @@ impl Leader {
         let last = cx.log.last().index;
         let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.disk = DiskSpace::Enough;
-        if round >= progress.believed_since {
+        if round >= progress.trusted_since {
             self.update_match(cx, from, matched);
         }
         self.check_transfer_target(cx, from);
@@ -234,7 +234,7 @@ impl Leader {
     ) {
         let next = cx.next_after(hint);
         let Some(progress) = self.progress.get_mut(&from) else { return };
-        if round >= progress.believed_since {
+        if round >= progress.trusted_since {
             let since = self.rounds.begin(now);
             progress.record_loss(next, since);
             if !matches!(progress.feed, Feed::Snapshot { .. }) {

@@ -134,7 +134,7 @@ impl<S: RaftService> Replica<S> {
     pub(crate) fn maybe_take_snapshot(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let is_due = match self.recovery {
             None => self.snapshot_progress.is_due(&self.raft.config.limits) || self.holds_back(),
-            Some(_) => self.is_pressed_while_stuck(),
+            Some(_) => self.must_snapshot_while_stuck(),
         };
         if is_due
             && self.has_state()
@@ -234,7 +234,7 @@ impl<S: RaftService> Replica<S> {
 
     /// Whether a replica that is stuck must save its last good state, because the log needs room.
     /// Until then it keeps its snapshot, from which a corrected build can replay more.
-    fn is_pressed_while_stuck(&self) -> bool {
+    fn must_snapshot_while_stuck(&self) -> bool {
         let saved = self.raft.snapshot_index().unwrap_or_default();
         self.has_last_good_state()
             && self.snapshot_progress.is_idle()

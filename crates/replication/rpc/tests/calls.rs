@@ -245,7 +245,7 @@ struct World {
     /// The caller's incarnation.
     caller_incarnation: u64,
     /// In-flight messages in both directions, with their arrival times.
-    travelling: Vec<(u64, NodeId, Bytes)>,
+    in_flight: Vec<(u64, NodeId, Bytes)>,
     running: Vec<(u64, Ticket, Bytes)>,
     runs: BTreeMap<Bytes, u32>,
     /// The calls of all caller incarnations.
@@ -268,7 +268,7 @@ impl World {
             pair: Pair::new(),
             incarnation: 70,
             caller_incarnation: 7,
-            travelling: Vec::new(),
+            in_flight: Vec::new(),
             running: Vec::new(),
             runs: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -289,7 +289,7 @@ impl World {
         };
         for _ in 0..copies {
             let delay = if self.lossy { self.random.below(600) } else { 1 };
-            self.travelling.push((self.now + delay, to, message.to_bytes()));
+            self.in_flight.push((self.now + delay, to, message.to_bytes()));
         }
     }
 
@@ -359,7 +359,7 @@ impl World {
     fn step(&mut self) {
         self.now += self.random.below(20);
         let now = self.now;
-        let due: Vec<_> = self.travelling.extract_if(.., |(when, ..)| *when <= now).collect();
+        let due: Vec<_> = self.in_flight.extract_if(.., |(when, ..)| *when <= now).collect();
         for (_, to, bytes) in due {
             self.arrives(to, &bytes);
         }

@@ -347,7 +347,7 @@ impl<D: Disk> Walk<'_, D> {
         let mut follows_damage = false;
         while at < pages.end {
             let number = self.next_batch.unwrap_or(1);
-            let found = pages.look(at, number, seed)?;
+            let found = pages.read_batch_at(at, number, seed)?;
             let location = Location { segment, offset: at, bytes: found.bytes };
             let after = at + found.bytes;
             if found.what.is_some() || found.decoded.is_some() {
@@ -420,7 +420,7 @@ impl<D: Disk> Walk<'_, D> {
         seed: u32,
     ) -> Result<u64, OpenError> {
         let number = self.next_batch.unwrap_or(1);
-        let found = pages.look(mark.offset, mark.number, seed)?;
+        let found = pages.read_batch_at(mark.offset, mark.number, seed)?;
         if mark.number > number {
             if let Some(suspect) = &mut self.suspect {
                 suspect.what.get_or_insert_with(|| format!("batch {number} is missing"));
@@ -499,7 +499,7 @@ impl<'a, D: Disk> Pages<'a, D> {
     }
 
     /// Reads batch `number` at its expected offset.
-    fn look(&mut self, at: u64, number: u64, seed: u32) -> Result<BatchRead, OpenError> {
+    fn read_batch_at(&mut self, at: u64, number: u64, seed: u32) -> Result<BatchRead, OpenError> {
         const HEADER: u64 = batch::HEADER_BYTES as u64;
         let head = self.read(at, HEADER)?;
         // Data that is not a valid header is not an error, because a recycled file may still

@@ -143,7 +143,7 @@ pub(crate) struct Scan {
     headers_lost: bool,
     /// Groups that may have lost entries. A group is removed from this set if a later record shows
     /// that it lost nothing.
-    unsure: BTreeSet<GroupId>,
+    may_lack_entries: BTreeSet<GroupId>,
     /// Groups that may have lost their term and vote. A group is removed from this set when a later
     /// record provides those values.
     missing_hard_state: BTreeSet<GroupId>,
@@ -165,7 +165,7 @@ impl Scan {
                 if damage.headers_lost {
                     self.headers_lost = true;
                     self.all_named = false;
-                    self.unsure.extend(self.groups.keys());
+                    self.may_lack_entries.extend(self.groups.keys());
                     self.missing_hard_state.extend(self.groups.keys());
                 }
                 self.damage.push(damage);
@@ -192,15 +192,15 @@ impl Scan {
     fn take_record(&mut self, record: &GroupRecord, location: Location) {
         let group = record.group;
         if self.headers_lost && !self.groups.contains_key(&group) {
-            self.unsure.insert(group);
+            self.may_lack_entries.insert(group);
         }
         self.missing_hard_state.remove(&group);
         let index = self.groups.entry(group).or_default();
-        if !self.unsure.contains(&group) {
+        if !self.may_lack_entries.contains(&group) {
             return index.take(record, location);
         }
         if index.is_followed_by(record) {
-            self.unsure.remove(&group);
+            self.may_lack_entries.remove(&group);
             index.lost = None;
             index.take(record, location);
         } else {
@@ -244,7 +244,7 @@ impl Scan {
 
     /// Assumes that a group has lost entries if the scan could not rule that out.
     fn finish(&mut self) {
-        for group in &self.unsure {
+        for group in &self.may_lack_entries {
             let index = self.groups.entry(*group).or_default();
             index.lost.get_or_insert(LogIndex(u64::MAX));
         }

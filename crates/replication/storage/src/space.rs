@@ -148,7 +148,7 @@ impl<D: Disk> Storage<D> {
     /// Allocates the reserve and the next segment if they are missing and their retry delay has
     /// passed. Does nothing while the current segment is still being renamed, because recovery
     /// treats the next segment's file as proof that the current segment exists.
-    pub(crate) fn look_for_room(&mut self) {
+    pub(crate) fn retry_allocations(&mut self) {
         if self.is_naming_segment() {
             return;
         }

@@ -274,7 +274,7 @@ impl<D: Disk> Storage<D> {
         }
         // Do this before collecting the spares, so that an already preallocated segment is used
         // first.
-        storage.look_for_room();
+        storage.retry_allocations();
         extent.unneeded.into_iter().for_each(|spare| storage.put_away(spare));
         storage
     }
@@ -292,7 +292,7 @@ impl<D: Disk> Storage<D> {
             return;
         }
         self.release_snapshot_events(out);
-        self.look_for_room();
+        self.retry_allocations();
         self.write();
         self.report_space(out);
     }
@@ -598,7 +598,7 @@ impl<D: Disk> Storage<D> {
         let states = self.states();
         self.oldest_segment_needed = oldest;
         self.write_batch(Some(header), states);
-        self.look_for_room();
+        self.retry_allocations();
     }
 
     /// Returns the oldest segment that any group still needs. If a group has lost entries, all

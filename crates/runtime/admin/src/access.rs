@@ -23,7 +23,7 @@ use crate::rules::{self, Need, is_read};
 use crate::{Peer, Web, error_response};
 
 /// The name of an anonymous user.
-pub(crate) const ANYBODY: &str = "anybody";
+pub(crate) const ANONYMOUS: &str = "anybody";
 
 const NOT_THE_OWNER: &str = "without `[admin_access]`, only the node's own Unix user and root may do this, on its host; \
     `admin_trusts_everyone = true` in the node's configuration allows it for everyone";
@@ -38,8 +38,8 @@ pub(crate) struct Access {
     records: ClusterRecords,
 }
 
-fn anybody(role: Role) -> Caller {
-    Caller { role, name: ANYBODY.to_owned(), user: None }
+fn anonymous(role: Role) -> Caller {
+    Caller { role, name: ANONYMOUS.to_owned(), user: None }
 }
 
 impl Access {
@@ -85,11 +85,12 @@ impl Access {
         let subject = peer.and_then(|peer| peer.subject.as_deref());
         let named =
             |names: &[String]| subject.is_some_and(|own| names.iter().any(|name| name == own));
-        let certified = |role| Caller { name: subject.unwrap_or_default().into(), ..anybody(role) };
+        let certified =
+            |role| Caller { name: subject.unwrap_or_default().into(), ..anonymous(role) };
         match () {
             () if named(&rules.admins) => Some(certified(Role::Admin)),
             () if named(&rules.viewers) => Some(certified(Role::Viewer)),
-            () if rules.anyone_may_look => Some(anybody(Role::Viewer)),
+            () if rules.anyone_may_look => Some(anonymous(Role::Viewer)),
             () => None,
         }
     }
@@ -103,7 +104,7 @@ impl Access {
             Some(origin) if matters => origin.is_owner().await,
             _ => false,
         };
-        anybody(if is_admin { Role::Admin } else { Role::Viewer })
+        anonymous(if is_admin { Role::Admin } else { Role::Viewer })
     }
 
     /// Says why a caller may not make a request, if so.
@@ -146,7 +147,7 @@ pub(crate) async fn authorize(
     let need = rules::need(&method, &path, web);
     let users = access.users.as_ref();
     if need == Need::Nothing {
-        return audit::run(users, ANYBODY, need, request, next).await;
+        return audit::run(users, ANONYMOUS, need, request, next).await;
     }
     let origin = request.extensions().get::<Arc<Origin>>().cloned();
     let peer = request.extensions().get::<ConnectInfo<Peer>>().map(|info| &info.0);
@@ -173,7 +174,7 @@ pub(crate) async fn authorize(
             let action = format!("{method} {path}");
             users.refusals().record(&user.name, "admin port", &action, grant.into());
         }
-        return refuse(&text, access.is_guarded() && caller.name == ANYBODY);
+        return refuse(&text, access.is_guarded() && caller.name == ANONYMOUS);
     }
     let name = caller.name.clone();
     request.extensions_mut().insert(caller);

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 const FILE: &str = "parts.json";
 const FORMAT: u32 = 1;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a node expects to find in its data directory.
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub(crate) async fn keep_recorded(data_dir: Rc<DataDir>, has_log: bool, level: C
         let log = data_dir.log();
         let record = move || (!has_log || has_segment(&log)).then(|| record(&path, log_of));
         match spawn_blocking(record).await {
-            Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
+            Ok(None) => tokio::time::sleep(CHECK_INTERVAL).await,
             Ok(Some(Err(error))) => {
                 return tracing::warn!(%error, "cannot write {FILE}; the next start tries again");
             }

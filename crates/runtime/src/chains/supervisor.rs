@@ -368,7 +368,7 @@ impl Supervisor {
         // Another replica may keep the node's lease alive before this one asks, or if it never does.
         self.views.ended(&self.chain);
         loop {
-            match self.chore() {
+            match self.next_action() {
                 SupervisorAction::Idle => self.wait_until_needed().await,
                 SupervisorAction::Start => self.start_and_watch().await,
                 SupervisorAction::Watch => {
@@ -383,11 +383,11 @@ impl Supervisor {
         }
     }
 
-    fn chore(&self) -> SupervisorAction {
+    fn next_action(&self) -> SupervisorAction {
         let must_run = self.placer.borrow().must_run();
         self.lifecycle
             .borrow()
-            .chore(boot_clock(), Needs { must_run, has_files: self.directory.exists() })
+            .next_action(boot_clock(), Needs { must_run, has_files: self.directory.exists() })
     }
 
     async fn start_and_watch(&self) {
@@ -423,7 +423,7 @@ impl Supervisor {
                 clients.spawn_local(async { port?.wait_for_client().await });
             }
         }
-        while self.chore() == SupervisorAction::Idle
+        while self.next_action() == SupervisorAction::Idle
             && self.state.borrow().shares_ports == shares_ports
         {
             tokio::select! {

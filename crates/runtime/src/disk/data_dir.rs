@@ -207,7 +207,7 @@ impl DataDir {
 
     /// Checks that this is a data directory. An unreadable directory is reported as an I/O error
     /// rather than as unformatted.
-    fn look_into(path: &Path) -> Result<(), DataDirError> {
+    fn check_is_data_dir(path: &Path) -> Result<(), DataDirError> {
         let path = &absolute(path);
         match path.join("identity.json").try_exists() {
             Ok(true) => Ok(()),
@@ -219,7 +219,7 @@ impl DataDir {
     /// Opens and locks a data directory.
     pub fn open(path: &Path, node: NodeId) -> Result<Self, DataDirError> {
         let path = &absolute(path);
-        Self::look_into(path)?;
+        Self::check_is_data_dir(path)?;
         let lock = Self::lock(path)?;
         let (identity, home, member_state) = Self::read_identity(path)?;
         if identity.node != node {
@@ -297,7 +297,7 @@ impl DataDir {
 
     /// Returns the identity, the location of the files, and the node's state as a member.
     fn read_identity(path: &Path) -> Result<(Identity, PathBuf, MemberState), DataDirError> {
-        Self::look_into(path)?;
+        Self::check_is_data_dir(path)?;
         let file = path.join("identity.json");
         let text = fs::read(&file)
             .map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })?;

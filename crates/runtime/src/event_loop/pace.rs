@@ -21,12 +21,12 @@ pub(crate) struct Pace {
     /// The start of the current step, in wall time and in CPU time.
     began: (Instant, Duration),
     /// The CPU is assumed to be contended until this time.
-    crowded_until: Instant,
+    contended_until: Instant,
 }
 
 impl Pace {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { began: (now, processor_time()), crowded_until: now }
+        Self { began: (now, processor_time()), contended_until: now }
     }
 
     /// Pauses after a step.
@@ -42,9 +42,9 @@ impl Pace {
     /// (`worked`), the thread had to wait for a CPU.
     fn length(&mut self, now: Instant, took: Duration, worked: Duration) -> Duration {
         if took > worked + worked / 4 + PAUSE {
-            self.crowded_until = now + MEMORY;
+            self.contended_until = now + MEMORY;
         }
-        let is_crowded = now < self.crowded_until;
+        let is_crowded = now < self.contended_until;
         let pause = if is_crowded { worked * PAUSE_FACTOR } else { PAUSE };
         pause.clamp(PAUSE, PAUSE_MAX)
     }

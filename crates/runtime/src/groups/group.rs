@@ -100,8 +100,8 @@ pub trait Administered: Hosted<Shared> {
     fn query(&mut self, _looking: PendingQuery) {}
 
     /// Runs an operator's command. Groups other than Raft groups support only queries.
-    fn order(&mut self, _now: Time, order: AdminCommand, _: &mut Shared) {
-        if let AdminCommand::Query(pending) = order {
+    fn run_command(&mut self, _now: Time, command: AdminCommand, _: &mut Shared) {
+        if let AdminCommand::Query(pending) = command {
             self.query(pending);
         }
     }
@@ -316,8 +316,8 @@ impl<S: RaftService, F: Inspect<S>> Administered for Group<S, F, GroupMonitor> {
         add_details(self, own, status);
     }
 
-    fn order(&mut self, now: Time, order: AdminCommand, shared: &mut Shared) {
-        run_admin_command(self, now, order, shared);
+    fn run_command(&mut self, now: Time, command: AdminCommand, shared: &mut Shared) {
+        run_admin_command(self, now, command, shared);
     }
 }
 
@@ -351,10 +351,10 @@ pub(super) fn add_details<S: RaftService, F>(
 pub(super) fn run_admin_command<S: RaftService, F: Inspect<S>>(
     group: &mut Group<S, F, GroupMonitor>,
     now: Time,
-    order: AdminCommand,
+    command: AdminCommand,
     environment: &mut impl Environment,
 ) {
-    let event = match order {
+    let event = match command {
         AdminCommand::Query(pending) => {
             group.inspect(now, environment, |front, it| front.query(it, pending));
             return;

@@ -64,7 +64,7 @@ pub struct Host {
     second_at: Time,
     load_estimate: LoadEstimate,
     /// The requests for the status that wait for the next reports of the groups' threads.
-    asking: Vec<oneshot::Sender<NodeStatus>>,
+    status_requests: Vec<oneshot::Sender<NodeStatus>>,
     /// Those that wait for the reports in progress, and until when.
     reporting: Option<(Time, Vec<oneshot::Sender<NodeStatus>>)>,
     cluster_level: u32,
@@ -155,7 +155,7 @@ impl Host {
             now: Time::ZERO,
             second_at: Time::ZERO,
             load_estimate: LoadEstimate::default(),
-            asking: Vec::new(),
+            status_requests: Vec::new(),
             reporting: None,
             ports: BTreeMap::new(),
             settings: watch::Sender::default(),
@@ -217,13 +217,17 @@ impl Host {
     fn take(&mut self, incoming: Incoming) {
         match incoming {
             Incoming::Requests(group) => self.step(group, Event::Requests),
-            Incoming::Query(group, pending) => self.order(group, AdminCommand::Query(pending)),
-            Incoming::Export(group, answer) => self.order(group, AdminCommand::Export(answer)),
+            Incoming::Query(group, pending) => {
+                self.run_command(group, AdminCommand::Query(pending))
+            }
+            Incoming::Export(group, answer) => {
+                self.run_command(group, AdminCommand::Export(answer))
+            }
             Incoming::TakeSnapshot(group, taken) => {
-                self.order(group, AdminCommand::TakeSnapshot(taken))
+                self.run_command(group, AdminCommand::TakeSnapshot(taken))
             }
             Incoming::Lead { group, to, answer } => {
-                self.order(group, AdminCommand::Lead(to, answer))
+                self.run_command(group, AdminCommand::Lead(to, answer))
             }
             Incoming::Roster(roster) => self.take_roster(roster),
             Incoming::Table(table) => self.peers.take_table(table),
@@ -245,13 +249,13 @@ impl Host {
             Incoming::CompareDigests(every) => self.step_named(|| Event::CompareDigests(every)),
             Incoming::ReportFailures => self.step_named(|| Event::ReportFailures),
             Incoming::Skip(group, skips) => self.step(group, Event::Skip(skips)),
-            Incoming::Status(answer) => self.asking.push(answer),
+            Incoming::Status(answer) => self.status_requests.push(answer),
         }
     }
 
-    fn order(&mut self, group: GroupId, order: AdminCommand) {
+    fn run_command(&mut self, group: GroupId, command: AdminCommand) {
         if let Some(group) = self.node.group_mut(group) {
-            group.order(self.now, order, &mut self.shared);
+            group.run_command(self.now, command, &mut self.shared);
         }
     }
 
@@ -285,13 +289,13 @@ impl Host {
     /// Answers the requests for the status once all threads have reported. A request that comes
     /// meanwhile waits for the next reports, so that it sees everything that preceded it.
     fn answer_status(&mut self) {
-        while self.reporting.is_some() || !self.asking.is_empty() {
+        while self.reporting.is_some() || !self.status_requests.is_empty() {
             let Some((until, _)) = self.reporting else {
                 for id in self.named_groups() {
                     self.node.group_mut(id).into_iter().for_each(|group| group.begin_report());
                 }
                 self.reporting =
-                    Some((self.now + REPORT_TIMEOUT, std::mem::take(&mut self.asking)));
+                    Some((self.now + REPORT_TIMEOUT, std::mem::take(&mut self.status_requests)));
                 continue;
             };
             if self.now < until && self.node.groups().any(|group| group.is_reporting()) {

@@ -258,8 +258,8 @@ impl Administered for Moving {
         self.local_report.iter().for_each(|report| report(status));
     }
 
-    fn order(&mut self, now: Time, order: AdminCommand, shared: &mut Shared) {
-        self.get_mut().order(now, order, shared);
+    fn run_command(&mut self, now: Time, command: AdminCommand, shared: &mut Shared) {
+        self.get_mut().run_command(now, command, shared);
     }
 
     fn begin_report(&mut self) {

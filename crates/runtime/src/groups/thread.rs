@@ -148,8 +148,8 @@ impl<S: RaftService, F: Inspect<S>> Driver for GroupDriver<S, F> {
         for thread_input in thread_inputs {
             match thread_input {
                 ThreadInput::Delivery(delivery) => self.deliver(delivery, &mut batch),
-                ThreadInput::AdminCommand(order) => {
-                    run_admin_command(&mut self.group, self.now, order, &mut batch)
+                ThreadInput::AdminCommand(command) => {
+                    run_admin_command(&mut self.group, self.now, command, &mut batch)
                 }
                 ThreadInput::Report(node) => {
                     batch.feedback.report = Some(self.report(node, &mut batch))

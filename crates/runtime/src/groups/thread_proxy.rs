@@ -33,7 +33,7 @@ pub(super) struct ThreadProxy {
     is_reporting: bool,
     /// The length of the current stall, as of the last check.
     stall: Option<Duration>,
-    orders_in_stall: usize,
+    commands_in_stall: usize,
     /// The member whose next message ends its connection, because an earlier one was malformed.
     malformed: Option<(NodeId, Malformed)>,
 }
@@ -55,7 +55,7 @@ impl ThreadProxy {
             report,
             is_reporting: false,
             stall: None,
-            orders_in_stall: 0,
+            commands_in_stall: 0,
             malformed: None,
         }
     }
@@ -71,7 +71,7 @@ impl ThreadProxy {
         match (std::mem::replace(&mut self.stall, stall), stall) {
             (None, Some(_)) => tracing::warn!(%group, "the group's thread has stalled"),
             (Some(after), None) => {
-                self.orders_in_stall = 0;
+                self.commands_in_stall = 0;
                 tracing::info!(%group, ?after, "the group's thread runs again");
             }
             (Some(before), Some(stall)) if before < limit && limit <= stall => {
@@ -159,10 +159,10 @@ impl Administered for ThreadProxy {
         }));
     }
 
-    fn order(&mut self, _: Time, order: AdminCommand, _: &mut Shared) {
-        self.orders_in_stall += usize::from(self.stall.is_some());
-        if self.orders_in_stall <= COMMANDS_MAX {
-            self.proxy.queue().send(ThreadInput::AdminCommand(order));
+    fn run_command(&mut self, _: Time, command: AdminCommand, _: &mut Shared) {
+        self.commands_in_stall += usize::from(self.stall.is_some());
+        if self.commands_in_stall <= COMMANDS_MAX {
+            self.proxy.queue().send(ThreadInput::AdminCommand(command));
         }
     }
 

@@ -21,7 +21,7 @@ use crate::os::{Stamp, stamp};
 use crate::sync::lock;
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A value that is reloaded from files.
 #[derive(Debug)]
@@ -215,7 +215,7 @@ impl CertificateLoader {
         let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
         loop {
             tokio::select! {
-                _ = tokio::time::sleep(LOOK) => self.look(),
+                _ = tokio::time::sleep(POLL_INTERVAL) => self.reload_if_changed(),
                 _ = hangups.recv() => {
                     tracing::info!("SIGHUP: reading certificates again");
                     self.read_again();
@@ -225,7 +225,7 @@ impl CertificateLoader {
     }
 
     /// Reloads modified files once they have stopped changing.
-    fn look(&mut self) {
+    fn reload_if_changed(&mut self) {
         for source in &mut self.sources {
             let now = stamps(&source.files);
             let settled = now == source.seen;
@@ -327,18 +327,18 @@ mod tests {
             let status = certificates.status().remove(0);
             assert_eq!((status.renewed, status.refused.is_some()), wanted, "{status:?}");
         };
-        loader.look();
-        loader.look();
+        loader.reload_if_changed();
+        loader.reload_if_changed();
         reload_and_expect((0, false));
         copy(&new.certificate, &old.certificate);
-        loader.look();
+        loader.reload_if_changed();
         reload_and_expect((0, false)); // the file may still be changing
-        loader.look();
+        loader.reload_if_changed();
         reload_and_expect((0, true)); // the key does not match
         assert!(Arc::ptr_eq(&first, &server.current()));
         copy(&new.key, &old.key);
-        loader.look();
-        loader.look();
+        loader.reload_if_changed();
+        loader.reload_if_changed();
         reload_and_expect((1, false));
         let second = server.current();
         assert!(!Arc::ptr_eq(&first, &second));
@@ -346,8 +346,8 @@ mod tests {
         loader.read_again();
         reload_and_expect((1, true));
         fs::remove_file(&old.key).unwrap();
-        loader.look();
-        loader.look();
+        loader.reload_if_changed();
+        loader.reload_if_changed();
         reload_and_expect((1, true));
         assert!(Arc::ptr_eq(&second, &server.current()));
         let until = certificates.status()[0].until_unix_s;

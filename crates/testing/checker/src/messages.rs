@@ -23,7 +23,7 @@ pub(crate) fn why<M: Model>(
         Case::never_written,
         Case::before_its_write,
         Case::stale,
-        Case::went_back,
+        Case::explain_reappearance,
         Case::lacks,
         Case::lost_update,
     ];
@@ -115,7 +115,7 @@ impl<'c, M: Model> Case<'c, M> {
     }
 
     /// Explains a value that reappears: *a* was written or read, then *b* was read, then *a* was read again.
-    fn went_back(&self) -> Option<String> {
+    fn explain_reappearance(&self) -> Option<String> {
         let [first, second, third] = *self.core else { return None };
         let (a, verb) = match self.access(first) {
             Access::Reads(value) => (value, "seen"),

@@ -65,8 +65,8 @@ impl Run {
 
     fn live_until(&mut self, until: Time) -> Result<(), Failure> {
         while self.now() < until {
-            self.keys(|keys| keys.look(true))?;
-            let next = (self.now() + kv::run::LOOK).min(until);
+            self.keys(|keys| keys.tick_clients(true))?;
+            let next = (self.now() + kv::run::CLIENT_TICK).min(until);
             self.coordination.live_until(next)?;
         }
         Ok(())
@@ -80,10 +80,10 @@ impl Scripted for Run {
             self.coordination.perform(&action)?;
         }
         self.live_until(Time::ZERO + STORM)?;
-        self.coordination.calm()?;
+        self.coordination.heal_and_recover()?;
         check_history::both(self.coordination.judge(), || {
             self.keys(|keys| {
-                keys.calm()?;
+                keys.heal_and_recover()?;
                 keys.check()
             })
         })

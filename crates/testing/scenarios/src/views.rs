@@ -29,7 +29,7 @@ pub const NAME: &str = "views";
 const VIEW: &str = "chain";
 const TICK: Duration = Duration::from_millis(5);
 /// How long recovery may take once faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(150);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case.
@@ -153,10 +153,10 @@ impl Run {
     }
 
     /// Stops faults and view changes, then waits for recovery.
-    fn calm(&mut self) -> Result<(), Failure> {
+    fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
         self.change_ppm = 0;
-        let end = self.world.now() + CALM_MAX;
+        let end = self.world.now() + RECOVERY_TIMEOUT;
         while !self.is_well() {
             if self.world.now() >= end {
                 let known: Vec<_> = self.world.ids().iter().map(|id| self.known(*id)).collect();
@@ -190,7 +190,7 @@ impl Scripted for Run {
             }
         }
         self.run_until(Time::ZERO + STORM)?;
-        self.calm()
+        self.heal_and_recover()
     }
 
     fn now(&self) -> Time {

@@ -149,7 +149,7 @@ impl SimEnvironment {
             StorageEvent::Persisted { group, mark } => {
                 let place = self.place(*group);
                 if let Some(machine) = self.machines.get_mut(id) {
-                    machine.stores[place].vouched(*mark);
+                    machine.stores[place].mark_durable(*mark);
                 }
             }
             StorageEvent::Snapshot { group, events: SnapshotInput::Finished { meta, .. } } => {

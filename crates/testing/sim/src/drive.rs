@@ -35,7 +35,7 @@ pub(crate) enum Event {
     /// A server receives its once-per-second wall-clock update.
     Clock { node: NodeId, generation: u64 },
     /// A server checks whether any of its peers have stopped responding.
-    Look { node: NodeId, generation: u64 },
+    CheckPeers { node: NodeId, generation: u64 },
     /// A server takes a step of adaptive failure detection.
     Keepalive { node: NodeId, generation: u64, step: Keepalive },
     /// A disk operation completes or a timer fires in the real storage.
@@ -56,7 +56,7 @@ impl Event {
             Self::Wake { node, generation }
             | Self::Synced { node, generation, .. }
             | Self::Clock { node, generation }
-            | Self::Look { node, generation }
+            | Self::CheckPeers { node, generation }
             | Self::Keepalive { node, generation, .. }
             | Self::Die { node, generation }
             | Self::Disk { node, generation, .. }
@@ -185,7 +185,7 @@ impl Cluster {
             Event::Wake { .. } => self.wake(node),
             Event::Synced { group, .. } => self.synced(node, group),
             Event::Clock { .. } => self.wall_clock(node),
-            Event::Look { .. } => self.look(node),
+            Event::CheckPeers { .. } => self.check_peers(node),
             Event::Keepalive { step, .. } => self.keepalive(node, step),
             Event::Die { .. } => {
                 if target.dies_in_write == Some(now) {

@@ -34,17 +34,17 @@ impl Cluster {
             machine.lines.clear();
             self.env
                 .queue
-                .push(self.env.now, Event::Look { node: id, generation: machine.generation });
+                .push(self.env.now, Event::CheckPeers { node: id, generation: machine.generation });
         }
     }
 
     /// Detects members that have stopped responding. As in `server`, the timeout is measured in
     /// checks rather than elapsed time, so a long local pause counts as only one missed check.
-    pub(crate) fn look(&mut self, id: NodeId) -> Checked {
+    pub(crate) fn check_peers(&mut self, id: NodeId) -> Checked {
         let every = self.env.options.timing.election_min / LOOKS;
         let heard: BTreeMap<NodeId, bool> = self.others_heard_by(id);
         let Some(machine) = self.env.machines.get_mut(id) else { return Ok(()) };
-        let event = Event::Look { node: id, generation: machine.generation };
+        let event = Event::CheckPeers { node: id, generation: machine.generation };
         self.env.queue.push(self.env.now + every, event);
         let mut lost = Vec::new();
         for (member, heard) in heard {

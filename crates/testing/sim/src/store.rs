@@ -134,7 +134,7 @@ impl MemoryStore {
     }
 
     /// Records that the real storage has made everything up to `mark` durable.
-    pub(crate) fn vouched(&mut self, mark: WriteMark) {
+    pub(crate) fn mark_durable(&mut self, mark: WriteMark) {
         while self.queued.front().is_some_and(|(sent, _)| *sent <= mark) {
             if let Some((mark, record)) = self.queued.pop_front() {
                 self.make_durable(mark, record);
@@ -152,7 +152,7 @@ impl MemoryStore {
     /// queued.
     pub(crate) fn check_recovered(&mut self, found: &Recovered) {
         assert!(found.mark >= self.mark, "{} was vouched for, not found", self.mark);
-        self.vouched(found.mark);
+        self.mark_durable(found.mark);
         self.queued.clear();
         let covered = |file: &SnapshotFile| file.meta.last.index;
         let before = self.snapshot.take().as_ref().map_or(LogIndex::ZERO, covered);

@@ -502,7 +502,7 @@ impl Store {
             Body::Auth(change) => {
                 self.auth.change(caller, change)?;
                 self.last_work = self.auth_work();
-                events.extend(voids_tokens(change));
+                events.extend(token_revocation(change));
                 Ok(Reply::Done)
             }
             Body::OpenClient(client) => {
@@ -600,7 +600,7 @@ impl Store {
 
 /// Returns an event if the change revokes tokens, as deleting a user or changing a password does.
 /// As in etcd, changes to roles leave tokens valid.
-fn voids_tokens(change: &AuthChange) -> Option<Event> {
+fn token_revocation(change: &AuthChange) -> Option<Event> {
     let of = match change {
         AuthChange::UserDelete(request) => Some(request.name.clone()),
         AuthChange::UserChangePassword(request) => Some(request.name.clone()),

@@ -110,7 +110,7 @@ impl Supervisor {
     }
 
     /// Returns what the node must do now.
-    pub fn chore(&self, now: Time, needs: Needs) -> SupervisorAction {
+    pub fn next_action(&self, now: Time, needs: Needs) -> SupervisorAction {
         match self.phase {
             Phase::Running { .. } => SupervisorAction::Watch,
             Phase::Deleting(deletion) => SupervisorAction::Delete(deletion),

@@ -43,7 +43,7 @@ fn the_delay_doubles_up_to_ten_seconds_and_ends_with_a_healthy_process() {
     let mut supervisor = Supervisor::new(false);
     let mut now = Time::ZERO;
     let mut run = |uptime: Duration, is_serving| {
-        assert_eq!(supervisor.chore(now, PLACED), SupervisorAction::Start);
+        assert_eq!(supervisor.next_action(now, PLACED), SupervisorAction::Start);
         supervisor.started(now);
         supervisor.set_serving(is_serving);
         let delay = supervisor.ended(now + uptime, Exit::Failed);
@@ -61,11 +61,14 @@ fn a_node_that_stops_finishes_a_deletion_but_not_a_pause() {
     let mut supervisor = Supervisor::new(false);
     supervisor.started(Time::ZERO);
     supervisor.stop();
-    assert_eq!(supervisor.chore(Time::ZERO, PLACED), SupervisorAction::Watch);
+    assert_eq!(supervisor.next_action(Time::ZERO, PLACED), SupervisorAction::Watch);
     supervisor.ended(Time::ZERO, Exit::Retired);
-    assert_eq!(supervisor.chore(Time::ZERO, PLACED), SupervisorAction::Delete(Deletion::Replica));
+    assert_eq!(
+        supervisor.next_action(Time::ZERO, PLACED),
+        SupervisorAction::Delete(Deletion::Replica)
+    );
     supervisor.deleted(Time::ZERO, false);
-    assert_eq!(supervisor.chore(Time::ZERO, PLACED), SupervisorAction::Exit);
+    assert_eq!(supervisor.next_action(Time::ZERO, PLACED), SupervisorAction::Exit);
 }
 
 #[test]

@@ -141,12 +141,12 @@ impl Values {
                 _ => return None,
             }
         }
-        if !tokens.take_apart(initial)?.is_empty() {
+        if !tokens.split_tokens(initial)?.is_empty() {
             return None;
         }
         let all_seen = reads.iter().try_for_each(|(place, value)| {
             let seen =
-                tokens.take_apart(value).filter(|seen| !seen.is_empty() || *value == initial)?;
+                tokens.split_tokens(value).filter(|seen| !seen.is_empty() || *value == initial)?;
             values.see(*place, &seen, &appended)
         });
         Some(all_seen.map(|()| values))

@@ -34,10 +34,10 @@ impl<'a> Tokens<'a> {
     }
 
     /// Splits a value into token numbers. Returns `None` if any part is not a token.
-    pub(crate) fn take_apart(&self, value: &Value) -> Option<Vec<u32>> {
+    pub(crate) fn split_tokens(&self, value: &Value) -> Option<Vec<u32>> {
         match (self, value) {
             (_, Value::Nil) => Some(Vec::new()),
-            (Self::Texts(texts), Value::Text(text)) => take_text_apart(texts, text),
+            (Self::Texts(texts), Value::Text(text)) => split_text(texts, text),
             (Self::Numbers(numbers), Value::List(list)) => {
                 list.iter().map(|element| numbers.get(&number_in(element)?).copied()).collect()
             }
@@ -46,7 +46,7 @@ impl<'a> Tokens<'a> {
     }
 }
 
-fn take_text_apart(texts: &[(&str, u32)], mut rest: &str) -> Option<Vec<u32>> {
+fn split_text(texts: &[(&str, u32)], mut rest: &str) -> Option<Vec<u32>> {
     let mut found = Vec::new();
     while !rest.is_empty() {
         // The tokens are prefix-free, so the only possible match is the greatest token that is less
@@ -74,9 +74,9 @@ mod tests {
     fn text_splits_into_tokens_uniquely_or_not_at_all() {
         let values = ["x 1 y", "x 10 y", "z"].map(Value::from);
         let tokens = Tokens::of(&values.iter().collect::<Vec<_>>()).expect("none begins another");
-        assert_eq!(tokens.take_apart(&"zx 10 yx 1 y".into()), Some(vec![2, 1, 0]));
-        assert_eq!(tokens.take_apart(&"zx 1".into()), None);
-        assert_eq!(tokens.take_apart(&"".into()), Some(vec![]));
+        assert_eq!(tokens.split_tokens(&"zx 10 yx 1 y".into()), Some(vec![2, 1, 0]));
+        assert_eq!(tokens.split_tokens(&"zx 1".into()), None);
+        assert_eq!(tokens.split_tokens(&"".into()), Some(vec![]));
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl<R: Copy> Graph<R> {
 
     /// Finds a node on a cycle and returns the shortest cycle through it, using only edges accepted by `counts`. Each
     /// node is paired with the label of its outgoing edge.
-    pub(super) fn circle(&self, counts: impl Fn(R) -> bool) -> Option<Vec<(u32, R)>> {
+    pub(super) fn cycle(&self, counts: impl Fn(R) -> bool) -> Option<Vec<(u32, R)>> {
         let on_circle = self.order(&counts).err()?;
         self.path(on_circle, on_circle, &counts)
     }
@@ -156,9 +156,9 @@ mod tests {
         for (one, other) in [(0, 1), (1, 2), (2, 3), (3, 1), (2, 1), (0, 4)] {
             graph.before(one, other, ());
         }
-        let circle = graph.circle(|()| true).expect("there is one");
-        assert!(circle.len() == 2 || circle.len() == 3, "{circle:?}");
-        assert!(circle.iter().all(|(node, ())| (1..=3).contains(node)));
+        let cycle = graph.cycle(|()| true).expect("there is one");
+        assert!(cycle.len() == 2 || cycle.len() == 3, "{cycle:?}");
+        assert!(cycle.iter().all(|(node, ())| (1..=3).contains(node)));
     }
 
     #[test]

@@ -142,7 +142,7 @@ impl<'h, M: Model> Key<'h, M> {
             return self
                 .read_of_unwritten_value()
                 .or_else(|| self.seen_before_written())
-                .or_else(|| self.circle(&graph, promise));
+                .or_else(|| self.cycle(&graph, promise));
         }
         // Skip this check if the writes have no valid order, because no read can then be called
         // stale.
@@ -152,7 +152,7 @@ impl<'h, M: Model> Key<'h, M> {
         for (one, other, first, second) in self.client_order(promise) {
             graph.before(one, other, EdgeKind::Client(first, second));
         }
-        self.circle(&graph, promise)
+        self.cycle(&graph, promise)
     }
 
     fn order_of_writes(&self) -> Graph<EdgeKind> {
@@ -220,25 +220,25 @@ impl<'h, M: Model> Key<'h, M> {
         found
     }
 
-    fn circle(&self, graph: &Graph<EdgeKind>, promise: Promise) -> Option<Broken> {
-        let circle = graph.circle(|_| true)?;
-        let writers = circle.iter().filter_map(|(node, _)| *self.writers.get(*node as usize)?);
+    fn cycle(&self, graph: &Graph<EdgeKind>, promise: Promise) -> Option<Broken> {
+        let cycle = graph.cycle(|_| true)?;
+        let writers = cycle.iter().filter_map(|(node, _)| *self.writers.get(*node as usize)?);
         let mut operations: Vec<_> = writers.collect();
-        for (_, why) in &circle {
+        for (_, why) in &cycle {
             if let EdgeKind::Client(first, second) = why {
                 operations.extend([*first, *second]);
             }
         }
         operations.sort_unstable();
         operations.dedup();
-        Some(Broken { kind: promise.name(), key: None, operations, why: self.words(&circle) })
+        Some(Broken { kind: promise.name(), key: None, operations, why: self.words(&cycle) })
     }
 
-    fn words(&self, circle: &[(u32, EdgeKind)]) -> String {
+    fn words(&self, cycle: &[(u32, EdgeKind)]) -> String {
         let mut sentences: Vec<String> = Vec::new();
         // Collapse consecutive real-time edges into a single edge between two writes.
         let real: Vec<_> =
-            circle.iter().filter(|(node, _)| (*node as usize) < self.writers.len()).collect();
+            cycle.iter().filter(|(node, _)| (*node as usize) < self.writers.len()).collect();
         for (i, (node, why)) in real.iter().enumerate() {
             let next = real[(i + 1) % real.len()].0;
             let [one, other] = [*node, next].map(|value| self.value(value));

@@ -458,26 +458,26 @@ impl<'h> Dependencies<'h> {
     /// Finds the simplest kind of cycle in the graph.
     fn anomaly(&self, strict: bool) -> Option<Broken> {
         let plain = [
-            ("G0 (write cycle)", self.graph.circle(|why| why == EdgeKind::Ww)),
+            ("G0 (write cycle)", self.graph.cycle(|why| why == EdgeKind::Ww)),
             (
                 "G1c (circular information flow)",
-                self.graph.circle(|why| matches!(why, EdgeKind::Ww | EdgeKind::Wr)),
+                self.graph.cycle(|why| matches!(why, EdgeKind::Ww | EdgeKind::Wr)),
             ),
-            ("G2 (anti-dependency cycle)", self.graph.circle(|why| why != EdgeKind::RealTime)),
+            ("G2 (anti-dependency cycle)", self.graph.cycle(|why| why != EdgeKind::RealTime)),
         ];
-        let found = plain.into_iter().find_map(|(kind, circle)| Some((kind, circle?)));
+        let found = plain.into_iter().find_map(|(kind, cycle)| Some((kind, cycle?)));
         let with_time =
-            || Some(("not in real time", strict.then(|| self.graph.circle(|_| true)).flatten()?));
-        let (kind, circle) = found.or_else(with_time)?;
-        let rws = circle.iter().filter(|(_, why)| *why == EdgeKind::Rw).count();
+            || Some(("not in real time", strict.then(|| self.graph.cycle(|_| true)).flatten()?));
+        let (kind, cycle) = found.or_else(with_time)?;
+        let rws = cycle.iter().filter(|(_, why)| *why == EdgeKind::Rw).count();
         let kind = if kind.starts_with("G2") && rws == 1 { "G-single (read skew)" } else { kind };
-        Some(self.describe_cycle(kind, &circle))
+        Some(self.describe_cycle(kind, &cycle))
     }
 
-    fn describe_cycle(&self, kind: &'static str, circle: &[(u32, EdgeKind)]) -> Broken {
+    fn describe_cycle(&self, kind: &'static str, cycle: &[(u32, EdgeKind)]) -> Broken {
         // Skip the auxiliary nodes that represent real time.
         let real: Vec<_> =
-            circle.iter().filter(|(node, _)| (*node as usize) < self.nodes.len()).collect();
+            cycle.iter().filter(|(node, _)| (*node as usize) < self.nodes.len()).collect();
         let operations: Vec<_> = real.iter().map(|(node, _)| self.nodes[*node as usize]).collect();
         let steps = real.iter().enumerate().map(|(i, (_, why))| {
             let [one, other] = [operations[i], operations[(i + 1) % operations.len()]]

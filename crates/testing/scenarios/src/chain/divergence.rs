@@ -21,7 +21,7 @@ use crate::{Failure, Report, RunOptions, Summary, guarded};
 pub const NAME: &str = "chain-divergence";
 
 const STORM: Duration = Duration::from_secs(8);
-const CALM_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
@@ -115,7 +115,7 @@ impl Script {
             self.tick()?;
             self.run.harm();
         }
-        self.run.calm()?;
+        self.run.heal_and_recover()?;
         self.converge()?;
         self.final_round()
     }
@@ -152,7 +152,7 @@ impl Script {
         self.run.clients.is_stopped = false;
         while !self.run.clients.is_stopped || !self.is_settled() {
             let waited = self.run.peers.now().since(began);
-            if waited >= CALM_MAX {
+            if waited >= RECOVERY_TIMEOUT {
                 let findings = self.run.setting.members().filter_map(|id| self.run.replica(id));
                 let findings: Vec<_> = findings.map(|replica| replica.findings()).collect();
                 let what = format!("errors {:x?}, {findings:?}", self.errors());

@@ -37,7 +37,7 @@ const TICK: Duration = Duration::from_millis(5);
 /// The length of the fault phase.
 const STORM: Duration = Duration::from_secs(8);
 /// The time limit for recovery.
-const CALM_MAX: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Marks an election in the trace if the chain was reconfiguring at the time.
 pub(super) const DURING_VIEW_CHANGE: &str = ", during a view change";
 
@@ -143,7 +143,7 @@ impl<W: Workload> Run<W> {
             self.fail_views_leader()?;
             self.disturb_placement()?;
         }
-        self.calm()?;
+        self.heal_and_recover()?;
         check_history::linearizable(&Kv::default(), self.clients.history(), checker_steps)
     }
 
@@ -385,9 +385,9 @@ impl<W: Workload> Run<W> {
 
     /// Stops the faults and waits until every node is serving and every client has received its
     /// reply.
-    pub(super) fn calm(&mut self) -> Result<(), Failure> {
+    pub(super) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.end_stranding();
-        self.calm_placement();
+        self.end_extra_drains();
         self.peers.network().options = Default::default();
         self.group.iter_mut().for_each(|group| group.world.stop_faults());
         for id in self.setting.servers() {
@@ -399,7 +399,7 @@ impl<W: Workload> Run<W> {
             volume.slower_by = Duration::ZERO;
             volume.disk.set_faults(DiskFaults::default());
         }
-        let end = self.peers.now() + CALM_MAX;
+        let end = self.peers.now() + RECOVERY_TIMEOUT;
         let writes = self.clients.writes();
         while !self.stopping.is_empty() || !self.is_whole() || self.clients.writes() < writes + 20 {
             if self.peers.now() >= end {
@@ -410,7 +410,7 @@ impl<W: Workload> Run<W> {
         }
         self.clients.stop();
         while !self.clients.are_idle() || !self.is_level() {
-            if self.peers.now() >= end + CALM_MAX {
+            if self.peers.now() >= end + RECOVERY_TIMEOUT {
                 return Err(Failure::liveness("every call is answered", self.describe()));
             }
             self.tick()?;

@@ -144,18 +144,18 @@ impl Run {
         for node in self.nodes() {
             self.peers.set_clock(node, Clock::draw(&mut self.random, DRIFT_PPM_MAX));
         }
-        self.calm()?;
+        self.heal_and_recover()?;
         let errors_ms = [&SMALL_ERRORS_MS[..], &LARGE_ERRORS_MS].concat();
         for _ in 0..2 {
             let first = self.random.below(self.voters.len() as u64) as usize;
             let minority = self.voters.iter().cycle().skip(first).take((self.voters.len() - 1) / 2);
             let wrong: Vec<NodeId> = minority.copied().chain([self.worker()]).collect();
             self.storm(&wrong, &errors_ms)?;
-            self.calm()?;
+            self.heal_and_recover()?;
         }
         self.wrong = Wrong::Any;
         self.storm(&self.nodes(), &LARGE_ERRORS_MS)?;
-        self.calm()?;
+        self.heal_and_recover()?;
         self.confirm_a_jump()
     }
 
@@ -216,7 +216,7 @@ impl Run {
     }
 
     /// Ends all faults and sets all clocks right.
-    fn calm(&mut self) -> Result<(), Failure> {
+    fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.note(TraceEventKind::Healed);
         self.peers.network().heal();
         self.peers.network().options = NetworkOptions::default();

@@ -29,7 +29,7 @@ pub const NAME: &str = "divergence";
 const GROUP: GroupId = GroupId(1);
 const TICK: Duration = Duration::from_millis(5);
 /// How long recovery may take once faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(300);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a stopped replica may lead while it runs undisturbed.
 const RESIGN_MAX: Duration = Duration::from_secs(3);
 
@@ -190,7 +190,7 @@ impl Run {
 
     /// Writes for a while, and then waits until the group has settled.
     fn converge(&mut self) -> Result<(), Failure> {
-        let end = self.world.now() + CALM_MAX;
+        let end = self.world.now() + RECOVERY_TIMEOUT;
         self.write_ppm = 100_000;
         self.run_until(self.world.now() + INTERVAL)?;
         self.write_ppm = 0;

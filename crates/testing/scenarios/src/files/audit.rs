@@ -78,7 +78,7 @@ pub(super) fn replication(site: &Deployment, observer: NodeId) -> Result<(), Str
 
 /// GFS-6: checks that no open, sparse, damaged or unreferenced chunks remain, and that drained
 /// servers are empty.
-pub(super) fn tidiness(site: &mut Deployment, observer: NodeId) -> Result<(), String> {
+pub(super) fn check_no_leftovers(site: &mut Deployment, observer: NodeId) -> Result<(), String> {
     replication(site, observer)?;
     let (names, health) = site.namespace().zip(site.health(observer)).ok_or("no master")?;
     let mut chunks = names.chunks_from(ChunkId(0));

@@ -131,7 +131,7 @@ impl Case {
 
     pub(super) fn run_until_idle(&mut self) {
         self.wait(15_000);
-        assert_eq!(audit::tidiness(&mut self.site, N1), Ok(()));
+        assert_eq!(audit::check_no_leftovers(&mut self.site, N1), Ok(()));
     }
 }
 

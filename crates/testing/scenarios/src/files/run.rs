@@ -22,7 +22,7 @@ use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary, check_history};
 
 /// How long each step of recovery may take.
-const CALM_MAX: Duration = Duration::from_secs(150);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// The master that provides the health report for the checks.
 const OBSERVER: NodeId = NodeId(1);
 /// The chunkserver that fails after recovery.
@@ -157,7 +157,7 @@ impl Run {
         property: &str,
         check: fn(&mut Self) -> Result<(), String>,
     ) -> Result<(), Failure> {
-        let end = self.now() + CALM_MAX;
+        let end = self.now() + RECOVERY_TIMEOUT;
         while let Err(what) = check(self) {
             if self.now() >= end {
                 return Err(Failure::liveness(property, what));
@@ -183,7 +183,7 @@ impl Run {
         self.finish_operations()?;
         self.wait_for("repair and cleanup finish", |run| {
             run.site.ids().into_iter().try_for_each(|node| run.sees_all(node))?;
-            audit::tidiness(&mut run.site, OBSERVER)
+            audit::check_no_leftovers(&mut run.site, OBSERVER)
         })
     }
 

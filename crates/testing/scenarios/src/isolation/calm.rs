@@ -12,7 +12,7 @@ use crate::Failure;
 use crate::ledger::Ask;
 
 /// A replica that has failed many times pauses for 30 s before each rebuild.
-const CALM_MAX: Duration = Duration::from_secs(400);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(400);
 /// Stalls, pauses and late messages end within this time.
 const QUIET: Duration = Duration::from_secs(12);
 const STALL: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const SEGMENTS_WRITTEN: u64 = 16;
 type Missing = Result<Option<String>, Failure>;
 
 impl Run {
-    pub(super) fn calm(&mut self) -> Result<(), Failure> {
+    pub(super) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.cluster.stop_faults();
         self.bugs.values().for_each(|bugs| bugs.next_panic.set(None));
         self.pass(QUIET)?;
@@ -56,7 +56,7 @@ impl Run {
         property: &'static str,
         missing: impl FnMut(&mut Self) -> Missing,
     ) -> Result<(), Failure> {
-        self.within(CALM_MAX, property, missing)
+        self.within(RECOVERY_TIMEOUT, property, missing)
     }
 
     fn within(

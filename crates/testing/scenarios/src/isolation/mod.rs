@@ -207,7 +207,7 @@ impl Scripted for Run {
             }
         }
         self.storm_until(Time::ZERO + STORM)?;
-        self.calm()
+        self.heal_and_recover()
     }
 
     fn now(&self) -> Time {

@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_millis(20);
 /// How long a client waits before it tries another node, even if its last call is still pending.
 const TIMEOUT: Duration = Duration::from_millis(700);
 /// The time limit for any wait after faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(600);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 struct Client {
     spec: JobSpec,
@@ -95,7 +95,7 @@ impl Harness {
         property: &str,
         mut holds: impl FnMut(&mut Self) -> bool,
     ) -> Result<(), Failure> {
-        let end = self.world.now() + CALM_MAX;
+        let end = self.world.now() + RECOVERY_TIMEOUT;
         while !holds(self) {
             if self.world.now() >= end {
                 let jobs = self.clients.iter().filter(|it| it.result.is_none()).map(|it| it.job);

@@ -63,7 +63,7 @@ pub(super) struct Hosts {
     /// A node on which all tasks fail.
     pub(super) broken: Option<u64>,
     /// The node, if any, that cannot fetch map output from other nodes.
-    pub(super) walled: Option<u64>,
+    pub(super) shuffle_blocked: Option<u64>,
     pub(super) fetch_failure_ppm: u32,
     /// The probability that a node is too busy to serve a fetch.
     pub(super) deferral_ppm: u32,
@@ -79,14 +79,14 @@ pub(super) struct Hosts {
 impl Hosts {
     pub(super) fn new(slots: Vec<u32>, random: Random) -> Self {
         let (nodes, programs, folders, peaks, started, contents) = Default::default();
-        let (slow, broken, walled, fetch_failure_ppm, deferral_ppm) = Default::default();
+        let (slow, broken, shuffle_blocked, fetch_failure_ppm, deferral_ppm) = Default::default();
         Self {
             nodes,
             programs,
             folders,
             slow,
             broken,
-            walled,
+            shuffle_blocked,
             fetch_failure_ppm,
             deferral_ppm,
             peaks,
@@ -200,7 +200,7 @@ impl Hosts {
         if self.deferral_ppm > 0 && self.random.chance_ppm(self.deferral_ppm) {
             return self.host(node).events.push_back((reduce, Event::Deferred { node: source }));
         }
-        let is_reachable = source == node || self.walled != Some(node);
+        let is_reachable = source == node || self.shuffle_blocked != Some(node);
         let arrives = |map: &&AttemptId| {
             is_reachable
                 && self.host(source).outputs.contains(map)

@@ -316,7 +316,7 @@ fn failing_node(harness: &mut Harness) -> Outcome {
 /// One node cannot fetch map output, so its reduce tasks wrongly report every other node's output
 /// as faulty.
 fn blocked_shuffle(harness: &mut Harness) -> Outcome {
-    harness.hosts.walled = Some(2);
+    harness.hosts.shuffle_blocked = Some(2);
     harness.job(lab((50, 300))).map(drop)
 }
 

@@ -184,7 +184,7 @@ const TIMING: Timing = Timing {
     hibernate_after: None,
 };
 /// The clients' tick interval.
-const LOOK: Duration = Duration::from_millis(2);
+const CLIENT_TICK: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(10_000);
 /// The time limit for one test, as in the labs.
 const TEST_MAX: Duration = Duration::from_secs(120);
@@ -237,7 +237,7 @@ impl Lab {
         }
     }
 
-    fn look(&mut self) -> Checked {
+    fn tick_clients(&mut self) -> Checked {
         let now = self.world.now();
         self.clients.run(&mut self.world)?;
         for (node, reply) in self.world.take_replies() {
@@ -252,7 +252,7 @@ impl Lab {
             };
             if let Some((op, key, reads)) = self.open.remove(&clerk_reply.id) {
                 let output = if reads {
-                    Output::Value(Value::Text(spell(&key, &response)?.into()))
+                    Output::Value(Value::Text(reconstruct_value(&key, &response)?.into()))
                 } else {
                     Output::Done
                 };
@@ -266,8 +266,8 @@ impl Lab {
     fn pass(&mut self, duration: Duration) -> Checked {
         let end = self.world.now() + duration;
         while self.world.now() < end {
-            self.look()?;
-            self.world.run_for(LOOK)?;
+            self.tick_clients()?;
+            self.world.run_for(CLIENT_TICK)?;
         }
         if self.world.now().since(Time::ZERO) > TEST_MAX {
             return Err(Failure::liveness(
@@ -337,7 +337,7 @@ impl Lab {
                     format!("question {} waits {max:?}", id.0),
                 ));
             }
-            self.pass(LOOK)?;
+            self.pass(CLIENT_TICK)?;
         }
         Ok(self.answers.remove(&id).expect("it was answered"))
     }
@@ -350,7 +350,7 @@ impl Lab {
     fn read(&mut self, clerk_index: ClerkIndex, key: &str) -> Result<String, Failure> {
         let id = self.get(clerk_index, key);
         let response = self.wait(id, Duration::from_secs(20))?;
-        spell(key, &response)
+        reconstruct_value(key, &response)
     }
 
     fn must_read(&mut self, clerk_index: ClerkIndex, key: &str, wanted: &str) -> Checked {
@@ -393,14 +393,14 @@ impl Lab {
             for (clerk_index, own) in own.iter_mut().enumerate() {
                 self.go_on(clerk_index, own, round)?;
             }
-            self.pass(LOOK)?;
+            self.pass(CLIENT_TICK)?;
         }
         self.world.heal();
         let limit = self.world.now() + Duration::from_secs(20);
         for (clerk_index, own) in own.iter_mut().enumerate() {
             while own.waits_for.is_some_and(|id| !self.is_answered(id)) && self.world.now() < limit
             {
-                self.pass(LOOK)?;
+                self.pass(CLIENT_TICK)?;
             }
             self.took(clerk_index, own)?;
         }
@@ -451,7 +451,7 @@ impl Lab {
         };
         own.waits_for = None;
         if own.reads && !self.row.faults.random_keys {
-            let found = spell(&key_of(clerk_index as u64), &response)?;
+            let found = reconstruct_value(&key_of(clerk_index as u64), &response)?;
             if found != own.value {
                 return Err(wrong(format!(
                     "clerk {clerk_index} reads {found:?}, and must read {:?}",
@@ -686,7 +686,7 @@ fn get(key: &str) -> Request {
 }
 
 /// Reconstructs a key's value by concatenating its last put with the appends that followed.
-fn spell(key: &str, response: &Response) -> Result<String, Failure> {
+fn reconstruct_value(key: &str, response: &Response) -> Result<String, Failure> {
     let Response::Range(read) = response else { return Ok(String::new()) };
     let base = read.kvs.iter().find(|kv| kv.key == key.as_bytes());
     let since = base.map_or(0, |kv| kv.mod_revision);

@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(10_000);
 const TTL: i64 = 3;
 /// The minimum lifetime of a lease in true time. This value assumes that the leader's clock runs 5%
 /// fast, which is the most that `FaultProfile` allows.
-const SURE: Duration = Duration::from_millis(2_850);
+const LIFETIME_MIN: Duration = Duration::from_millis(2_850);
 
 /// An owner's current activity.
 #[derive(Debug)]
@@ -163,7 +163,7 @@ impl LeaseOwners {
             return Ok(()); // the reply is for an earlier lease
         }
         if response.ttl > 0 {
-            kept.until = kept.until.max(asked + SURE);
+            kept.until = kept.until.max(asked + LIFETIME_MIN);
         } else if now < kept.until {
             return Err(broken(kept, "a server says that it is gone"));
         } else {

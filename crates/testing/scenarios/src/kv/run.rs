@@ -28,9 +28,9 @@ use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary, check_history};
 
 /// How long recovery may take once faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(200);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(200);
 /// The clients' tick interval.
-pub(crate) const LOOK: Duration = Duration::from_millis(2);
+pub(crate) const CLIENT_TICK: Duration = Duration::from_millis(2);
 /// An idle timeout longer than any run, so that no client expires.
 const QUIET_MS_MAX: u64 = 3_600_000;
 
@@ -149,15 +149,15 @@ impl Run {
 
     fn run_until(&mut self, end: Time, working: bool) -> Result<(), Failure> {
         while self.world.now() < end {
-            self.look(working)?;
-            let next = (self.world.now() + LOOK).min(end);
+            self.tick_clients(working)?;
+            let next = (self.world.now() + CLIENT_TICK).min(end);
             self.world.run_until(next)?;
         }
         Ok(())
     }
 
     /// Runs one client tick.
-    pub(crate) fn look(&mut self, working: bool) -> Result<(), Failure> {
+    pub(crate) fn tick_clients(&mut self, working: bool) -> Result<(), Failure> {
         let now = self.world.now();
         self.detect_restarts();
         self.clients.run(&mut self.world)?;
@@ -189,13 +189,13 @@ impl Run {
     }
 
     /// Stops the faults and waits for full recovery.
-    pub(crate) fn calm(&mut self) -> Result<(), Failure> {
+    pub(crate) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
         (self.clients.loss_ppm, self.clients.doubled_ppm) = (0, 0);
         self.watchers.leaves_ppm = 0;
         self.readers.leaves_ppm = 0;
         self.owners.renews_ppm = 0;
-        let end = self.world.now() + CALM_MAX;
+        let end = self.world.now() + RECOVERY_TIMEOUT;
         loop {
             self.world.restore_refused();
             self.world.ids().into_iter().for_each(|id| self.world.restart(id));
@@ -334,7 +334,7 @@ impl Scripted for Run {
             self.perform(&action)?;
         }
         self.run_until(Time::ZERO + STORM, true)?;
-        self.calm()?;
+        self.heal_and_recover()?;
         self.check()
     }
 

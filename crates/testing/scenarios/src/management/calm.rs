@@ -16,7 +16,7 @@ use super::{OPERATION_EVERY, Run};
 use crate::Failure;
 use crate::ledger::Ask;
 
-const CALM_MAX: Duration = Duration::from_secs(150);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// Pauses and late proposals end within this time.
 const QUIET: Duration = Duration::from_secs(12);
 
@@ -29,7 +29,7 @@ impl Run {
         property: &'static str,
         mut missing: impl FnMut(&mut Self) -> Missing,
     ) -> Result<(), Failure> {
-        let end = self.site.now() + CALM_MAX;
+        let end = self.site.now() + RECOVERY_TIMEOUT;
         while let Some(what) = missing(self)? {
             if self.site.now() >= end {
                 return Err(Failure::liveness(property, what));
@@ -43,13 +43,13 @@ impl Run {
     fn repeat_until_done(
         &mut self,
         property: &'static str,
-        mut wish: impl FnMut(&mut Self, NodeId, &Knowledge) -> Missing,
+        mut attempt_request: impl FnMut(&mut Self, NodeId, &Knowledge) -> Missing,
     ) -> Result<(), Failure> {
         self.run_until(property, |run| {
             run.site.ids().into_iter().for_each(|node| run.start_unless_restarting(node));
             let newest = run.site.newest();
             match run.site.any_member() {
-                Some(at) => wish(run, at, &newest),
+                Some(at) => attempt_request(run, at, &newest),
                 None => Ok(Some("no member runs".into())),
             }
         })
@@ -61,7 +61,7 @@ impl Run {
         }
     }
 
-    pub(super) fn calm(&mut self) -> Result<(), Failure> {
+    pub(super) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.site.cluster.servers.annotate(None, || "the faults stop".into());
         self.site.end_faults();
         self.operator.joiners.clear();

@@ -29,7 +29,7 @@ pub(super) fn credential(id: String, trust: Trust, expires_unix_s: u64) -> Crede
 }
 
 impl Site {
-    pub(super) fn do_chores(&mut self, node: NodeId) -> Result<(), Failure> {
+    pub(super) fn run_local_tasks(&mut self, node: NodeId) -> Result<(), Failure> {
         self.renew(node);
         self.announce(node);
         self.register(node)?;

@@ -268,7 +268,7 @@ impl Scripted for Run {
             self.start_operation()?;
             self.run_for(OPERATION_EVERY)?;
         }
-        self.calm()
+        self.heal_and_recover()
     }
 
     fn now(&self) -> Time {

@@ -98,7 +98,7 @@ impl Operator {
     pub(super) fn listen(&mut self, site: &mut Site) -> Checked {
         for answer in std::mem::take(&mut site.answers) {
             match answer {
-                Then::TellHeld(level) if !self.has_finished => site.checks.held = Some(level),
+                Then::ReportHeld(level) if !self.has_finished => site.checks.held = Some(level),
                 Then::Welcome { key, node, certificate } => {
                     let Some(joiner) = self.joiners.remove(&key) else { continue };
                     ensure(!site.hosts.contains_key(&node), "no id is given out twice", || {
@@ -193,7 +193,12 @@ impl Operator {
     pub(super) fn hold(&mut self, site: &mut Site, at: NodeId) {
         let known = site.knowledge(at);
         let level = levels::hold(known.view());
-        site.propose(at, "holds the level", level.store(known.view()), Then::TellHeld(level.level));
+        site.propose(
+            at,
+            "holds the level",
+            level.store(known.view()),
+            Then::ReportHeld(level.level),
+        );
     }
 
     pub(super) fn finish_upgrade(&mut self, site: &mut Site, at: NodeId) {
@@ -259,9 +264,9 @@ impl Site {
 
     pub(super) fn begin_restart(&mut self, at: NodeId, timeout_s: u64) {
         let known = self.knowledge(at);
-        let wish = RestartRequest { timeout_s, ..RestartRequest::default() };
+        let attempt_request = RestartRequest { timeout_s, ..RestartRequest::default() };
         if known.view().level >= CONTROLLER
-            && let Ok((_, Some(change))) = restarts::begin(known.survey(), wish)
+            && let Ok((_, Some(change))) = restarts::begin(known.survey(), attempt_request)
         {
             self.propose(at, "begins a rolling restart", change, Then::Nothing);
         }
@@ -280,7 +285,7 @@ impl Site {
         self.propose(
             at,
             &format!("wishes to demote {node}"),
-            demotion.wish,
+            demotion.attempt_request,
             Then::Propose(demotion.change),
         );
         Ok(())

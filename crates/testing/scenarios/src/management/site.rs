@@ -32,7 +32,7 @@ pub(super) enum Then {
     WriteFolder(String),
     DeleteHoldFile,
     /// Tells the operator the level that is held.
-    TellHeld(u32),
+    ReportHeld(u32),
     /// Gives the host with this key its id and its certificate.
     Welcome {
         key: u64,
@@ -321,7 +321,7 @@ impl Site {
         for node in self.ids() {
             self.restart_if_due(node);
             if self.is_awake(node) {
-                self.do_chores(node)?;
+                self.run_local_tasks(node)?;
             }
         }
         self.check()
@@ -392,7 +392,7 @@ impl Site {
                 host.has_hold_file = false;
                 host.process.iter_mut().for_each(|process| process.holds_level = false);
             }
-            answer @ (Then::TellHeld(_) | Then::Welcome { .. }) => self.answers.push(answer),
+            answer @ (Then::ReportHeld(_) | Then::Welcome { .. }) => self.answers.push(answer),
         }
         Ok(())
     }

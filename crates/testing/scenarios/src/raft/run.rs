@@ -14,7 +14,7 @@ use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary};
 
 /// How long recovery may take once faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(150);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 pub(super) struct Run {
     script: Script,
@@ -127,7 +127,7 @@ impl Run {
     }
 
     /// Stops the faults and waits for full recovery.
-    fn calm(&mut self) -> Result<(), Failure> {
+    fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.world.annotate(None, || "the faults stop".to_string());
         self.world.stop_faults();
         self.world.restore_refused();
@@ -135,7 +135,7 @@ impl Run {
         // Restore the damaged files of any server that refused to start.
         self.world.restore_refused();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
-        let end = self.world.now() + CALM_MAX;
+        let end = self.world.now() + RECOVERY_TIMEOUT;
         let first = self.asked.last().copied().unwrap_or(0) + 1;
         // Wait for pauses to end, so that every server can accept the final writes.
         self.world.run_for(Duration::from_secs(5))?;
@@ -224,7 +224,7 @@ impl Run {
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
         self.storm()?;
-        self.calm()?;
+        self.heal_and_recover()?;
         self.seen.judge(self.script.checker_steps)
     }
 

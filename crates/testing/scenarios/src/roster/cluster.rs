@@ -232,7 +232,7 @@ impl Cluster {
     }
 
     /// Stops the faults and restarts crashed servers.
-    pub(crate) fn calm(&mut self) {
+    pub(crate) fn heal_and_recover(&mut self) {
         self.servers.annotate(None, || "the faults stop".to_string());
         self.servers.stop_faults();
         self.servers.ids().into_iter().for_each(|id| self.servers.restart(id));

@@ -45,7 +45,7 @@ pub(crate) const FOUNDERS: u64 = 3;
 const LEDGERS: u64 = 2;
 
 /// How long recovery may take once faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(150);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// The timeout after which an incomplete change is rolled back.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -241,7 +241,7 @@ impl Run {
         }
     }
 
-    fn upgrade_somebody(&mut self) {
+    fn upgrade_a_server(&mut self) {
         if self.upgrades && self.random.chance_ppm(10_000) {
             let node = self.any_server();
             self.cluster.upgrade(node);
@@ -249,7 +249,7 @@ impl Run {
     }
 
     /// Occasionally replaces the disk of a server that has left all groups.
-    fn replace_somebody(&mut self) {
+    fn replace_a_disk(&mut self) {
         let node = self.any_server();
         let wanted = self.random.chance_ppm(20_000);
         if wanted && self.cluster.has_left(node) {
@@ -258,12 +258,12 @@ impl Run {
     }
 
     /// Stops the faults and waits until every group matches the latest list and accepts writes.
-    fn calm(&mut self) -> Result<(), Failure> {
-        self.cluster.calm();
+    fn heal_and_recover(&mut self) -> Result<(), Failure> {
+        self.cluster.heal_and_recover();
         if self.upgrades {
             (1..=SERVERS).map(NodeId).for_each(|id| self.cluster.upgrade(id));
         }
-        let end = self.cluster.now() + CALM_MAX;
+        let end = self.cluster.now() + RECOVERY_TIMEOUT;
         // Wait for pauses to end, so that every server can accept the final writes.
         let awake = self.cluster.now() + Duration::from_secs(5);
         while self.cluster.now() < awake {
@@ -315,10 +315,10 @@ impl Scripted for Run {
                 self.perform(&planned.action)?;
             }
             self.change_something()?;
-            self.replace_somebody();
-            self.upgrade_somebody();
+            self.replace_a_disk();
+            self.upgrade_a_server();
         }
-        self.calm()
+        self.heal_and_recover()
     }
 
     fn now(&self) -> Time {

@@ -16,7 +16,7 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_sim::MessageFault;
 
 use super::cluster::Cluster;
-use super::{CALM_MAX, FOUNDERS, LEDGERS, SERVERS, draw};
+use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, SERVERS, draw};
 use crate::ledger::{Ask, LedgerReply};
 use crate::management::Site;
 use crate::raft::STORM;
@@ -72,7 +72,7 @@ impl Run {
         property: &'static str,
         mut holds: impl FnMut(&mut Self) -> Result<(), String>,
     ) -> Result<(), Failure> {
-        let end = self.site.cluster.now() + CALM_MAX;
+        let end = self.site.cluster.now() + RECOVERY_TIMEOUT;
         loop {
             self.tick()?;
             match holds(self) {

@@ -412,7 +412,7 @@ impl Client {
     }
 
     fn greeted(&mut self, packet: &[u8], history: &mut History) -> Result<(), Failure> {
-        let response = ConnectResponse::decode(packet).map_err(|e| self.nonsense(&e))?;
+        let response = ConnectResponse::decode(packet).map_err(|e| self.protocol_violation(&e))?;
         if response.session == 0 {
             self.session_over(history);
             self.hang_up(history);
@@ -475,13 +475,13 @@ impl Client {
         });
     }
 
-    fn nonsense(&self, error: &dyn std::fmt::Display) -> Failure {
+    fn protocol_violation(&self, error: &dyn std::fmt::Display) -> Failure {
         Failure::safety("answers are well formed", format!("{:?}: {error}", self.id))
     }
 
     fn answered(&mut self, packet: &[u8], history: &mut History) -> Result<(), Failure> {
         let mut input = JuteReader::new(packet);
-        let header = ReplyHeader::decode(&mut input).map_err(|e| self.nonsense(&e))?;
+        let header = ReplyHeader::decode(&mut input).map_err(|e| self.protocol_violation(&e))?;
         match header.xid {
             xid::NOTIFICATION => return self.fired(&mut input, history),
             xid::PING | xid::SET_WATCHES | xid::AUTH => return Ok(()),
@@ -494,7 +494,7 @@ impl Client {
         if xid != header.xid {
             return Err(self.out_of_order(header.xid, Some(xid)));
         }
-        self.saw(header.zxid.0)?;
+        self.check_zxid(header.zxid.0)?;
         if let Some(seen) = seen {
             self.record(seen, &asked, header, input.clone(), history)?;
         }
@@ -516,8 +516,8 @@ impl Client {
         let by = Answerer { server: self.server, zxid: header.zxid.0 };
         match (asked, header.error) {
             (Asked::Get { .. } | Asked::Configuration { .. }, 0) => {
-                let data = body.buffer().map_err(|e| self.nonsense(&e))?;
-                let stat = body.stat().map_err(|e| self.nonsense(&e))?;
+                let data = body.buffer().map_err(|e| self.protocol_violation(&e))?;
+                let stat = body.stat().map_err(|e| self.protocol_violation(&e))?;
                 let is_counter = matches!(asked, Asked::Get { path, .. } if path == COUNTER);
                 let value =
                     if is_counter { counted(stat.version) } else { text(data).as_str().into() };
@@ -541,7 +541,7 @@ impl Client {
     /// ZK-7: checks that the zxids seen by this client never decrease, even when it switches
     /// servers. Watch events for a transaction must arrive before any reply that reflects that
     /// transaction.
-    fn saw(&mut self, zxid: i64) -> Result<(), Failure> {
+    fn check_zxid(&mut self, zxid: i64) -> Result<(), Failure> {
         if zxid < self.last_zxid {
             let what = format!("{:?} saw {:#x}, then {zxid:#x}", self.id, self.last_zxid);
             return Err(Failure::safety("ZK-7: no client reads backwards", what));
@@ -558,7 +558,7 @@ impl Client {
             input.int()?;
             input.str().map(str::to_string)
         })();
-        let path = path.map_err(|e: quorate_zk::wire::BadPacket| self.nonsense(&e))?;
+        let path = path.map_err(|e: quorate_zk::wire::BadPacket| self.protocol_violation(&e))?;
         if path == READY {
             self.ready_events += 1;
         }

@@ -37,7 +37,7 @@ pub const NAME: &str = "zk";
 pub const READY_FILE: &str = "ready-file";
 
 /// How long recovery may take once faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(150);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 const CLIENTS: usize = 6;
 
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
@@ -198,10 +198,10 @@ impl Run {
 
     /// Stops the faults, waits for pending requests to finish, and checks that the final state is
     /// consistent.
-    pub(crate) fn calm(&mut self) -> Result<(), Failure> {
+    pub(crate) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
         self.world.ids().into_iter().for_each(|id| self.world.restart(id));
-        let end = self.world.now() + CALM_MAX;
+        let end = self.world.now() + RECOVERY_TIMEOUT;
         let answered = self.history.answers;
         // Keep the workload running, to show that new requests are served too.
         let some_time = self.world.now() + Duration::from_secs(12);
@@ -307,7 +307,7 @@ impl Scripted for Run {
             self.perform(&action)?;
         }
         self.live_until(Time::ZERO + STORM)?;
-        self.calm()?;
+        self.heal_and_recover()?;
         self.judge()
     }
 

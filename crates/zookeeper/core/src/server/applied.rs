@@ -91,9 +91,9 @@ impl Server {
                 self.pending.remove(&id);
                 self.answer_write(connection, id, &result, step);
             }
-            Outcome::Moved => self.dismiss(connection, id, ErrorCode::SessionMoved, step),
+            Outcome::Moved => self.fail_and_close(connection, id, ErrorCode::SessionMoved, step),
             Outcome::SessionExpired => {
-                self.dismiss(connection, id, ErrorCode::SessionExpired, step);
+                self.fail_and_close(connection, id, ErrorCode::SessionExpired, step);
             }
             Outcome::Gap => self.fill_gap(connection, step),
             // Ignore a duplicate, because the client gets its reply when the original is applied.
@@ -192,7 +192,7 @@ impl Server {
     }
 
     /// Fails a write and closes the connection, because the session has moved or expired.
-    fn dismiss(
+    fn fail_and_close(
         &mut self,
         connection: ConnectionId,
         id: RequestId,

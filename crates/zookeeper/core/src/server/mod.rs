@@ -338,7 +338,7 @@ enum Part {
     Voter,
     Observer,
     /// The server was removed or has not been added yet, so it does not accept clients.
-    Stranger,
+    NotMember,
 }
 
 /// The interval between timeout checks.
@@ -560,9 +560,9 @@ impl Server {
         } else if learners.contains(&node) {
             Part::Observer
         } else {
-            Part::Stranger
+            Part::NotMember
         };
-        if self.part == Part::Stranger {
+        if self.part == Part::NotMember {
             self.close_where(|_| true, step);
         }
     }
@@ -677,7 +677,7 @@ impl Server {
             ClientRequest::Opened { connection, peer, port, secret, certificate } => {
                 let like = self.per_address.get(&peer).copied().unwrap_or(0);
                 let limit = self.config.connections_per_address_max;
-                if limit > 0 && like >= limit || self.part == Part::Stranger {
+                if limit > 0 && like >= limit || self.part == Part::NotMember {
                     step.reply(ClientReply::Close { connection });
                     return;
                 }

@@ -181,7 +181,7 @@ pub(crate) fn fix_up(list: &[AclEntry], identities: &[Identity]) -> Result<AclLi
     let mut seen = hashbrown::HashSet::new();
     let mut fixed: Vec<AclEntry> = Vec::new();
     for entry in list.iter().filter(|entry| seen.insert(*entry)) {
-        let meant = meant_by(&entry.identity, identities);
+        let meant = identities_of(&entry.identity, identities);
         if meant.is_empty() || fixed.len() + meant.len() > ENTRIES_MAX {
             return Err(ErrorCode::InvalidAcl);
         }
@@ -192,7 +192,7 @@ pub(crate) fn fix_up(list: &[AclEntry], identities: &[Identity]) -> Result<AclLi
 
 /// Returns the identities that an ACL entry stands for. The result is empty if the entry is
 /// invalid.
-fn meant_by(wanted: &Identity, identities: &[Identity]) -> Vec<Identity> {
+fn identities_of(wanted: &Identity, identities: &[Identity]) -> Vec<Identity> {
     let itself = |valid: bool| if valid { vec![wanted.clone()] } else { Vec::new() };
     match wanted.scheme.as_str() {
         "world" => itself(wanted.id == "anyone"),

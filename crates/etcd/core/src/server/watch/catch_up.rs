@@ -41,7 +41,7 @@ impl Server {
             if self.watch_registry.must_pause(step.now) {
                 return;
             }
-            self.watch_registry.helped = Some(stream);
+            self.watch_registry.last_served = Some(stream);
             let Some(watch) =
                 self.watch_registry.streams.get(&stream).and_then(|s| s.lagging.first().copied())
             else {
@@ -121,7 +121,9 @@ impl super::WatchRegistry {
 
     /// The next ready stream in round-robin order.
     fn next_ready(&self) -> Option<StreamId> {
-        let after = self.helped.map_or(StreamId(0), |helped| StreamId(helped.0.wrapping_add(1)));
+        let after = self
+            .last_served
+            .map_or(StreamId(0), |last_served| StreamId(last_served.0.wrapping_add(1)));
         self.ready.range(after..).next().or_else(|| self.ready.first()).copied()
     }
 }

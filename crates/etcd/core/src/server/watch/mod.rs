@@ -60,7 +60,7 @@ pub(super) struct WatchRegistry {
     /// Streams that have a lagging watch and also have free space in their send buffer.
     ready: BTreeSet<StreamId>,
     /// The stream that was served last during catch-up.
-    helped: Option<StreamId>,
+    last_served: Option<StreamId>,
     /// The latest revision that has been delivered to all up-to-date watches.
     delivered: Revision,
     /// The number of watches.

@@ -29,7 +29,7 @@ fn random_schedules_preserve_the_invariants() {
             run.act();
             run.check();
         }
-        run.calm();
+        run.heal_and_recover();
         seen.add(&run);
     }
     // Guard against runs that pass because too little happened.
@@ -295,7 +295,7 @@ impl Run {
     }
 
     /// Stops all faults and checks that the cluster elects a leader and converges.
-    fn calm(&mut self) {
+    fn heal_and_recover(&mut self) {
         for id in self.cluster.nodes.keys().copied().collect::<Vec<_>>() {
             self.cluster.node_mut(id).expect("it exists").disk.held = false;
             if self.cluster.raft(id).is_err() {

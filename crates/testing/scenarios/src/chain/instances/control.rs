@@ -297,7 +297,7 @@ impl World {
         }
         let needs =
             Needs { must_run: it.placer.must_run(), has_files: self.volume(node, chain).has_files };
-        match it.supervisor.chore(now, needs) {
+        match it.supervisor.next_action(now, needs) {
             SupervisorAction::Start if !is_broken => {
                 it.supervisor.started(now);
                 (it.has_process, it.has_served, it.writes_min) = (true, false, None);

@@ -84,7 +84,7 @@ fn script(world: &mut World, checker_steps: u64) -> Result<(), Failure> {
     world.request(create("b", 4, 1));
     world.add_last_node();
     world.pass(STORM)?;
-    world.calm();
+    world.heal_and_recover();
     converge(world)?;
     take_down_shard(world)?;
     take_down_node(world)?;
@@ -174,7 +174,7 @@ fn take_down_node(world: &mut World) -> Result<(), Failure> {
             format!("{chain} names {node}"),
         ));
     }
-    world.calm();
+    world.heal_and_recover();
     Ok(())
 }
 

@@ -252,7 +252,7 @@ impl World {
     }
 
     /// Ends all faults and drains.
-    pub(super) fn calm(&mut self) {
+    pub(super) fn heal_and_recover(&mut self) {
         self.has_faults = false;
         self.peers.network().options = Default::default();
         self.peers.network().heal();

@@ -262,7 +262,7 @@ impl<W: Workload> Run<W> {
     }
 
     /// Stops all drains but one, so that enough nodes are left for any length.
-    pub(super) fn calm_placement(&mut self) {
+    pub(super) fn end_extra_drains(&mut self) {
         let Some(placing) = &mut self.placing else { return };
         placing.doomed = None;
         let kept = usize::from(self.setting.nodes > 5);

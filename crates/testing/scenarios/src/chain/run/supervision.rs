@@ -102,7 +102,7 @@ impl<W: Workload> Run<W> {
         let outcome = self.watch_process(node, it)?;
         let has_files = self.volume(node).has_files;
         let is_needed = (is_placed || has_files) && !self.stopping.contains(&node);
-        match it.supervisor.chore(self.peers.now(), Needs { must_run, has_files }) {
+        match it.supervisor.next_action(self.peers.now(), Needs { must_run, has_files }) {
             SupervisorAction::Start => self.start_process(node, it, is_needed)?,
             SupervisorAction::Delete(deletion) => self.delete_files(node, it, deletion)?,
             SupervisorAction::Exit => return Ok(Outcome::Exit),

@@ -103,7 +103,7 @@ impl Contender {
         &mut self,
         world: &World<Server>,
         calls: &mut Calls,
-        is_calm: bool,
+        faults_have_ended: bool,
         may_release: bool,
     ) {
         if self.random.chance_ppm(NOTICE_PPM) {
@@ -113,14 +113,16 @@ impl Contender {
         let node = ids[self.random.below(ids.len() as u64) as usize];
         let mut chance = |ppm| world.is_up(node) && self.random.chance_ppm(ppm);
         match (self.state.clone(), self.pending) {
-            (State::Idle, _) if !is_calm && chance(BEGIN_PPM) => self.begin(world, calls, node),
+            (State::Idle, _) if !faults_have_ended && chance(BEGIN_PPM) => {
+                self.begin(world, calls, node)
+            }
             (State::Waiting, Some(ticket))
-                if self.cancels_early || (!is_calm && chance(CANCEL_PPM)) =>
+                if self.cancels_early || (!faults_have_ended && chance(CANCEL_PPM)) =>
             {
                 self.state = State::Leaving;
                 calls.cancel(ticket);
             }
-            (State::Waiting, Some(ticket)) if !is_calm && chance(REPEAT_PPM) => {
+            (State::Waiting, Some(ticket)) if !faults_have_ended && chance(REPEAT_PPM) => {
                 self.is_single = false;
                 self.stale.insert(ticket);
                 self.wait(world, calls, node);
@@ -131,7 +133,7 @@ impl Contender {
                 self.pending = None;
             }
             (State::Holding(Grant { leader: leader @ Some(_), .. }), None)
-                if !is_calm && chance(PROCLAIM_PPM) =>
+                if !faults_have_ended && chance(PROCLAIM_PPM) =>
             {
                 let value = self.random.next_u64().to_string().into();
                 let request = LockRequest::Proclaim(election::ProclaimRequest { leader, value });

@@ -41,7 +41,7 @@ pub const NAME: &str = "kv-locks";
 
 const TICK: Duration = Duration::from_millis(3);
 /// How long recovery may take once faults have stopped.
-const CALM_MAX: Duration = Duration::from_secs(200);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(200);
 /// The probability of a compaction in each tick, in parts per million.
 const COMPACT_PPM: u32 = 5_000;
 
@@ -68,7 +68,7 @@ struct Run {
     gone: BTreeMap<Bytes, i64>,
     /// The newest revision that has been checked.
     checked: i64,
-    is_calm: bool,
+    faults_have_ended: bool,
 }
 
 impl Run {
@@ -92,7 +92,7 @@ impl Run {
             observed: None,
             gone: BTreeMap::new(),
             checked: 0,
-            is_calm: false,
+            faults_have_ended: false,
         }
     }
 
@@ -115,8 +115,8 @@ impl Run {
             // The last leaders stay until the observer knows of them.
             let is_unobserved = contender.name == ELECTION
                 && contender.held().is_some_and(|(key, _)| self.observed.as_ref() != Some(key));
-            let may_release = !(self.is_calm && is_unobserved);
-            contender.act(&self.world, &mut self.calls, self.is_calm, may_release);
+            let may_release = !(self.faults_have_ended && is_unobserved);
+            contender.act(&self.world, &mut self.calls, self.faults_have_ended, may_release);
         }
         let ids = self.world.ids();
         let node = ids[self.random.below(ids.len() as u64) as usize];
@@ -124,7 +124,7 @@ impl Run {
             let request = LockRequest::Observe(election::LeaderRequest { name: ELECTION.into() });
             self.observer = Some(self.calls.start(&self.world, node, &Context::default(), request));
         }
-        if !self.is_calm && self.random.chance_ppm(COMPACT_PPM) {
+        if !self.faults_have_ended && self.random.chance_ppm(COMPACT_PPM) {
             let request = pb::CompactionRequest { revision: self.checked, physical: false };
             self.calls.ask(&self.world, node, Request::Compact(request));
         }
@@ -180,10 +180,10 @@ impl Run {
     }
 
     /// Stops the faults, and waits until all clients have finished.
-    fn calm(&mut self) -> Result<(), Failure> {
+    fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
-        self.is_calm = true;
-        let end = self.world.now() + CALM_MAX;
+        self.faults_have_ended = true;
+        let end = self.world.now() + RECOVERY_TIMEOUT;
         loop {
             self.world.restore_refused();
             self.world.ids().into_iter().for_each(|id| self.world.restart(id));
@@ -212,7 +212,7 @@ impl Scripted for Run {
             action.harm(&mut self.world, &self.script.profile)?;
         }
         self.run_until(Time::ZERO + STORM)?;
-        self.calm()
+        self.heal_and_recover()
     }
 
     fn now(&self) -> Time {
