@@ -5,7 +5,7 @@ use std::io::Read;
 use std::sync::MutexGuard;
 
 use quorate_backup::{FILES, Fault, Instance, LiveCluster};
-use quorate_contracts::{Progress, Random, Snapshottable, StateMachine};
+use quorate_contracts::{Progress, Random, Snapshottable};
 use quorate_namespace::{
     Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Namespace,
 };

@@ -10,7 +10,7 @@ use quorate_backup::{
     Access, Fault, ObjectInfo, Repository, RepositoryStore, SharedBucket, Shell, StoreError,
     StoreKind, Work,
 };
-use quorate_contracts::{Snapshottable, StateMachine};
+use quorate_contracts::Snapshottable;
 use quorate_namespace::Namespace;
 
 use crate::world::{State, World};

@@ -61,7 +61,7 @@ impl Relay {
         spawn_local(self.answers.serve(destinations.clone()));
         let send = self
             .receiver_handle
-            .request_sender(|receiver_handle, group_message| receiver_handle.admit(group_message));
+            .request_sender(|receiver, group_message| receiver.admit(group_message));
         RequestQueue::with_handler(move |batch: VecDeque<GroupMessage>| {
             let mut destinations = destinations.borrow_mut();
             send(batch.into_iter().map(|message| destinations.register(message)).collect());

@@ -82,8 +82,8 @@ pub(super) async fn serve(
     let supervisors = Supervisors::new(local_guests.clone());
     let shared = Rc::default();
     let mut member = Member { local_guests, is_open: false, supervisors, shared };
-    while let Some(events) = events.recv().await {
-        member.handle(events);
+    while let Some(event) = events.recv().await {
+        member.handle(event);
     }
 }
 
@@ -97,8 +97,8 @@ struct Member {
 }
 
 impl Member {
-    fn handle(&mut self, events: RegistryEvent) {
-        match events {
+    fn handle(&mut self, event: RegistryEvent) {
+        match event {
             RegistryEvent::Guests(guests) => {
                 self.shared.guests.replace(guests);
                 self.follow();

@@ -172,7 +172,7 @@ impl<S: ChainService> Process for LeasedReplica<S> {
             Input::MemberLost { member } => Input::MemberLost { member },
             Input::Persisted { mark } => Input::Persisted { mark },
             Input::Read { from, entries } => Input::Read { from, entries },
-            Input::Snapshot(update) => Input::Snapshot(update),
+            Input::Snapshot(result) => Input::Snapshot(result),
             Input::DiskSpace(room) => Input::DiskSpace(room),
             Input::CompactionRequest { through, is_urgent } => {
                 Input::CompactionRequest { through, is_urgent }

@@ -207,11 +207,11 @@ impl<G: ?Sized> Node<G> {
     {
         let newest = self.tracker.roster();
         let mut others = self.groups.iter().filter(|group| group.id() != GroupId::SYSTEM);
-        let others_are_through = others.all(|group| group.has_converged(newest));
+        let others_have_converged = others.all(|group| group.has_converged(newest));
         for slot in 0..self.groups.len() {
             self.touch(slot);
             let group = &mut self.groups[slot];
-            let may_part = group.id() != GroupId::SYSTEM || others_are_through;
+            let may_part = group.id() != GroupId::SYSTEM || others_have_converged;
             group.follow(now, roster, may_part, environment);
         }
     }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    Checkpoint, DiskState, Export, Input, NodeId, RaftService, Service, SnapshotInput,
-    SnapshotMeta, Snapshottable, StateMachine, Time, WireFormat,
+    Checkpoint, DiskState, Export, Input, NodeId, RaftService, SnapshotInput, SnapshotMeta,
+    Snapshottable, Time, WireFormat,
 };
 
 use crate::{Limits, Replica};

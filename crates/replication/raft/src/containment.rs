@@ -16,9 +16,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use quorate_contracts::{
-    EntryId, LogIndex, RaftService, Service, ServiceInput, Snapshottable, StateMachine, Term, Time,
-};
+use quorate_contracts::{EntryId, LogIndex, RaftService, ServiceInput, Snapshottable, Term, Time};
 
 use crate::Replica;
 use crate::loading::Loading;

@@ -26,8 +26,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    DiskSpace, Entry, Input, LogIndex, NodeId, Output, Proposal, RaftService, Refusal, Service,
-    Time, When,
+    DiskSpace, Entry, Input, LogIndex, NodeId, Output, Proposal, RaftService, Refusal, Time, When,
 };
 
 use crate::context::Context;

@@ -4,8 +4,8 @@
 use std::io::Read;
 
 use quorate_contracts::{
-    EntryId, Memory, Output, Progress, RaftService, Service, SnapshotMeta, SnapshotOutput,
-    Snapshottable, StateMachine, Time,
+    EntryId, Memory, Output, Progress, RaftService, SnapshotMeta, SnapshotOutput, Snapshottable,
+    Time,
 };
 
 use crate::Replica;

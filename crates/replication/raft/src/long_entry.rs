@@ -3,9 +3,7 @@
 //! Invariant: neither the service, nor a snapshot, nor a digest sees a half-applied entry. The
 //! service's inputs wait until the entry is complete, or until a snapshot has replaced the state.
 
-use quorate_contracts::{
-    Entry, NodeId, RaftService, Refusal, RequestId, Service, ServiceInput, Time,
-};
+use quorate_contracts::{Entry, NodeId, RaftService, Refusal, RequestId, ServiceInput, Time};
 
 use crate::Replica;
 

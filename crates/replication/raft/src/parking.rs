@@ -12,8 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{
-    Entry, EntryId, Input, LogIndex, NodeId, Output, RaftService, Record, Service, Time, When,
-    wire_format,
+    Entry, EntryId, Input, LogIndex, NodeId, Output, RaftService, Record, Time, When, wire_format,
 };
 
 use crate::containment::Recovery;
@@ -104,7 +103,7 @@ impl<S: RaftService> Replica<S> {
     }
 
     /// Does what is due while this replica or another has failed.
-    pub(crate) fn handle_failures(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
+    pub(crate) fn advance_parking(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.parking.failed.retain(|_, (_, until)| now < *until);
         if self.parking.report_at.is_some_and(|at| at <= now) {
             self.parking.report_at = self.recovery.as_ref().map(|_| now + REPEAT_EVERY);

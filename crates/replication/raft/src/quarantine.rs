@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_contracts::{
-    EntryId, LogIndex, NodeId, Output, RaftService, Service, ServiceInput, SnapshotMeta,
-    SnapshotOutput, SnapshotWindow, Time, When,
+    EntryId, LogIndex, NodeId, Output, RaftService, ServiceInput, SnapshotMeta, SnapshotOutput,
+    SnapshotWindow, Time, When,
 };
 use quorate_digests::{Comparison, Findings, ReplicaSet};
 

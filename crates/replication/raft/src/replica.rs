@@ -15,10 +15,9 @@
 
 use bytes::Bytes;
 use quorate_contracts::{
-    ChainService, Entry, EntryId, EntryKind, Input, LogIndex, NodeId, Output,
-    PROPOSAL_HEADER_BYTES, Process, Proposal, RaftService, Record, Recovered, Refusal, RequestId,
-    Service, ServiceInput, ServiceOutput, SnapshotInput, SnapshotOutput, StateMachine, Term, Time,
-    When,
+    Entry, EntryId, EntryKind, Input, LogIndex, NodeId, Output, PROPOSAL_HEADER_BYTES, Process,
+    Proposal, RaftService, Record, Recovered, Refusal, RequestId, ServiceInput, ServiceOutput,
+    SnapshotInput, SnapshotOutput, StateMachine, Term, Time, When,
 };
 use quorate_digests::Comparison;
 
@@ -443,7 +442,7 @@ impl<S: RaftService> Replica<S> {
         self.apply_committed(now, out);
         self.recover(now);
         self.announce_leader(now);
-        self.handle_failures(now, out);
+        self.advance_parking(now, out);
     }
 
     /// Passes Raft's outputs to the driver, in order.

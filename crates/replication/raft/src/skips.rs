@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{Entry, EntryId, LogIndex, Proposal, RaftService, Service, Time};
+use quorate_contracts::{Entry, EntryId, LogIndex, Proposal, RaftService, Time};
 
 use crate::Replica;
 

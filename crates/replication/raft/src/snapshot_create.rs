@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    LogIndex, Output, Progress, RaftService, Service, SnapshotInput, SnapshotMeta, SnapshotOutput,
-    SnapshotPace, Snapshottable, StateMachine, Time, WireFormat,
+    LogIndex, Output, Progress, RaftService, SnapshotInput, SnapshotMeta, SnapshotOutput,
+    SnapshotPace, Snapshottable, Time, WireFormat,
 };
 
 use crate::{Limits, Replica};

@@ -63,8 +63,8 @@ async fn restart(State(admin): State<AdminHandle>, Path(id): Path<u64>) -> Answe
     })
 }
 
-async fn begin_restarts(State(admin): State<AdminHandle>, requested: String) -> Answer {
-    operate(admin, Operation::Restart(requested)).await
+async fn begin_restarts(State(admin): State<AdminHandle>, body: String) -> Answer {
+    operate(admin, Operation::Restart(body)).await
 }
 
 async fn level(State(admin): State<AdminHandle>) -> Answer {

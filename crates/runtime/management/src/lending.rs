@@ -129,7 +129,7 @@ impl Lending {
         let earlier = std::mem::take(excess_since);
         for (service, terms) in pool.0.iter().filter(|(name, _)| *name != INSTANCES) {
             let demand = self.budgets.demand(service).get();
-            let request = request(own, service, terms.share, demand);
+            let request = loan_request(own, service, terms.share, demand);
             if demand.leads && pool.has_excess(&claims, service, request) {
                 let since = earlier.get(service).copied().unwrap_or_else(Instant::now);
                 excess_since.insert(service.clone(), since);
@@ -243,7 +243,7 @@ fn on_worker(own: &Plan, service: &str, pool: &Pool, bytes: u64, reserved: u64) 
 }
 
 /// A service that runs programs wants its share as soon as it is used.
-fn request(own: &Plan, service: &str, share: u64, demand: Demand) -> LoanRequest {
+fn loan_request(own: &Plan, service: &str, share: u64, demand: Demand) -> LoanRequest {
     let is_used = demand.data_bytes.is_some();
     let Some(sizing) = own.sizing(service) else {
         return LoanRequest { bytes: if is_used { share } else { 0 }, promised: 0, is_used };

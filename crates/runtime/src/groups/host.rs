@@ -93,10 +93,7 @@ impl Driver for Host {
         let completed = completions.take();
         let group_events = group_events.take();
         self.now = self.shared.uptime.read();
-        let replies = group_events
-            .into_iter()
-            .map(|group_events| self.handle_group_event(group_events))
-            .sum();
+        let replies = group_events.into_iter().map(|event| self.handle_group_event(event)).sum();
         self.load_estimate.count(replies);
         if self.second_at <= self.now {
             self.second();
@@ -231,7 +228,7 @@ impl Host {
             }
             Incoming::Roster(roster) => self.take_roster(roster),
             Incoming::Table(table) => self.peers.take_table(table),
-            Incoming::AddedGroups(younger) => self.node.begin(self.now, &younger, &mut self.shared),
+            Incoming::AddedGroups(added) => self.node.begin(self.now, &added, &mut self.shared),
             Incoming::Confirmed(roster) => {
                 self.take_roster(roster.clone());
                 self.node.take_step(self.now, &roster, &mut self.shared);
@@ -260,8 +257,8 @@ impl Host {
     }
 
     /// Takes the outputs of a group on another thread. Returns the number of its replies.
-    fn handle_group_event(&mut self, group_events: GroupEvent) -> usize {
-        match group_events {
+    fn handle_group_event(&mut self, event: GroupEvent) -> usize {
+        match event {
             GroupEvent::Woken(group) => self.step(group, Event::Requests),
             GroupEvent::Round(batch) => {
                 let group = batch.group;
@@ -349,7 +346,7 @@ impl Host {
                 match &event {
                     StorageEvent::Snapshot {
                         group,
-                        group_events: SnapshotInput::Cancelled { reason },
+                        result: SnapshotInput::Cancelled { reason },
                     } => {
                         tracing::warn!(%group, %reason, "snapshot abandoned")
                     }

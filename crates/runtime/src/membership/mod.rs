@@ -262,7 +262,7 @@ impl ClientAdapter<Registrar> for Registry {
             RegistrarReply::RosterChanged(roster) => self.inbox.push(Incoming::Roster(roster)),
             RegistrarReply::Table(table) => self.inbox.push(Incoming::Table(table)),
             RegistrarReply::Records(records) => self.known.offer_records(records),
-            RegistrarReply::AddedGroups(younger) => self.inbox.push(Incoming::AddedGroups(younger)),
+            RegistrarReply::AddedGroups(added) => self.inbox.push(Incoming::AddedGroups(added)),
             RegistrarReply::Confirmed(Some(roster)) => {
                 self.inbox.push(Incoming::Confirmed(roster));
             }

@@ -227,7 +227,7 @@ fn with_certificate(
 
 /// The cryptography of all TLS connections.
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::wake::default_provider())
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn unusable(path: &Path, error: rustls::Error) -> TlsError {

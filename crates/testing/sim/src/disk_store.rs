@@ -152,7 +152,7 @@ impl SimEnvironment {
                     machine.stores[place].mark_durable(*mark);
                 }
             }
-            StorageEvent::Snapshot { group, events: SnapshotInput::Finished { meta, .. } } => {
+            StorageEvent::Snapshot { group, result: SnapshotInput::Finished { meta, .. } } => {
                 let place = self.place(*group);
                 if let Some(machine) = self.machines.get_mut(id) {
                     machine.stores[place].snapshot_is(meta.clone());

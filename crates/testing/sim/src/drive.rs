@@ -177,7 +177,7 @@ impl Cluster {
         }
         match event {
             Event::Deliver { from, group, number, message, .. } => {
-                self.arrive(node, (from, group), number, &message)
+                self.arrive(node, from, group, number, &message)
             }
             Event::Lost { member, .. } => {
                 self.notify_groups(node, || NodeEvent::MemberLost(member))
@@ -208,15 +208,16 @@ impl Cluster {
     fn arrive(
         &mut self,
         at: NodeId,
-        from: (NodeId, GroupId),
+        from: NodeId,
+        group: GroupId,
         number: u64,
         message: &Bytes,
     ) -> Checked {
-        let place = self.env.place(from.1);
-        self.env.hash.mix(from.0.0 ^ (place as u64) << 48);
+        let place = self.env.place(group);
+        self.env.hash.mix(from.0 ^ (place as u64) << 48);
         self.env.note_of(place, || TraceEventKind::Arrived { message: number, to: at });
         self.act(at, |node, now, env| {
-            let read = node.receive(now, from, message, env);
+            let read = node.receive(now, from, group, message, env);
             read.expect("members understand each other");
         })
     }

@@ -19,7 +19,7 @@ fn accepts(ca: &str, client: &str) -> bool {
     let mut roots = RootCertStore::empty();
     let chain = parse(client);
     roots.add_parsable_certificates(parse(ca));
-    let provider = Arc::new(rustls::crypto::wake::default_provider());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
     verifier.build().unwrap().verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok()
 }

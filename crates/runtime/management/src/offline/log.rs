@@ -162,7 +162,7 @@ impl Offline {
         self.work(group, SnapshotOutput::Write { offset, bytes });
         self.offset += length;
         self.wait(|event| match event {
-            StorageEvent::Snapshot { events: SnapshotInput::Written { .. }, .. } => Some(()),
+            StorageEvent::Snapshot { result: SnapshotInput::Written { .. }, .. } => Some(()),
             _ => None,
         })
     }
@@ -171,7 +171,7 @@ impl Offline {
     pub(crate) fn finish_snapshot(&mut self, group: GroupId) -> Result<(), OfflineError> {
         self.work(group, SnapshotOutput::Finish);
         self.wait(|event| match event {
-            StorageEvent::Snapshot { events: SnapshotInput::Finished { .. }, .. } => Some(()),
+            StorageEvent::Snapshot { result: SnapshotInput::Finished { .. }, .. } => Some(()),
             _ => None,
         })
     }
@@ -213,7 +213,7 @@ fn failure(event: &StorageEvent) -> Option<String> {
     match event {
         StorageEvent::Failed { reason }
         | StorageEvent::DiskSpace { lack: Some(reason), .. }
-        | StorageEvent::Snapshot { events: SnapshotInput::Cancelled { reason }, .. } => {
+        | StorageEvent::Snapshot { result: SnapshotInput::Cancelled { reason }, .. } => {
             Some(reason.clone())
         }
         _ => None,

@@ -240,7 +240,7 @@ impl Clients {
         // Allow for clocks that run up to 20% slow.
         let allowed = max.saturating_add(max / 3);
         let known = self.acknowledged.get(&key).map_or(&[][..], Vec::as_slice);
-        let old = known.partition_point(|(reply, _)| *reply + allowed < asked);
+        let old = known.partition_point(|(answered, _)| *answered + allowed < asked);
         let owed = old.checked_sub(1).map_or(LogIndex::ZERO, |last| known[last].1);
         if at >= owed {
             return Ok(());

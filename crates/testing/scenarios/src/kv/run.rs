@@ -273,9 +273,9 @@ impl Run {
                 return Err(Failure::safety("exactly once", what));
             }
             let key = log_key(*clerk_index).into_bytes();
-            let clerk_reply =
+            let changes =
                 self.watchers.event_log.values().flatten().filter(|(found, _)| *found == key);
-            let numbers: Vec<u64> = clerk_reply
+            let numbers: Vec<u64> = changes
                 .filter_map(|(_, value)| String::from_utf8_lossy(value.as_ref()?).parse().ok())
                 .collect();
             if !numbers.is_sorted_by(|a, b| a < b) {
@@ -305,11 +305,11 @@ impl Run {
         if !is_whole {
             return Ok(());
         }
-        let mut clerk_reply = BTreeMap::new();
+        let mut replayed = BTreeMap::new();
         for (key, value) in event_log.values().flatten() {
             match value {
-                Some(value) => clerk_reply.insert(key.clone(), value.clone()),
-                None => clerk_reply.remove(key),
+                Some(value) => replayed.insert(key.clone(), value.clone()),
+                None => replayed.remove(key),
             };
         }
         let all = pb::RangeRequest {
@@ -320,10 +320,10 @@ impl Run {
         let found = store.range(&all).expect("the newest revision is there").kvs;
         let found: BTreeMap<Vec<u8>, Vec<u8>> =
             found.iter().map(|kv| (kv.key.to_vec(), kv.value.to_vec())).collect();
-        if clerk_reply == found {
+        if replayed == found {
             return Ok(());
         }
-        Err(Failure::safety("watch, complete", format!("told {clerk_reply:?}, found {found:?}")))
+        Err(Failure::safety("watch, complete", format!("told {replayed:?}, found {found:?}")))
     }
 }
 

@@ -560,8 +560,8 @@ fn lease_outlives_the_link(lab: &mut Lab) -> Checked {
         lab.world.cut(old, follower);
         lab.world.hang_up(old, follower);
         let heirs = [follower, candidate];
-        poll(lab, |lab| heirs.iter().any(|transfer_target| leads(lab, *transfer_target)))?;
-        let new = heirs.into_iter().find(|transfer_target| leads(lab, *transfer_target));
+        poll(lab, |lab| heirs.iter().any(|node| leads(lab, *node)))?;
+        let new = heirs.into_iter().find(|node| leads(lab, *node));
         let value = lab.any();
         if let Some(new) = new
             && let Some(started) = lab.start(new, value)?

@@ -264,9 +264,9 @@ impl Site {
 
     pub(super) fn begin_restart(&mut self, at: NodeId, timeout_s: u64) {
         let known = self.knowledge(at);
-        let attempt_request = RestartRequest { timeout_s, ..RestartRequest::default() };
+        let request = RestartRequest { timeout_s, ..RestartRequest::default() };
         if known.view().level >= CONTROLLER
-            && let Ok((_, Some(change))) = restarts::begin(known.survey(), attempt_request)
+            && let Ok((_, Some(change))) = restarts::begin(known.survey(), request)
         {
             self.propose(at, "begins a rolling restart", change, Then::Nothing);
         }
@@ -285,7 +285,7 @@ impl Site {
         self.propose(
             at,
             &format!("wishes to demote {node}"),
-            demotion.attempt_request,
+            demotion.wish,
             Then::Propose(demotion.change),
         );
         Ok(())

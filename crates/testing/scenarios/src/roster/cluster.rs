@@ -127,10 +127,10 @@ impl Cluster {
     /// ledger.
     pub(crate) fn take_ledger_replies(&mut self) -> Vec<(usize, LedgerReply)> {
         let ledgers = self.ledgers.iter().enumerate();
-        let reply = |(nth, ledger): (usize, &Handle<Clerk>)| {
+        let replies_of = |(nth, ledger): (usize, &Handle<Clerk>)| {
             ledger.take_replies().into_iter().map(move |(_, reply)| (nth, reply))
         };
-        ledgers.flat_map(reply).collect()
+        ledgers.flat_map(replies_of).collect()
     }
 
     /// Returns the progress of a server's groups in adopting the member list, or `None` if the

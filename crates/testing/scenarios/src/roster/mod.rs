@@ -286,8 +286,8 @@ impl Run {
         let newest = self.cluster.newest();
         if newest.version < self.acknowledged {
             let known = newest.version.0;
-            let reply = self.acknowledged.0;
-            let what = format!("list {reply} was acknowledged, and the newest one is {known}");
+            let version = self.acknowledged.0;
+            let what = format!("list {version} was acknowledged, and the newest one is {known}");
             return Err(Failure::safety("nothing acknowledged is lost", what));
         }
         let member = newest.members.keys().next().copied().unwrap_or(NodeId(1));

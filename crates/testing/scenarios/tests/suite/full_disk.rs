@@ -58,16 +58,16 @@ fn write_until(
     for _ in 0..2_000 {
         let at = world.leader().unwrap_or(NodeId(1));
         *values += 1;
-        let reply = ask(world, at, Ask::Write(*values));
-        if done(world, &reply) {
+        let replies = ask(world, at, Ask::Write(*values));
+        if done(world, &replies) {
             return;
         }
     }
     panic!("it never came to that");
 }
 
-fn refused(reply: &[LedgerReply]) -> bool {
-    reply.iter().any(|reply| matches!(reply, LedgerReply::WriteRefused { .. }))
+fn refused(replies: &[LedgerReply]) -> bool {
+    replies.iter().any(|reply| matches!(reply, LedgerReply::WriteRefused { .. }))
 }
 
 /// RAFT-7: if only the leader's disk is full, the leader transfers leadership to a server with
@@ -78,8 +78,8 @@ fn a_leader_with_a_full_disk_transfers_leadership_to_a_server_with_space() {
     let full = world.leader().expect("somebody leads");
     fill(&world, full);
     let mut values = 0;
-    write_until(&mut world, &mut values, |world, reply| {
-        assert!(!refused(reply), "others have room");
+    write_until(&mut world, &mut values, |world, replies| {
+        assert!(!refused(replies), "others have room");
         world.leader().is_some_and(|leader| leader != full) && room(world, full) < DiskSpace::Enough
     });
     for _ in 0..100 {
@@ -101,7 +101,7 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     let mut world = cluster(2);
     world.ids().into_iter().for_each(|id| fill(&world, id));
     let mut values = 0;
-    write_until(&mut world, &mut values, |_, reply| refused(reply));
+    write_until(&mut world, &mut values, |_, replies| refused(replies));
     let old = world.leader().expect("somebody leads");
     run(&mut world, 1_000);
     let follower = world.ids().into_iter().find(|id| *id != old).expect("there are others");
@@ -115,8 +115,8 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     world.crash(old, true);
     run(&mut world, 6_000);
     let new = world.leader().expect("votes are written to full disks");
-    let reply = ask(&mut world, new, Ask::Read(1));
-    assert!(matches!(reply[..], [LedgerReply::Read { read: 1, .. }]), "{reply:?}");
+    let replies = ask(&mut world, new, Ask::Read(1));
+    assert!(matches!(replies[..], [LedgerReply::Read { read: 1, .. }]), "{replies:?}");
     values += 1;
     assert!(refused(&ask(&mut world, new, Ask::Write(values))));
     world.restart(old);
@@ -124,8 +124,11 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     world.ids().into_iter().for_each(|id| empty(&world, id));
     run(&mut world, 10_000);
     values += 1;
-    let reply = ask(&mut world, new, Ask::Write(values));
-    assert!(reply.iter().any(|reply| matches!(reply, LedgerReply::Written { .. })), "{reply:?}");
+    let replies = ask(&mut world, new, Ask::Write(values));
+    assert!(
+        replies.iter().any(|reply| matches!(reply, LedgerReply::Written { .. })),
+        "{replies:?}"
+    );
 }
 
 /// Disks fill up and are freed again while servers crash and restart. Acknowledged writes survive,

@@ -80,13 +80,13 @@ fn a_write_and_a_read_wake_a_sleeping_group() {
         run(&mut world, Duration::from_millis(100));
         world.request(NodeId(server), Ask::Read(1)).expect("no property is violated");
         run(&mut world, Duration::from_millis(100));
-        let reply = world.take_replies();
+        let replies = world.take_replies();
         assert!(
-            reply.iter().any(|(_, reply)| matches!(reply, LedgerReply::Written { value: 7, .. }))
+            replies.iter().any(|(_, reply)| matches!(reply, LedgerReply::Written { value: 7, .. }))
         );
         assert!(
-            reply.iter().any(|(_, reply)| matches!(reply, LedgerReply::Read { .. })),
-            "{reply:?}"
+            replies.iter().any(|(_, reply)| matches!(reply, LedgerReply::Read { .. })),
+            "{replies:?}"
         );
         run(&mut world, Duration::from_secs(3));
         assert!(world.up().all(|replica| replica.raft().is_hibernating()), "and it sleeps again");
@@ -142,11 +142,11 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
 }
 
 fn acknowledged_values(world: &mut World<Clerk>) -> Vec<u64> {
-    let reply = world.take_replies().into_iter().filter_map(|(_, reply)| match reply {
+    let replies = world.take_replies().into_iter().filter_map(|(_, reply)| match reply {
         LedgerReply::Written { value, .. } => Some(value),
         _ => None,
     });
-    reply.collect()
+    replies.collect()
 }
 
 fn assert_all_have(

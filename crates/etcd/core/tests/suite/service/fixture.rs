@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_contracts::{
-    ChainService, EntryId, LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput,
-    ServiceOutput, StateMachine, Term, Time,
+    EntryId, LogIndex, NodeId, Proposal, RequestId, Service, ServiceInput, ServiceOutput,
+    StateMachine, Term, Time,
 };
 use quorate_etcd::Refusal;
 use quorate_etcd::command::{Body, Command};

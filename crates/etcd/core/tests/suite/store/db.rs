@@ -2,7 +2,7 @@
 
 use std::io::Cursor;
 
-use quorate_contracts::{EntryId, LogIndex, Progress, Snapshottable, StateMachine, Term};
+use quorate_contracts::{EntryId, LogIndex, Progress, Snapshottable, Term};
 use quorate_etcd::Revision;
 use quorate_etcd::command::{AuthChange, Body, Command};
 use quorate_etcd::db::{Database, Origin, export, import};
