@@ -13,14 +13,18 @@ use clap::{Parser, Subcommand};
 use quorate_cli::failure::{self, Done, Failure, Kind};
 use quorate_cli::{admin, target, terminal};
 use quorate_cli_bench as bench;
-use quorate_cli_certs as certs;
+use quorate_cli_cluster as cluster;
+use quorate_cli_credentials as credentials;
 use quorate_cli_data as data;
 use quorate_cli_files as files;
+use quorate_cli_guest as guest;
 use quorate_cli_kv as kv;
 use quorate_cli_node as node;
+use quorate_cli_redis as redis;
 use quorate_cli_sim as sim;
 use quorate_cli_status as status;
 use quorate_cli_verify as verify;
+use quorate_cli_zk as zk;
 use quorate_server::BUILD_LEVEL;
 
 /// Replicated coordination, key-value storage, files and MapReduce for ZooKeeper, etcd, Redis and
@@ -101,16 +105,16 @@ enum Verb {
     #[command(subcommand)]
     Node(node::Node),
     /// List, add and remove members of a running cluster
-    Member(kv::Member),
+    Member(node::Member),
     /// Show and change the settings that all nodes share
-    Config(status::Config),
+    Config(cluster::Config),
     /// Show the cluster's time, or confirm it after a jump
-    Clock(status::Clock),
+    Clock(cluster::Clock),
     /// Print a link that opens the dashboard and logs in
     Dashboard(status::Dashboard),
     /// Restart the nodes one by one, to load a new binary or new settings
     #[command(visible_alias = "restart")]
-    Upgrade(status::Upgrade),
+    Upgrade(cluster::Upgrade),
     /// Show the state of each node
     Status(status::Status),
     /// Show which nodes serve each replication chain
@@ -121,11 +125,11 @@ enum Verb {
     /// Check a node's configuration and host for problems and suggest fixes
     Doctor(node::Doctor),
     /// Read and write znodes on any ZooKeeper-compatible server
-    Zk(kv::Zk),
+    Zk(zk::Zk),
     /// Read and write keys with exactly-once semantics
     Kv(kv::Kv),
     /// Create and manage Redis instances, one for each application
-    Redis(status::Redis),
+    Redis(redis::Redis),
     /// Store, read and manage files
     Fs(files::Fs),
     /// Run and inspect MapReduce jobs
@@ -143,13 +147,13 @@ enum Verb {
     Crawl(files::Crawl),
     /// Run WebAssembly servers that survive machine failures
     #[command(subcommand)]
-    Guest(status::Guest),
+    Guest(guest::Guest),
     /// Add users, and grant them access to services
-    User(certs::User),
+    User(credentials::User),
     /// Generate CA, node and client certificates
-    Certs(certs::Certs),
+    Certs(credentials::Certs),
     /// Generate an access token for the admin port or WebHDFS
-    Token(certs::Token),
+    Token(credentials::Token),
     /// Back up a running cluster, or list, verify and prune its backups
     Backup(data::Backup),
     /// Restore a cluster from a backup, or a part of it into a running cluster

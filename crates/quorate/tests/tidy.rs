@@ -176,7 +176,7 @@ fn no_two_public_traits_share_a_name() {
 
 /// An edit in one service must not rebuild the commands that do not show its configuration or status.
 #[test]
-fn only_three_libraries_of_commands_depend_on_services() {
+fn only_the_listed_libraries_of_commands_depend_on_services() {
     let workspace = Workspace::load();
     let is_service = |name: &String| name == "server" || name.ends_with("-service");
     let users = workspace
@@ -184,7 +184,10 @@ fn only_three_libraries_of_commands_depend_on_services() {
         .iter()
         .filter(|(name, krate)| is_command_line(name) && krate.uses.iter().any(is_service));
     let users: Vec<_> = users.map(|(name, _)| name.as_str()).collect();
-    assert_eq!(users, ["cli-data", "cli-node", "cli-status", "quorate"]);
+    assert_eq!(
+        users,
+        ["cli-cluster", "cli-data", "cli-guest", "cli-node", "cli-redis", "cli-status", "quorate"]
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! baseline in the cost tables.
 
 mod connection;
-#[path = "../../../../crates/quorate/commands/status/src/guest/files.rs"]
+#[path = "../../../../crates/quorate/commands/guest/src/files.rs"]
 mod files;
 mod sockets;
 

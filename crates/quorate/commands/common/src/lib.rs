@@ -1,6 +1,7 @@
 //! What the commands share: failures and exit codes, the terminal, addresses and the admin client.
 
 pub mod admin;
+pub mod child;
 pub mod cluster;
 pub mod data_dir;
 pub mod failure;

@@ -1,19 +1,322 @@
-//! `quorate zk`, `kv` and `member`: clients of the ZooKeeper and etcd ports.
+//! `quorate kv`: a command-line client for the key/value service. It also works with etcd.
+//!
+//! Writes are sent through the client library's Clerk, which ensures that a retried write takes
+//! effect only once.
 
-mod kv;
-mod member;
-mod zk;
-mod zk_lock;
+mod alarm;
+mod diagnose;
+mod lock;
+mod subcommands;
+mod text;
+mod txn;
 
-pub use kv::Kv;
-pub use member::Member;
-pub use zk::Zk;
+use std::time::Duration;
 
-/// Prints stored data. It is escaped only on a terminal, so that a script gets the value itself.
-fn tell_value(text: &str) {
-    use std::io::{IsTerminal, Write, stdout};
-    if stdout().is_terminal() {
-        return quorate_cli::failure::tell(&quorate_cli::terminal::harmless(text, false));
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure, Kind};
+use quorate_cli::servers::Endpoints;
+use quorate_cli::target::Api;
+use quorate_client::kv::{Kv as Client, KvError, Options, Refusal};
+
+/// Read and write keys with exactly-once semantics
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate kv put greeting hello
+  quorate kv get --prefix \"\"                 print all keys
+  quorate kv txn --if 'version(counter) = 3' --then 'put counter 4' --else 'get counter'
+  quorate kv watch --prefix jobs/ --rev 1    watch from the first revision
+  quorate kv lock backup -- ./backup.sh      run on one machine at a time
+  quorate kv --servers 10.0.0.1:2379,10.0.0.2:2379 status
+  quorate kv --servers etcd1:2379 --plain put greeting hello    write to an etcd server
+  quorate kv --servers zk1.example:2379 --tls status            see `quorate --help` for certificates")]
+pub struct Kv {
+    #[command(flatten)]
+    reach: Reach,
+
+    #[command(subcommand)]
+    act: Action,
+}
+
+/// Connection and output options.
+#[derive(Args)]
+pub struct Reach {
+    /// Servers to connect to, tried in order [default: those of --cluster, or of `quorate up`]
+    #[arg(
+        long,
+        global = true,
+        value_delimiter = ',',
+        value_name = "HOST:PORT",
+        value_parser = quorate_cli::servers::listed_address
+    )]
+    servers: Vec<String>,
+
+    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https://
+    /// addresses
+    #[arg(long, global = true)]
+    tls: bool,
+
+    /// Authenticate as this user. Set QUORATE_KV_USER instead to hide the password from `ps`
+    #[arg(long, global = true, value_name = "NAME:PASSWORD")]
+    user: Option<String>,
+
+    /// Request timeout in seconds, including retries
+    #[arg(long, global = true, value_name = "S", default_value_t = 10)]
+    timeout: u64,
+
+    /// Disable write retries and deduplication (required for etcd servers). If a reply is lost, the
+    /// write may or may not have been applied
+    #[arg(long, global = true)]
+    plain: bool,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Set a key
+    #[command(after_help = "Example:\n  quorate kv put --lease 694d7a1c greeting hello")]
+    Put {
+        /// Key to set
+        key: String,
+        /// Value to store
+        value: String,
+        /// Attach the key to this lease
+        #[arg(long, value_name = "HEX", value_parser = text::lease)]
+        lease: Option<i64>,
+        /// Print the previous value
+        #[arg(long)]
+        prev: bool,
+    },
+    /// Print keys and their values
+    #[command(after_help = "Example:\n  quorate kv get --prefix jobs/ --limit 10 --rev 42")]
+    Get(Get),
+    /// Delete keys
+    #[command(after_help = "Example:\n  quorate kv del --prefix jobs/")]
+    Del {
+        /// Key to delete
+        key: String,
+        /// Match all keys that start with KEY
+        #[arg(long)]
+        prefix: bool,
+        /// Print the deleted key-value pairs
+        #[arg(long)]
+        prev: bool,
+    },
+    /// Run an if/then/else transaction. Exits with 1 if a condition is false
+    #[command(after_help = txn::EXAMPLES)]
+    Txn {
+        /// Condition to test, such as `value(KEY) = TEXT`. Fields: value, version, create, mod,
+        /// lease. Operators: =, !=, <, >
+        #[arg(long = "if", value_name = "COMPARISON")]
+        compare: Vec<String>,
+        /// Operation to run if all conditions are true: `put KEY VALUE`, `get KEY` or `del KEY`
+        #[arg(long, value_name = "OPERATION")]
+        then: Vec<String>,
+        /// Operation to run if any condition is false
+        #[arg(long = "else", value_name = "OPERATION")]
+        otherwise: Vec<String>,
+    },
+    /// Watch keys for changes until interrupted
+    #[command(after_help = "Example:\n  quorate kv watch --prefix jobs/ --rev 42 -n 3")]
+    Watch {
+        /// Key to watch
+        key: String,
+        /// Match all keys that start with KEY
+        #[arg(long)]
+        prefix: bool,
+        /// Start at this revision
+        #[arg(long, value_name = "REVISION", default_value_t = 0)]
+        rev: i64,
+        /// Print the previous value
+        #[arg(long)]
+        prev: bool,
+        /// Exit after this many events
+        #[arg(short = 'n', long)]
+        events: Option<u64>,
+    },
+    /// Manage leases; when a lease expires, its keys are deleted
+    #[command(subcommand)]
+    Lease(Lease),
+    /// Acquire a lock and hold it until the command exits or you press Ctrl-C
+    #[command(
+        after_help = "Example:\n  quorate kv lock backup -- ./backup.sh\n\nThe lock's key and revision are passed to the command in QUORATE_LOCK_KEY and QUORATE_LOCK_REVISION.\nTo fence the command's writes, use transactions that check that the key's create revision equals QUORATE_LOCK_REVISION.\nIf the lock is lost, the command is interrupted and quorate exits with 2."
+    )]
+    Lock {
+        /// Lock name
+        name: String,
+        /// Lease TTL in seconds. If this process dies, the lock is released when the lease expires
+        #[arg(long, value_name = "S", default_value_t = 10)]
+        ttl: i64,
+        /// Command to run while holding the lock
+        #[arg(last = true)]
+        command: Vec<String>,
+    },
+    /// Wait to be elected, then hold leadership until the command exits or you press Ctrl-C
+    #[command(
+        after_help = "Example:\n  quorate kv elect controller $(hostname) -- ./controller.sh"
+    )]
+    Elect {
+        /// Election name
+        election: String,
+        /// The value to publish while this process is the leader
+        value: String,
+        /// Lease TTL in seconds. If this process dies, another candidate takes over when the lease
+        /// expires
+        #[arg(long, value_name = "S", default_value_t = 10)]
+        ttl: i64,
+        /// Command to run once elected
+        #[arg(last = true)]
+        command: Vec<String>,
+    },
+    /// Print the leader of an election
+    #[command(after_help = "Example:\n  quorate kv leader --follow controller")]
+    Leader {
+        /// Election name
+        election: String,
+        /// Print leader changes until interrupted
+        #[arg(long)]
+        follow: bool,
+    },
+    /// Discard the history before a revision
+    Compact {
+        /// Oldest revision to keep
+        revision: i64,
+    },
+    /// List and disarm alarms. An active NOSPACE alarm blocks puts
+    #[command(subcommand)]
+    Alarm(alarm::Alarm),
+    /// Show the status of each server
+    Status,
+    /// List the cluster members, as reported by a single server
+    Members,
+}
+
+#[derive(Args)]
+struct Get {
+    /// Key to read
+    key: String,
+    /// Match all keys that start with KEY
+    #[arg(long)]
+    prefix: bool,
+    /// Print at most this many keys
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    limit: i64,
+    /// Read at this revision
+    #[arg(long, value_name = "REVISION", default_value_t = 0)]
+    rev: i64,
+    /// Print keys without values
+    #[arg(long)]
+    keys_only: bool,
+    /// Print only the number of keys
+    #[arg(long)]
+    count_only: bool,
+    /// Use serializable reads, which are served locally and may be stale
+    #[arg(long)]
+    serializable: bool,
+}
+
+#[derive(Subcommand)]
+enum Lease {
+    /// Create a lease
+    Grant {
+        /// Time to live, in seconds
+        ttl: i64,
+    },
+    /// Revoke a lease and delete its keys
+    Revoke {
+        /// Lease ID
+        #[arg(value_parser = text::lease)]
+        id: i64,
+    },
+    /// Keep a lease alive until Ctrl-C
+    KeepAlive {
+        /// Lease ID
+        #[arg(value_parser = text::lease)]
+        id: i64,
+        /// Renew the lease once and exit
+        #[arg(long)]
+        once: bool,
+    },
+    /// Show a lease's remaining time and its keys
+    Show {
+        /// Lease ID
+        #[arg(value_parser = text::lease)]
+        id: i64,
+    },
+    /// List all leases
+    Ls,
+}
+
+impl Kv {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let ((servers, options), json) = (self.reach.find()?, self.reach.json);
+        Reach::connect((servers.clone(), options.clone()), async move |client| {
+            self.act.run(&client, (&servers, &options), json).await
+        })
     }
-    let _ = writeln!(stdout(), "{text}");
+}
+
+impl Reach {
+    /// Runs `act` with a client. If `act` fails, queries the servers to diagnose the failure.
+    pub fn with_client(
+        &self,
+        act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
+    ) -> Result<Done, Failure> {
+        Self::connect(self.find()?, act)
+    }
+
+    fn connect(
+        (servers, options): (Vec<String>, Options),
+        act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
+    ) -> Result<Done, Failure> {
+        let runtime = quorate_cli::process::runtime();
+        let failed = |error: std::io::Error| {
+            Failure::new(Kind::Data, "start", error, "check the limit of open files")
+        };
+        runtime.map_err(failed)?.block_on(async {
+            match act(Client::new(&servers, options.clone()).map_err(failed)?).await {
+                Err(failure) => Err(diagnose::diagnose(failure, &servers, &options).await),
+                done => done,
+            }
+        })
+    }
+
+    /// The servers, and how to talk to them.
+    fn find(&self) -> Result<(Vec<String>, Options), Failure> {
+        let user = quorate_cli::servers::credentials(self.user.as_deref(), "QUORATE_KV_USER")?;
+        let patience = Duration::from_secs(self.timeout);
+        let Endpoints { addresses, tls } = Endpoints::find(Api::Etcd, &self.servers, self.tls)?;
+        Ok((addresses, Options { user, patience, exactly_once: !self.plain, tls }))
+    }
+}
+
+fn explain(error: KvError) -> Failure {
+    let what = "complete the request";
+    match error {
+        KvError::Unreachable(_) => {
+            let help = "is the cluster running? `quorate up` starts one; choose others with --servers, and add --tls if they use TLS";
+            Failure::new(Kind::Unreachable, "reach a server", error, help)
+        }
+        KvError::Refused(Refusal::CallsNotCounted) => {
+            let help = "nothing was changed; --plain writes like an ordinary etcd client";
+            Failure::new(Kind::Refused, what, error, help)
+        }
+        KvError::Ended(_) => {
+            Failure::new(Kind::Refused, "continue", error, "run the command again")
+        }
+        KvError::DoneBefore(_) => {
+            let help = "do not repeat the change; read the keys again";
+            Failure::new(Kind::Unknown, "show the full reply", error, help)
+        }
+        KvError::Refused(_) | KvError::Failed(_) => {
+            Failure::new(Kind::Refused, what, error, "nothing was changed")
+        }
+        KvError::Unknown => {
+            let help = "the change may have taken effect: check before trying again";
+            Failure::new(Kind::Unknown, what, error, help)
+        }
+    }
 }

@@ -1,25 +1,14 @@
-//! `quorate status`, `top`, `view`, `guest`, `redis`, `dashboard`, `config`, `clock` and `upgrade`: commands
-//! that show the status of services, or that act on it.
+//! `quorate status`, `top`, `view` and `dashboard`: commands that show a cluster.
 
-mod clock;
-mod config;
 mod dashboard;
-mod guest;
-mod redis;
 mod status;
 mod top;
-mod upgrade;
 mod view;
 
-pub use clock::Clock;
-pub use config::Config;
 pub use dashboard::Dashboard;
-pub use guest::Guest;
-pub use redis::Redis;
-pub use status::Status;
+pub use status::{Status, cluster_of, guests};
 pub use top::Top;
-pub use upgrade::Upgrade;
 pub use view::View;
 
 /// A node and its status.
-type Row = quorate_cli::nodes::Row<quorate_server::ServicesStatus>;
+pub type Row = quorate_cli::nodes::Row<quorate_server::ServicesStatus>;

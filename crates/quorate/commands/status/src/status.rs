@@ -3,7 +3,7 @@
 mod budgets;
 mod files;
 mod findings;
-pub(crate) mod guests;
+pub mod guests;
 mod raft;
 mod redis;
 pub(crate) mod tables;
@@ -106,7 +106,7 @@ impl Status {
 }
 
 /// The rows, as the health model takes them.
-pub(crate) fn cluster_of(rows: &[Row]) -> Cluster<'_> {
+pub fn cluster_of(rows: &[Row]) -> Cluster<'_> {
     let nodes = rows.iter().map(|row| Node {
         id: row.id,
         status: row.status.as_ref(),

@@ -1,6 +1,7 @@
 //! `quorate zk`: a command-line ZooKeeper client.
 
 mod acl;
+mod lock;
 
 use std::io::BufRead;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use quorate_cli::target::Api;
 use quorate_client::{ClientError, Connection, CreateMode, ErrorCode, Stat, is_distrust};
 use serde_json::json;
 
-use crate::zk_lock::{self, Session};
+use crate::lock::Session;
 use acl::Acl;
 
 /// Read and write znodes on any ZooKeeper-compatible server
@@ -58,9 +59,9 @@ enum Action {
     /// Start an interactive session
     Shell,
     /// Run a command while holding a lock
-    Lock(zk_lock::Lock),
+    Lock(lock::Lock),
     /// Wait to be elected leader, then run a command
-    Elect(zk_lock::Elect),
+    Elect(lock::Elect),
     #[command(flatten)]
     Command(Command),
 }
@@ -254,7 +255,11 @@ impl Command {
                 let text =
                     String::from_utf8_lossy(data.as_deref().unwrap_or_default()).into_owned();
                 let value = json!({"path": path, "data": text, "stat": stat_json(&stat)});
-                if json { print(json, &value, "") } else { crate::tell_value(&text) }
+                if json {
+                    print(json, &value, "")
+                } else {
+                    quorate_cli::terminal::tell_value(&text)
+                }
             }
             Self::Set { path, data, version } => {
                 let stat = connection.set(path, data.as_bytes(), *version)?;

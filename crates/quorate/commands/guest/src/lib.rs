@@ -22,8 +22,8 @@ use quorate_server::health::GuestSurvey;
 use quorate_server::{GuestsConfig, ServicesStatus};
 use serde_json::{Value, json};
 
-use crate::status::cluster_of;
-use crate::status::guests::{survey, table, warnings};
+use quorate_cli_status::cluster_of;
+use quorate_cli_status::guests::{survey, table, warnings};
 use target::{STATUS_TIMEOUT, Target, placement};
 
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -11,8 +11,8 @@ use quorate_server::ServicesStatus;
 use quorate_server::health::GuestSurvey;
 use serde_json::Value;
 
-use crate::Row;
-use crate::status::guests::survey;
+use quorate_cli_status::Row;
+use quorate_cli_status::guests::survey;
 
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The request timeout. It allows time for an election, or for a new cluster to start the Raft

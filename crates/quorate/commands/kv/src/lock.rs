@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use prost::Message;
+use quorate_cli::child::Running;
 use quorate_cli::failure::{Done, Failure, print, say};
 use quorate_client::kv::{Code, Kv as Client, KvError, Refusal, pb, v3electionpb, v3lockpb};
 use serde_json::json;
@@ -12,7 +13,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::explain;
 use super::text::{key_value, shown};
-use crate::zk_lock::Running;
 
 /// The pause before trying the next server.
 const PAUSE: Duration = Duration::from_millis(200);

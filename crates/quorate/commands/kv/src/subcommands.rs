@@ -141,7 +141,7 @@ fn tell_range(reply: &pb::RangeResponse, count_only: bool, json: bool) {
     if count_only {
         tell(&reply.count.to_string());
     }
-    reply.kvs.iter().for_each(|kv| crate::tell_value(&line(kv)));
+    reply.kvs.iter().for_each(|kv| quorate_cli::terminal::tell_value(&line(kv)));
 }
 
 fn line(kv: &KeyValue) -> String {

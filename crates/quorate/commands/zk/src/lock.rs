@@ -1,10 +1,8 @@
 //! `quorate zk lock` and `quorate zk elect`: run a command while this client holds a lock or is the
 //! leader.
 
-use std::process::{Command, ExitStatus};
-use std::time::Duration;
-
 use clap::Args;
+use quorate_cli::child::Running;
 use quorate_cli::failure::{Done, Failure, Kind, say};
 use quorate_cli::servers::unreached;
 use quorate_client::recipes::{Election, Held, Lock as ZkLock, Sharing};
@@ -49,10 +47,6 @@ pub(crate) struct Elect {
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
-
-/// After the lock is lost, the command has this long to exit before it is killed.
-const GRACE: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(20);
 
 /// The settings for opening a ZooKeeper session.
 pub(crate) struct Session<'a> {
@@ -146,53 +140,6 @@ async fn interrupted() -> Result<Done, Failure> {
         _ = terminate.recv() => {}
     }
     Ok(Done::Yes)
-}
-
-/// A child process that is interrupted on drop, and killed if it does not exit within two seconds.
-pub(crate) struct Running(std::process::Child);
-
-impl Running {
-    /// Starts a command with these variables in its environment.
-    ///
-    /// # Panics
-    /// Panics if `command` is empty.
-    pub(crate) fn start(command: &[String], variables: &[(&str, &str)]) -> Result<Self, Failure> {
-        let (program, arguments) = command.split_first().expect("the command is missing");
-        let child = Command::new(program).args(arguments).envs(variables.iter().copied()).spawn();
-        child.map(Self).map_err(|error| {
-            let help = "does it exist, and is it executable?";
-            Failure::new(Kind::Usage, format!("run {program}"), error, help)
-        })
-    }
-
-    /// Waits for the process to exit, and returns whether it succeeded.
-    pub(crate) async fn done(&mut self) -> Done {
-        loop {
-            if let Some(status) = self.ended() {
-                return if status.success() { Done::Yes } else { Done::No };
-            }
-            tokio::time::sleep(POLL).await;
-        }
-    }
-
-    fn ended(&mut self) -> Option<ExitStatus> {
-        self.0.try_wait().ok().flatten()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if self.ended().is_some() {
-            return;
-        }
-        quorate_cli::process::interrupt(self.0.id());
-        let end = std::time::Instant::now() + GRACE;
-        while self.ended().is_none() && std::time::Instant::now() < end {
-            std::thread::sleep(POLL);
-        }
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 const IF_DOWN: &str =

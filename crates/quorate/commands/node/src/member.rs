@@ -7,12 +7,11 @@ use clap::{Args, Subcommand};
 use quorate_cli::admin::text_of;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::operate::Subject;
+use quorate_cli_kv::Reach;
 use quorate_client::kv::{Kv as Client, KvError};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use serde_json::{Value, json};
-
-use crate::kv::Reach;
 
 /// List, add and remove members of a running cluster
 #[derive(Args)]

@@ -16,7 +16,7 @@ use quorate_server::random_u64;
 use ring::digest::{SHA256, digest};
 
 use super::target::{Target, placement};
-use crate::status::guests::warnings;
+use quorate_cli_status::guests::warnings;
 
 /// How long to wait for a guest to start. Compiling a large module can take minutes on a small
 /// machine.
