@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_cli::process::resident_bytes;
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use serde_json::json;
 
 use super::channel::connect_all;
@@ -39,8 +40,9 @@ pub(crate) struct Count {
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
 
-    /// Value size in bytes
-    #[arg(long, value_name = "B", default_value_t = 100)]
+    /// Value size
+    #[arg(long, value_name = "SIZE", default_value = "100")]
+    #[arg(value_parser = units::BYTES.parser::<usize>(..))]
     size: usize,
 
     /// Comma-separated server PIDs, for reporting memory usage before and after the run

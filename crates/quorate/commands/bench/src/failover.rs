@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::servers::{Endpoints, Servers, unreached};
+use quorate_cli::units;
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Failure as Refused, Options};
 use serde_json::json;
 
@@ -15,7 +16,7 @@ use super::kv_writer::KvWriter;
 /// Measure the longest write outage during server failures and check for lost writes
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate bench failover --seconds 20        kill -9 a node while this runs
+  quorate bench failover --duration 20s      kill -9 a node while this runs
   quorate bench failover --servers 127.0.0.1:2182,127.0.0.1:2183 --json
   quorate bench failover --kv                use the etcd API
   quorate bench failover --servers zk1.example:2281,zk2.example:2281 --tls      see `quorate --help` for certificates")]
@@ -28,8 +29,9 @@ pub(crate) struct Failover {
     #[arg(long)]
     kv: bool,
 
-    /// Test duration in seconds
-    #[arg(long, value_name = "S", default_value_t = 10)]
+    /// How long to measure
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     seconds: u64,
 
     /// Print JSON

@@ -9,6 +9,7 @@ use clap::Args;
 use quorate_cli::cluster::{ClusterFile, NodeEntry, Readiness, ask_status};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::process::cpu_time;
+use quorate_cli::units;
 use quorate_runtime::status::NodeStatus;
 use serde_json::json;
 
@@ -26,12 +27,14 @@ pub(crate) struct Groups {
     #[arg(long, value_name = "N", default_value_t = 3)]
     nodes: u64,
 
-    /// Measurement duration in seconds
-    #[arg(long, value_name = "S", default_value_t = 10)]
+    /// How long to measure
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     seconds: u64,
 
-    /// Seconds to wait after the last election before measuring
-    #[arg(long, value_name = "S", default_value_t = 5)]
+    /// How long to wait after the last election before measuring
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     settle: u64,
 
     /// Shift all port numbers by this offset

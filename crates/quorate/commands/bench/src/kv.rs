@@ -12,6 +12,7 @@ use clap::Args;
 use futures_util::future::try_join_all;
 use quorate_cli::failure::{Done, Failure, say};
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use quorate_client::kv::{Connection, StreamEvent};
 use quorate_contracts::Random;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -45,8 +46,9 @@ pub(crate) struct Kv {
     #[command(flatten)]
     load: Load,
 
-    /// Value size in bytes
-    #[arg(long, value_name = "B", default_value_t = 256)]
+    /// Value size
+    #[arg(long, value_name = "SIZE", default_value = "256")]
+    #[arg(value_parser = units::BYTES.parser::<usize>(..))]
     size: usize,
 
     /// Number of distinct keys

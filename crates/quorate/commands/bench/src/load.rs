@@ -14,6 +14,7 @@ use clap::Args;
 use hdrhistogram::Histogram;
 use quorate_cli::failure::{Done, say, tell};
 use quorate_cli::process::{cpu_seconds, resident_bytes};
+use quorate_cli::units;
 use serde_json::{Map, Value, json};
 
 /// The number of digits in the numeric part of a key.
@@ -52,12 +53,14 @@ pub(super) struct Load {
     #[arg(long, value_name = "R", conflicts_with = "in_flight", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rate: Option<u64>,
 
-    /// Measurement duration in seconds
-    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
+    /// How long to measure
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(1..))]
     pub(super) seconds: u64,
 
-    /// Warm-up duration in seconds
-    #[arg(long, value_name = "S", default_value_t = 2)]
+    /// How long to run before measuring
+    #[arg(long, value_name = "DURATION", default_value = "2s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     pub(super) warmup: u64,
 
     /// Comma-separated server PIDs, for reporting CPU time and memory usage

@@ -15,6 +15,7 @@ use clap::Args;
 use quorate_cli::failure::{Done, Failure, say};
 use quorate_cli::resp::{Connection, Token, encode, number};
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use quorate_contracts::Random;
 use serde_json::json;
 use tokio::time::timeout;
@@ -34,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[command(after_help = "Examples:
   quorate bench redis --clients 50 --pipeline 32
   quorate bench redis --clients 50 --reads 100 --keys 100000 --fill --json
-  quorate bench redis --servers 127.0.0.1:6379 --clients 50 --wait 2     wait for two Redis replicas
+  quorate bench redis --servers 127.0.0.1:6379 --clients 50 --wait-replicas 2     wait for two Redis replicas
 
 The benchmark overwrites keys that start with quorate-bench/. --in-flight sets the number of concurrent
 pipelines per client. The latency reported for a command is the latency of its whole pipeline.
@@ -50,8 +51,9 @@ pub(crate) struct Redis {
     #[arg(long, value_name = "P", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pipeline: u32,
 
-    /// Value size in bytes
-    #[arg(long, visible_alias = "value-bytes", value_name = "B", default_value_t = 100)]
+    /// Value size
+    #[arg(long, visible_alias = "value-bytes", value_name = "SIZE", default_value = "100")]
+    #[arg(value_parser = units::BYTES.parser::<usize>(..))]
     size: usize,
 
     /// Number of distinct keys
@@ -59,7 +61,7 @@ pub(crate) struct Redis {
     keys: u64,
 
     /// Append `WAIT N 0` to each pipeline. WAIT is not counted as an operation
-    #[arg(long, value_name = "N")]
+    #[arg(long = "wait-replicas", alias = "wait", value_name = "N")]
     wait: Option<usize>,
 
     /// Populate all keys through the first server before the benchmark starts

@@ -10,6 +10,7 @@ use futures_util::future::try_join_all;
 use quorate_cli::failure::{Done, Failure, Kind, say};
 use quorate_cli::s3::{Connection, Credentials};
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use quorate_contracts::Random;
 use serde_json::json;
 use tokio::time::timeout;
@@ -28,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
   . quorate-data/s3.env
   quorate bench s3 --clients 16
   quorate bench s3 --clients 16 --reads 100 --fill
-  quorate bench s3 --size 300000000 --keys 1       multiply the operations by the size
+  quorate bench s3 --size 300M --keys 1       multiply the operations by the size
 
 The benchmark overwrites objects whose keys start with quorate-bench/, and creates the bucket if necessary.
 It signs with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION. Signatures do not cover the bodies.")]
@@ -43,8 +44,9 @@ pub(crate) struct S3 {
     #[arg(long, value_name = "NAME", default_value = "quorate-bench")]
     bucket: String,
 
-    /// Object size in bytes
-    #[arg(long, value_name = "B", default_value_t = 1024, value_parser = clap::value_parser!(u64).range(..=5 << 30))]
+    /// Object size
+    #[arg(long, value_name = "SIZE", default_value = "1K")]
+    #[arg(value_parser = units::BYTES.parser::<u64>(..=5 << 30))]
     size: u64,
 
     /// Number of distinct keys

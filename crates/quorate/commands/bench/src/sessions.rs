@@ -11,6 +11,7 @@ use clap::Args;
 use quorate_cli::cluster::{ClusterFile, NodeEntry, Readiness, ask_status};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::servers::Endpoints;
+use quorate_cli::units;
 use quorate_contracts::Random;
 use quorate_zk::wire::{ConnectRequest, JuteReader, ReplyHeader, opcode, xid};
 use serde_json::json;
@@ -34,13 +35,20 @@ pub(crate) struct Sessions {
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     sessions: usize,
 
-    /// Session timeout in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 20_000)]
+    /// Session timeout. A bare number is in milliseconds
+    #[arg(
+        long = "session-timeout",
+        alias = "timeout-ms",
+        value_name = "DURATION",
+        default_value = "20s"
+    )]
+    #[arg(value_parser = units::MILLISECONDS.parser::<u32>(..))]
     timeout_ms: u32,
 
-    /// Seconds to keep sessions open after the failover. Set this above the session timeout so that
-    /// lost sessions expire
-    #[arg(long, value_name = "S", default_value_t = 25)]
+    /// How long to keep sessions open after the failover. Set this above the session timeout so
+    /// that lost sessions expire
+    #[arg(long, value_name = "DURATION", default_value = "25s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     hold: u64,
 
     /// Connect all sessions to the leader instead of spreading them across servers

@@ -14,6 +14,7 @@ use clap::Args;
 use prost::Message;
 use quorate_cli::failure::{Done, Failure, say};
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use quorate_client::kv::{Connection, StreamEvent};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
@@ -49,8 +50,9 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "R", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     writes: u64,
 
-    /// Measurement duration in seconds
-    #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
+    /// How long to measure
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(1..))]
     seconds: u64,
 
     /// Comma-separated server PIDs, for reporting CPU time and memory usage

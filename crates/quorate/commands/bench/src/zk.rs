@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::failure::{Done, Failure};
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use quorate_client::Acl;
 use quorate_contracts::Random;
 use quorate_zk::command::{CreateMode, Op};
@@ -35,8 +36,9 @@ pub(crate) struct Zk {
     #[command(flatten)]
     load: Load,
 
-    /// Value size in bytes
-    #[arg(long, value_name = "B", default_value_t = 100)]
+    /// Value size
+    #[arg(long, value_name = "SIZE", default_value = "100")]
+    #[arg(value_parser = units::BYTES.parser::<usize>(..))]
     size: usize,
 
     /// Number of distinct znodes

@@ -14,4 +14,5 @@ pub mod s3;
 pub mod servers;
 pub mod target;
 pub mod terminal;
+pub mod units;
 pub mod user_folder;

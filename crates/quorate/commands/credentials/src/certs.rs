@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::units;
 use quorate_management::authority::{KeyAndCertificate, LOOPBACK, Purpose, Signer};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -39,8 +40,9 @@ pub struct Certs {
     #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "client", value_parser = client)]
     clients: Vec<String>,
 
-    /// Certificate lifetime in days. CA certificates last ten times as long
-    #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    /// Lifetime of the certificates; a bare number is in days. CA certificates last ten times as long
+    #[arg(long = "lifetime", alias = "days", value_name = "DURATION", default_value = "825d")]
+    #[arg(value_parser = units::DAYS.parser::<u32>(1..=3650))]
     days: u32,
 
     /// Print JSON

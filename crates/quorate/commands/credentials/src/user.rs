@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::terminal::{Table, left};
+use quorate_cli::units;
 use quorate_cli::user_folder::{Secrets, UserFolder};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::users::{ADMIN, Grant, check_name};
@@ -107,8 +108,9 @@ struct Issue {
     /// Folder to write [default: ./NAME, or the user's folder in --cluster]
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-    /// Lifetime of the certificate
-    #[arg(long, default_value_t = 365)]
+    /// Lifetime of the certificate. A bare number is in days
+    #[arg(long = "lifetime", alias = "days", value_name = "DURATION", default_value = "365d")]
+    #[arg(value_parser = units::DAYS.parser::<u64>(..))]
     days: u64,
 }
 

@@ -8,6 +8,7 @@ use clap::{Args, value_parser};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::servers::{Servers, listed_address, unreached};
 use quorate_cli::terminal::redraw;
+use quorate_cli::units;
 use quorate_client::Options;
 use quorate_client::files::{self, Files};
 use quorate_crawler::{
@@ -49,8 +50,9 @@ pub struct Crawl {
     #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = value_parser!(u32).range(1..=PAGES_MAX))]
     pages: u32,
 
-    /// Skip pages larger than this many bytes
-    #[arg(long, default_value_t = PAGE_BYTES_MAX, value_name = "BYTES", value_parser = value_parser!(u32).range(1..=PAGE_BYTES_MAX.into()))]
+    /// Skip pages larger than this
+    #[arg(long, value_name = "SIZE", default_value_t = PAGE_BYTES_MAX)]
+    #[arg(value_parser = units::BYTES.parser::<u32>(1..=PAGE_BYTES_MAX))]
     page_bytes: u32,
 
     /// Maximum requests per second to each host, shared by all machines (0 means no limit)
@@ -58,7 +60,8 @@ pub struct Crawl {
     interval: Duration,
 
     /// Retry a URL for this long after a network error or a server error
-    #[arg(long, default_value_t = 30, value_name = "SECONDS")]
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = units::SECONDS.parser::<u32>(..))]
     retry_for: u32,
 
     /// Number of concurrent requests in this process

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::units;
 use quorate_contracts::WireFormat;
 use quorate_guests::{
     Abi, Durability, EXITED_WELL, Hash, MODULE_BYTES_MAX, Options, Restart, Spec,
@@ -45,12 +46,14 @@ pub(crate) struct Run {
     #[arg(long)]
     port: u16,
 
-    /// Memory limit in MiB
-    #[arg(long, value_name = "MIB", default_value_t = 256)]
+    /// Memory limit. A bare number is in MiB
+    #[arg(long, value_name = "SIZE", default_value = "256M")]
+    #[arg(value_parser = units::MEBIBYTES.parser::<u64>(..))]
     memory: u64,
 
-    /// Terminate the guest if it computes for this many seconds without waiting, reading or answering
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    /// Terminate the guest if it computes for this long without waiting, reading or answering
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     cpu: u64,
 
     /// What survives the loss of both replicas: everything that clients have seen, all but the last

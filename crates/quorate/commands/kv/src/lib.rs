@@ -16,6 +16,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind};
 use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
+use quorate_cli::units;
 use quorate_client::kv::{Kv as Client, KvError, Options, Refusal};
 
 /// Read and write keys with exactly-once semantics
@@ -59,8 +60,9 @@ pub struct Reach {
     #[arg(long, global = true, value_name = "NAME:PASSWORD")]
     user: Option<String>,
 
-    /// Request timeout in seconds, including retries
-    #[arg(long, global = true, value_name = "S", default_value_t = 10)]
+    /// Request timeout, including retries
+    #[arg(long, global = true, value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     timeout: u64,
 
     /// Disable write retries and deduplication (required for etcd servers). If a reply is lost, the
@@ -146,8 +148,9 @@ enum Action {
     Lock {
         /// Lock name
         name: String,
-        /// Lease TTL in seconds. If this process dies, the lock is released when the lease expires
-        #[arg(long, value_name = "S", default_value_t = 10)]
+        /// Lease TTL. If this process dies, the lock is released when the lease expires
+        #[arg(long, value_name = "DURATION", default_value = "10s")]
+        #[arg(value_parser = units::SECONDS.parser::<i64>(..))]
         ttl: i64,
         /// Command to run while holding the lock
         #[arg(last = true)]
@@ -162,9 +165,10 @@ enum Action {
         election: String,
         /// The value to publish while this process is the leader
         value: String,
-        /// Lease TTL in seconds. If this process dies, another candidate takes over when the lease
+        /// Lease TTL. If this process dies, another candidate takes over when the lease
         /// expires
-        #[arg(long, value_name = "S", default_value_t = 10)]
+        #[arg(long, value_name = "DURATION", default_value = "10s")]
+        #[arg(value_parser = units::SECONDS.parser::<i64>(..))]
         ttl: i64,
         /// Command to run once elected
         #[arg(last = true)]
@@ -221,7 +225,8 @@ struct Get {
 enum Lease {
     /// Create a lease
     Grant {
-        /// Time to live, in seconds
+        /// Time to live
+        #[arg(value_name = "DURATION", value_parser = units::SECONDS.parser::<i64>(..))]
         ttl: i64,
     },
     /// Revoke a lease and delete its keys

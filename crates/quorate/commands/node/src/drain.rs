@@ -6,10 +6,11 @@ use clap::Args;
 use quorate_cli::admin::text_of;
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::operate::{DrainProgress, Subject};
+use quorate_cli::units;
 use serde_json::json;
 
 /// Longer than the lease of an abandoned upload's chunk (60 s) and its grace period (30 s) together.
-const STALL_TIMEOUT_S: u64 = 120;
+const STALL_TIMEOUT: &str = "2m";
 const POLL: Duration = Duration::from_millis(500);
 /// The shortest interval between two lines of progress.
 const SHOW_EVERY: Duration = Duration::from_secs(2);
@@ -27,8 +28,9 @@ pub(crate) struct Drain {
     #[arg(long)]
     no_wait: bool,
 
-    /// Stop waiting if nothing has moved for this many seconds. The drain continues
-    #[arg(long, value_name = "S", default_value_t = STALL_TIMEOUT_S)]
+    /// Stop waiting if nothing has moved for this long. The drain continues
+    #[arg(long, value_name = "DURATION", default_value = STALL_TIMEOUT)]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     stall_timeout: u64,
 
     /// Print JSON

@@ -13,6 +13,7 @@ use quorate_checker::picture::text::timeline;
 use quorate_checker::promises::{Broken, Kept, Promise, keeps, serializable};
 use quorate_checker::{Answer, HistoryOf, Limits, Model, OpId, Part, Verdict};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::units;
 use serde_json::{Value, json};
 
 /// Check a recorded history for linearizability (see also `verify`)
@@ -38,12 +39,13 @@ pub struct Check {
     #[arg(long, value_name = "FORMAT", default_value = "auto")]
     format: FormatName,
 
-    /// Stop checking after this many seconds and report "undecided"
-    #[arg(long, value_name = "S", default_value_t = 60.0, value_parser = seconds)]
+    /// Stop checking after this long and report "undecided"
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = seconds)]
     timeout: f64,
 
-    /// Stop checking and report "undecided" if memory usage exceeds this many MiB
-    #[arg(long, value_name = "MIB", default_value_t = 2048)]
+    /// Stop checking and report "undecided" if memory usage exceeds this. A bare number is in MiB
+    #[arg(long, value_name = "SIZE", default_value = "2G")]
+    #[arg(value_parser = units::MEBIBYTES.parser::<usize>(..))]
     memory: usize,
 
     /// Write an HTML timeline of the history to this file
@@ -116,10 +118,7 @@ enum FormatName {
 }
 
 fn seconds(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(seconds) if (0.0..=1e9).contains(&seconds) => Ok(seconds),
-        _ => Err("a number of seconds, 0 or more".to_owned()),
-    }
+    units::parse_seconds(text, 0.0..=1e9)
 }
 
 impl Check {

@@ -18,6 +18,7 @@ use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target;
+use quorate_cli::units;
 use quorate_management::roles::Operation;
 use quorate_runtime::level::CONTROLLER;
 use quorate_server::{ServicesStatus, host_of};
@@ -52,8 +53,9 @@ pub struct Upgrade {
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     only: Vec<u64>,
 
-    /// Give up if a node or its data is not back after this many seconds
-    #[arg(long, value_name = "S", default_value_t = 600)]
+    /// Give up if a node or its data is not back after this long
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     timeout: u64,
 
     /// Go on although the cluster has fewer than three voters, so that each restart is an outage

@@ -21,8 +21,8 @@ use crate::process::Stop;
 /// How often a view is drawn.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Pace {
-    /// Seconds between updates
-    #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = seconds)]
+    /// Time between updates
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = seconds)]
     interval: f64,
 
     /// Exit after this many updates
@@ -31,10 +31,7 @@ pub struct Pace {
 }
 
 fn seconds(text: &str) -> Result<f64, String> {
-    let given: Option<f64> = text.parse().ok();
-    given
-        .filter(|seconds| (0.1..=86_400.0).contains(seconds))
-        .ok_or_else(|| "a number of seconds from 0.1 to 86400".to_string())
+    crate::units::parse_seconds(text, 0.1..=86_400.0)
 }
 
 /// A view that is redrawn periodically.

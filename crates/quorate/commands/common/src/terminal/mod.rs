@@ -13,7 +13,7 @@ pub use live::{Pace, View, watch};
 pub use progress::{Progress, bar};
 pub use quorate_runtime::status::{bytes, duration};
 pub use table::{Cell, Table, left, right};
-pub use text::{counted, minute, parse_noon, parse_past, parse_size, second};
+pub use text::{counted, minute, parse_noon, parse_past, second};
 
 /// A semantic text style, which determines the colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -1,19 +1,8 @@
-//! Parsing and formatting of sizes and timestamps.
+//! Parsing and formatting of timestamps and counts.
 
 use quorate_runtime::os::unix_ms;
 use quorate_s3::parse_zoned;
 use time::{Date, Month, OffsetDateTime};
-
-/// Parses a positive number with an optional binary unit.
-pub fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let text = text.to_ascii_uppercase();
-    let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit = unit.trim().trim_end_matches("IB").trim_end_matches('B');
-    let power = ["", "K", "M", "G", "T", "P"].iter().position(|&known| known == unit);
-    let size = power.and_then(|power| digits.parse::<u64>().ok()?.checked_mul(1 << (10 * power)));
-    size.filter(|&size| size > 0)
-        .ok_or("expected a positive whole number, with K, M, G, T or P if you like")
-}
 
 /// Parses a date such as `2026-01-13`, and returns its noon in UTC, in Unix milliseconds.
 pub fn parse_noon(text: &str) -> Result<i64, &'static str> {
@@ -33,7 +22,7 @@ pub fn parse_past(text: &str) -> Result<i64, &'static str> {
     let now_ms = unix_ms().cast_signed();
     let past_ms = parse_time(text, now_ms).filter(|it| *it >= 0);
     let past_ms = past_ms.ok_or(
-        "expected a time such as 2026-01-13T14:00:00Z, or an age in s, m, h or d such as 90m",
+        "expected a time such as 2026-01-13T14:00:00Z, or an age in s, m, h, d or w such as 90m",
     )?;
     if past_ms > now_ms {
         Err("the time is in the future; without an offset, it is in UTC")
@@ -43,7 +32,8 @@ pub fn parse_past(text: &str) -> Result<i64, &'static str> {
 }
 
 fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
-    let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
+    let units =
+        [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000), ('w', 604_800_000)];
     if let Some((count, unit_ms)) =
         units.iter().find_map(|it| Some((text.strip_suffix(it.0)?, it.1)))
     {
@@ -90,15 +80,6 @@ mod tests {
             ("90", None),
         ] {
             assert_eq!(parse_time(text, NOON_MS), expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn sizes_have_binary_units() {
-        let sizes = ["7", "2k", "3 MiB", "1GB"].map(parse_size);
-        assert_eq!(sizes, [7, 2 << 10, 3 << 20, 1 << 30].map(Ok));
-        for text in ["", "0", "-1", "1.5G", "G", "1é", "99999999P"] {
-            assert!(parse_size(text).is_err(), "{text}");
         }
     }
 

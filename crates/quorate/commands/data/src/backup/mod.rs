@@ -37,7 +37,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use quorate_backup::FILES;
 use quorate_cli::failure::{Done, Failure};
-use quorate_cli::terminal::parse_size;
+use quorate_cli::units::parse_size;
 
 pub use new_cluster::{FirstStates, Source};
 pub(crate) use nodes::{Cluster, Miss};

@@ -2,7 +2,7 @@
 
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::terminal::parse_size;
+use quorate_cli::units::parse_size;
 use serde_json::Value;
 
 #[derive(Args, Default)]

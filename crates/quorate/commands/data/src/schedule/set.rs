@@ -2,9 +2,8 @@
 
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::terminal::parse_size;
+use quorate_cli::units::{self, parse_size};
 use quorate_management::backups::{Keep, S3Access, Wish};
-use quorate_runtime::config::units::Unit;
 
 use crate::backup::Password;
 
@@ -25,7 +24,8 @@ pub(super) struct Options {
     password: Password,
 
     /// The time between two backups, such as 30m, 6h or 1d
-    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = |text: &str| Unit::Seconds.parse(text))]
+    #[arg(long, value_name = "DURATION", default_value = "1d")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     every: u64,
 
     /// The time of day (UTC) from which the periods count [default: now]

@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand, value_parser};
-use quorate_cli::terminal::{parse_past, parse_size};
+use quorate_cli::terminal::parse_past;
+use quorate_cli::units::{self, parse_size};
 
 use super::mode::Mode;
 use super::transfer::{THREADS, Upload};
@@ -40,8 +41,9 @@ pub struct Fs {
     #[arg(long, global = true)]
     pub(super) tls: bool,
 
-    /// Stop retrying a failed request after this many seconds
-    #[arg(long, global = true, value_name = "S", default_value_t = 30, value_parser = value_parser!(u64).range(1..))]
+    /// Stop retrying a failed request after this long
+    #[arg(long, global = true, value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(1..))]
     pub(super) timeout: u64,
 
     #[command(subcommand)]
@@ -365,6 +367,6 @@ impl Verb {
 #[derive(Clone, Copy)]
 pub(super) struct Limit(pub(super) Option<u64>);
 
-fn parse_limit(text: &str) -> Result<Limit, &'static str> {
+fn parse_limit(text: &str) -> Result<Limit, String> {
     Ok(Limit(if text == "none" { None } else { Some(parse_size(text)?) }))
 }

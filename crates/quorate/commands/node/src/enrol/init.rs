@@ -9,6 +9,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::units::parse_duration;
 use quorate_cli_data::{
     BackupSource, FirstStates, Password, RevisionOptions, read_recovery_secret,
 };
@@ -19,7 +20,7 @@ use quorate_server::CATALOG;
 use super::directory::{ADMIN, Unfinished, create_private};
 use super::host::{Host, own_address};
 use super::manage::OwnCa;
-use super::{administrator, duration, read_secret, restored};
+use super::{administrator, read_secret, restored};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const TOKEN_VALID_S: u64 = 86_400;
@@ -71,16 +72,16 @@ pub struct Init {
     revisions: RevisionOptions,
 
     /// How long the nodes' certificates last. They are renewed after half of that time
-    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime)]
+    #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
     certificate_lifetime: Duration,
 
     #[command(flatten)]
     own: OwnCa,
 }
 
-fn lifetime(text: &str) -> Result<Duration, &'static str> {
+fn lifetime(text: &str) -> Result<Duration, String> {
     let is_sound = |it: &Duration| (20..=3_650 * 86_400).contains(&it.as_secs());
-    Some(duration(text)?).filter(is_sound).ok_or("it must be between 20s and 3650d")
+    Some(parse_duration(text)?).filter(is_sound).ok_or("it must be between 20s and 3650d".into())
 }
 
 /// What the options refer to.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::{ArgGroup, Args};
 use quorate_cli::data_dir::{explain_data_dir, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::units::parse_duration;
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_management::authority::NodeKey;
 use quorate_management::enrolment::{self, Applicant, EnrolError, Replaces, Token, Welcome};
@@ -13,7 +14,7 @@ use quorate_server::DataDir;
 
 use super::directory::Unfinished;
 use super::host::Host;
-use super::{duration, read, read_secret};
+use super::{read, read_secret};
 
 const WHAT: &str = "join the cluster";
 const RETRY: Duration = Duration::from_millis(500);
@@ -51,7 +52,8 @@ pub struct Join {
     replace_same_address: bool,
 
     /// How long to keep trying while the cluster is unavailable
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration)]
+    #[arg(long = "timeout", alias = "wait", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = parse_duration)]
     wait: Duration,
 
     #[command(flatten)]

@@ -6,11 +6,12 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::units::parse_duration;
 use quorate_cli::{target, terminal};
 use quorate_server::unix_ms;
 use serde_json::{Value, json};
 
-use super::{duration, read};
+use super::read;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -60,7 +61,7 @@ pub struct Invite {
     uses: u32,
 
     /// How long the token is valid
-    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
     expires: Duration,
 
     /// List the tokens that can still be used

@@ -22,7 +22,6 @@ mod package;
 mod restored;
 
 use std::path::Path;
-use std::time::Duration;
 
 use quorate_cli::failure::{Failure, Kind};
 use quorate_management::enrolment::Token;
@@ -31,16 +30,6 @@ pub use address::Address;
 pub use init::Init;
 pub use join::Join;
 pub use manage::{Authority, Invite};
-
-/// Parses a number with one of the units `s`, `m`, `h` and `d`.
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    let parse = |(unit, seconds): (char, u64)| {
-        let number: u32 = text.strip_suffix(unit)?.parse().ok().filter(|it| *it > 0)?;
-        Some(Duration::from_secs(u64::from(number) * seconds))
-    };
-    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-    units.into_iter().find_map(parse).ok_or("write a number and a unit, as in 90s, 10m, 24h or 7d")
-}
 
 fn read(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path).map_err(|error| {

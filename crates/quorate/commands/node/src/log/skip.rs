@@ -9,6 +9,7 @@ use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::nodes::{Nodes, Row};
 use quorate_cli::operate::{Services, send_to_cluster};
+use quorate_cli::units;
 use quorate_contracts::{EntryId, LogIndex};
 use quorate_management::offline::{SkipError, skip_system_entry};
 use quorate_management::roles::Skipped;
@@ -51,8 +52,9 @@ pub(crate) struct Skip {
     #[arg(long, value_name = "ID", value_delimiter = ',', requires = "group")]
     lose_writes_of: Vec<u64>,
 
-    /// Seconds to wait until the group serves again
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    /// How long to wait until the group serves again
+    #[arg(long, value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     timeout: u64,
 
     /// Print JSON

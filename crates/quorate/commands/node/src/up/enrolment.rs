@@ -58,7 +58,7 @@ impl<'a> Enrolment<'a> {
         write_private(&file, &token).map_err(|error| unwritable(&file, error))?;
         // Each attempt is short, so that none holds the node's directory for long after `up` is killed.
         let mut command = self.creating("join", node);
-        command.args(["--wait", "1s", "--token-file"]).arg(&file);
+        command.args(["--timeout", "1s", "--token-file"]).arg(&file);
         let began = Instant::now();
         let joined = loop {
             match run(node, &mut command) {

@@ -17,6 +17,7 @@ use clap::{Args, ValueEnum};
 use quorate_cli::failure::{Done, Failure, say};
 use quorate_cli::s3::Credentials;
 use quorate_cli::servers::Servers;
+use quorate_cli::units;
 
 use faults::Faults;
 use workload::Workload;
@@ -24,8 +25,8 @@ use workload::Workload;
 /// Run a consistency test against a live cluster (see also `check`)
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate verify --seconds 20                     test the local cluster without faults
-  quorate verify --seconds 60 --faults local      kill and pause nodes during the test
+  quorate verify --duration 20s                   test the local cluster without faults
+  quorate verify --duration 60s --faults local    kill and pause nodes during the test
   quorate verify --servers zk1:2181,zk2:2181      test any ZooKeeper (writes only under /quorate-verify-*)
   quorate verify --api etcd                       test the local cluster's etcd API
   quorate verify --api etcd --servers e1:2379     test any etcd (writes only quorate-verify-* keys)
@@ -48,8 +49,9 @@ pub struct Verify {
     #[arg(long, value_name = "API", default_value = "zookeeper")]
     api: Api,
 
-    /// Test duration in seconds
-    #[arg(long, value_name = "S", default_value_t = 10)]
+    /// How long the clients run
+    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     seconds: u64,
 
     /// Number of clients, each with its own session
@@ -72,8 +74,9 @@ pub struct Verify {
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
 
-    /// Stop checking after this many seconds and report "undecided"
-    #[arg(long, value_name = "S", default_value_t = 60)]
+    /// Stop checking after this long and report "undecided"
+    #[arg(long, value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     timeout: u64,
 
     /// Write an HTML timeline of the register operations to this file

@@ -8,7 +8,7 @@ use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 
 use clap::{ArgGroup, Args, ValueEnum};
 use quorate_cli::servers::listed_address;
-use quorate_cli::terminal::parse_size;
+use quorate_cli::units::{self, parse_size};
 
 const EXAMPLES: &str = "Input and output paths refer to the cluster's file system. Paths that start with `./`, `../` or `file:` are local.
 
@@ -186,8 +186,9 @@ pub(super) struct Run {
     #[arg(long, value_name = "N", default_value = "4", help_heading = TASKS)]
     attempts: NonZeroU32,
     /// Fail a task attempt if it reads no input and writes nothing to stdout or stderr for this
-    /// many seconds (0 disables the timeout)
-    #[arg(long, value_name = "SECONDS", default_value = "600", help_heading = TASKS)]
+    /// long (0 disables the timeout)
+    #[arg(long, help_heading = TASKS, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = units::SECONDS.parser::<u32>(..))]
     timeout: u32,
     /// Let each task skip up to N records that crash its command
     #[arg(long, value_name = "N", default_value = "0", help_heading = TASKS)]
