@@ -108,7 +108,6 @@ def drain_a_voter(cluster):
     node(cluster, "drain", 3, "--no-wait")
     wait_until("other leaders", lambda: not leaders() & {3, None})
     assert "is draining" in node(cluster, "lead", "--id", 3, expect=1)
-    assert "member remove" in node(cluster, "remove", 3, expect=1)
     assert "is not draining" in node(cluster, "drain", "--id", 3, "--cancel")
 
 

@@ -101,10 +101,11 @@ enum Verb {
     /// Inspect and verify a node's log files, or skip an entry that cannot be applied
     #[command(subcommand)]
     Log(node::Log),
-    /// Drain or remove a node, transfer leadership to it, or restart one of `quorate up`
+    /// List, add, drain and remove nodes, and change their roles
     #[command(subcommand)]
     Node(node::Node),
-    /// List, add and remove members of a running cluster
+    /// Another spelling for some commands of `quorate node`
+    #[command(hide = true)]
     Member(node::Member),
     /// Show and change the settings that all nodes share
     Config(cluster::Config),

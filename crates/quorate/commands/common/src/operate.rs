@@ -1,7 +1,6 @@
 //! Sends an operation on a node, such as a drain, to an admin port of its cluster.
 
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,14 +12,14 @@ use crate::admin::{self, Address, text_of};
 use crate::cluster::ask_status_within;
 use crate::failure::{Failure, Kind};
 use crate::nodes::Nodes;
-use crate::servers::listed_address;
-use crate::target::Survey;
+use crate::servers::Endpoints;
+use crate::target::{Api, Survey};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A node, and where its cluster is.
+/// A node's id on the command line.
 #[derive(Args)]
-pub struct Subject {
+pub struct NodeArgument {
     /// Node ID
     #[arg(value_name = "ID", required_unless_present = "id")]
     node: Option<u64>,
@@ -28,32 +27,45 @@ pub struct Subject {
     /// Node ID, as an option
     #[arg(long, value_name = "ID", conflicts_with = "node")]
     id: Option<u64>,
+}
 
-    /// Directory of `quorate up`, or of a voter [default: --cluster, or quorate-data, or this
-    /// host's node]
-    #[arg(long, value_name = "DIR", conflicts_with = "admin")]
-    dir: Option<PathBuf>,
+impl NodeArgument {
+    /// The node's id.
+    pub fn id(&self) -> u64 {
+        self.node.or(self.id).unwrap_or_default()
+    }
+}
 
-    /// Comma-separated admin addresses of any nodes
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
-    admin: Vec<String>,
+/// A node, and where its cluster is.
+#[derive(Args)]
+pub struct Subject {
+    #[command(flatten)]
+    node: NodeArgument,
+
+    #[command(flatten)]
+    cluster: Nodes,
 }
 
 impl Subject {
     /// The node's id.
     pub fn id(&self) -> u64 {
-        self.node.or(self.id).unwrap_or_default()
+        self.node.id()
     }
 
     /// Sends a request, and returns the body of the answer. `what` names the action for an error
     /// message, and `help` is the advice after a refusal.
     pub fn send(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
-        Self::send_to(choose(self.addresses()?, Some(self.id()), what)?, request, what, help)
+        Self::send_to(
+            choose(self.cluster.addresses()?, Some(self.id()), what)?,
+            request,
+            what,
+            help,
+        )
     }
 
     /// Like [`Self::send`], for a request that a worker cannot answer.
     pub fn send_to_member(&self, request: &str, what: &str, help: &str) -> Result<String, Failure> {
-        let survey: Survey = Survey::take(&self.addresses()?)?;
+        let survey: Survey = Survey::take(&self.cluster.addresses()?)?;
         let asked = ask_status_within::<Services>(survey.via.clone(), STATUS_TIMEOUT);
         let member = match asked.is_ok_and(|status| status.is_worker()) {
             true => survey.cluster.nodes.iter().find_map(|node| survey.admin_of(node.id)),
@@ -83,8 +95,9 @@ impl Subject {
         }
     }
 
-    fn addresses(&self) -> Result<Vec<Address>, Failure> {
-        Nodes { dir: self.dir.clone(), admin: self.admin.clone() }.addresses()
+    /// The client ports of the node's cluster.
+    pub fn endpoints(&self, api: Api) -> Result<Endpoints, Failure> {
+        <Survey>::take(&self.cluster.addresses()?)?.endpoints(api)
     }
 }
 

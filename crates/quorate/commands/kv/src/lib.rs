@@ -265,6 +265,18 @@ impl Kv {
 }
 
 impl Reach {
+    /// The default options for these servers.
+    pub fn of(Endpoints { addresses, tls }: Endpoints) -> Self {
+        Self {
+            servers: addresses,
+            tls: tls.is_some(),
+            user: None,
+            timeout: 10,
+            plain: false,
+            json: false,
+        }
+    }
+
     /// Runs `act` with a client. If `act` fails, queries the servers to diagnose the failure.
     pub fn with_client(
         &self,

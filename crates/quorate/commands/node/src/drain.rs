@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::admin::text_of;
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
-use quorate_cli::operate::{DrainProgress, Subject};
+use quorate_cli::operate::{DrainProgress, RoleList, Subject};
 use quorate_cli::units;
 use serde_json::json;
+
+use crate::member;
 
 /// Longer than the lease of an abandoned upload's chunk (60 s) and its grace period (30 s) together.
 const STALL_TIMEOUT: &str = "2m";
@@ -134,11 +136,10 @@ fn has_moved(old: &DrainProgress, new: &DrainProgress) -> bool {
 
 fn state(progress: &DrainProgress) -> String {
     let node = progress.node;
-    let command = if progress.role == "worker" { "node" } else { "member" };
     match progress {
         DrainProgress { draining: false, .. } => format!("node {node} is not draining"),
         DrainProgress { drained: true, .. } => format!(
-            "node {node} is drained and can go: stop it, or remove it with `quorate {command} remove {node}`"
+            "node {node} is drained and can go: stop it, or remove it with `quorate node remove {node}`"
         ),
         _ => format!("node {node} is draining; it holds {}", progress.left()),
     }
@@ -146,13 +147,34 @@ fn state(progress: &DrainProgress) -> String {
 
 impl Remove {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        let (id, query) = (self.node.id(), if self.force { "?force=true" } else { "" });
+        let id = self.node.id();
+        let what = format!("remove node {id}");
+        let done = if self.is_member(&what)? {
+            member::remove(&self.node, &what)?;
+            format!("node {id} is removed; stop it if it runs")
+        } else {
+            self.remove_worker(&what)?
+        };
+        print(self.json, &json!({ "removed": id }), &done);
+        Ok(Done::Yes)
+    }
+
+    /// Whether the node is a voter or a learner. If that changes meanwhile, the removal is refused.
+    fn is_member(&self, what: &str) -> Result<bool, Failure> {
+        let body = self.node.send("GET /roles", what, "nothing was changed")?;
+        let list: RoleList = serde_json::from_str(&body).map_err(|error| {
+            Failure::new(Kind::Unreachable, what, error, "is it a Quorate node?")
+        })?;
+        Ok(list.roles.get(&self.node.id()).is_some_and(|role| role != "worker"))
+    }
+
+    fn remove_worker(&self, what: &str) -> Result<String, Failure> {
+        let id = self.node.id();
+        let query = if self.force { "?force=true" } else { "" };
         let help = format!(
             "nothing was changed; `quorate node drain {id}` empties a node, and --force removes a worker with what it holds"
         );
-        let what = format!("remove node {id}");
-        let body = self.node.send(&format!("POST /remove/{id}{query}"), &what, &help)?;
-        print(self.json, &json!({ "removed": id }), &text_of(&body, "done"));
-        Ok(Done::Yes)
+        let body = self.node.send(&format!("POST /remove/{id}{query}"), what, &help)?;
+        Ok(text_of(&body, "done"))
     }
 }

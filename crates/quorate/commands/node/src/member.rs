@@ -1,5 +1,5 @@
-//! `quorate member`: lists and changes the members. All services share one member list. The command uses etcd's Cluster
-//! API, so it also works with etcd.
+//! Lists and changes the voters and learners, for `quorate node` and its hidden spelling `quorate member`.
+//! All services share one member list. The commands use etcd's Cluster API, so they also work with etcd.
 
 use std::time::Duration;
 
@@ -7,24 +7,15 @@ use clap::{Args, Subcommand};
 use quorate_cli::admin::text_of;
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::operate::Subject;
+use quorate_cli::target::Api;
 use quorate_cli_kv::Reach;
 use quorate_client::kv::{Kv as Client, KvError};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
 use serde_json::{Value, json};
 
-/// List, add and remove members of a running cluster
+/// `quorate member`, whose flags may come before its subcommand.
 #[derive(Args)]
-#[command(after_help = "Examples:
-  quorate member list
-  quorate member add 10.0.0.4:7400              votes once it has caught up
-  quorate member add --learner 10.0.0.4:7400    replicates data but does not vote until promoted
-  quorate member promote 4                      a learner or a worker becomes a voter
-  quorate member demote 3                       a voter or a learner becomes a worker
-  quorate member move 4 10.0.0.9:7400           change a member's address
-  quorate member remove 4
-  quorate member --servers 10.0.0.1:2379,10.0.0.2:2379 list --json
-  quorate member --servers zk1.example:2379 --tls list          see `quorate --help` for certificates")]
 pub struct Member {
     #[command(flatten)]
     reach: Reach,
@@ -37,63 +28,87 @@ pub struct Member {
 enum Command {
     #[command(flatten)]
     Etcd(Action),
-    /// Make a voter or a learner a worker, which keeps its chunks. Uses the admin port
-    #[command(after_help = "Example:\n  quorate member demote 3 --admin 10.0.0.1:8080")]
+    /// Same as `quorate node demote`
     Demote(Subject),
 }
 
 #[derive(Subcommand)]
-enum Action {
-    /// List members and show whether each has started
+pub(crate) enum Action {
+    /// Same as `quorate node list`
     List,
-    /// Add a member and print the next steps
-    #[command(after_help = "Example:\n  quorate member add 10.0.0.4:7400")]
-    Add {
-        /// Peer address of the new member
-        #[arg(value_name = "HOST:PORT", value_parser = quorate_cli::servers::address)]
-        address: String,
-        /// Add the member as a non-voting learner
-        #[arg(long)]
-        learner: bool,
-    },
-    /// Remove a member, unless the cluster would lose quorum
-    #[command(after_help = "Example:\n  quorate member remove 4")]
-    Remove {
-        /// Member ID, as shown by `quorate member list`
-        id: u64,
-    },
-    /// Make a learner or a worker a voting member. A learner must have caught up; a worker restarts
-    /// as a learner first
-    #[command(after_help = "Example:\n  quorate member promote 4")]
-    Promote {
-        /// Node ID, as shown by `quorate status`
-        id: u64,
-    },
-    /// Change the address of a member
-    #[command(after_help = "Example:\n  quorate member move 4 10.0.0.9:7400")]
-    Move {
-        /// Member ID, as shown by `quorate member list`
-        id: u64,
-        /// New peer address
-        #[arg(value_name = "HOST:PORT", value_parser = quorate_cli::servers::address)]
-        address: String,
-    },
+    /// Same as `quorate node add`
+    Add(NewNode),
+    /// Same as `quorate node remove`, but not for workers
+    Remove(Id),
+    /// Same as `quorate node promote`
+    Promote(Id),
+    /// Same as `quorate node move`
+    Move(NewAddress),
+}
+
+#[derive(Args)]
+pub(crate) struct NewNode {
+    /// Address at which the other nodes reach the new one
+    #[arg(value_name = "HOST:PORT", value_parser = quorate_cli::servers::address)]
+    address: String,
+
+    /// Add the node as a learner, which does not vote until it is promoted
+    #[arg(long)]
+    learner: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Id {
+    /// Node ID, as shown by `quorate status`
+    id: u64,
+}
+
+#[derive(Args)]
+pub(crate) struct NewAddress {
+    /// Node ID, as shown by `quorate status`
+    id: u64,
+
+    /// New address at which the other nodes reach it
+    #[arg(value_name = "HOST:PORT", value_parser = quorate_cli::servers::address)]
+    address: String,
+}
+
+/// The options of `quorate kv`, of which those for other systems' servers are hidden.
+#[derive(Args)]
+#[command(mut_arg("servers", |it| it.hide(true)), mut_arg("tls", |it| it.hide(true)))]
+#[command(mut_arg("plain", |it| it.hide(true)))]
+pub(crate) struct Connection {
+    #[command(flatten)]
+    reach: Reach,
+}
+
+impl Connection {
+    pub(crate) fn run(&self, action: Action) -> Result<Done, Failure> {
+        let json = self.reach.json;
+        self.reach.with_client(async move |client| action.run(&client, json).await)
+    }
 }
 
 impl Member {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let json = self.reach.json;
         match self.act {
-            Command::Etcd(act) => {
-                self.reach.with_client(async move |client| act.run(&client, json).await)
-            }
-            Command::Demote(node) => demote(&node, json),
+            Command::Etcd(action) => Connection { reach: self.reach }.run(action),
+            Command::Demote(node) => demote(&node, self.reach.json),
         }
     }
 }
 
-fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
+/// Removes a voter or a learner, and prints nothing.
+pub(crate) fn remove(node: &Subject, what: &str) -> Result<Done, Failure> {
+    let action = Action::Remove(Id { id: node.id() });
+    Reach::of(node.endpoints(Api::Etcd)?).with_client(async move |client| {
+        action.ask(&client, false).await.map_err(|error| explain(what, error))?;
+        Ok(Done::Yes)
+    })
+}
+
+pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
     let (id, help) = (node.id(), "nothing was changed");
     let body = node.send(&format!("POST /demote/{id}"), &format!("demote member {id}"), help)?;
     tell(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });
@@ -141,10 +156,10 @@ impl Action {
     fn what(&self) -> String {
         match self {
             Self::List => "list the members".to_string(),
-            Self::Add { address, .. } => format!("add a member at {address}"),
-            Self::Remove { id } => format!("remove member {id}"),
-            Self::Promote { id } => format!("promote member {id}"),
-            Self::Move { id, .. } => format!("move member {id}"),
+            Self::Add(NewNode { address, .. }) => format!("add a member at {address}"),
+            Self::Remove(Id { id }) => format!("remove member {id}"),
+            Self::Promote(Id { id }) => format!("promote member {id}"),
+            Self::Move(NewAddress { id, .. }) => format!("move member {id}"),
         }
     }
 
@@ -152,7 +167,7 @@ impl Action {
     async fn ask(self, client: &Client, json: bool) -> Result<Vec<pb::Member>, KvError> {
         Ok(match self {
             Self::List => list(client).await?,
-            Self::Add { address, learner } => {
+            Self::Add(NewNode { address, learner }) => {
                 let request =
                     pb::MemberAddRequest { peer_ur_ls: vec![url(&address)], is_learner: learner };
                 let reply: pb::MemberAddResponse =
@@ -162,14 +177,14 @@ impl Action {
                 }
                 reply.members
             }
-            Self::Remove { id } => {
+            Self::Remove(Id { id }) => {
                 let request = pb::MemberRemoveRequest { id };
                 let reply = client.once(&format!("{METHOD}Remove"), &request).await?;
                 let pb::MemberRemoveResponse { members, .. } = reply;
                 members
             }
-            Self::Promote { id } => promote(client, id).await?,
-            Self::Move { id, address } => {
+            Self::Promote(Id { id }) => promote(client, id).await?,
+            Self::Move(NewAddress { id, address }) => {
                 let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url(&address)] };
                 let reply = client.once(&format!("{METHOD}Update"), &request).await?;
                 let pb::MemberUpdateResponse { members, .. } = reply;
@@ -190,7 +205,7 @@ fn tell_next_step(reply: &pb::MemberAddResponse) {
     let cluster = reply.header.as_ref().map_or(0, |header| header.cluster_id);
     say(&format!(
         "added member {id}. Next, on its machine:
-  quorate format --dir DIR --cluster {cluster:x} --node {id}
+  quorate format --dir DIR --cluster-id {cluster:x} --node {id}
   quorate serve --config serve.toml     with `join = true`, and all members including the new one"
     ));
 }
@@ -216,11 +231,11 @@ fn explain(what: &str, error: KvError) -> Failure {
     let (kind, help) = match &error {
         KvError::Unreachable(_) => (
             Kind::Unreachable,
-            "is the cluster running? choose its servers with --servers, and add --tls if they use TLS; check `quorate member list` before trying again",
+            "is the cluster running? choose its servers with --servers, and add --tls if they use TLS; check `quorate node list` before trying again",
         ),
         KvError::Unknown | KvError::Refused(Refusal::Timeout) => (
             Kind::Unknown,
-            "the change may have taken effect: check `quorate member list` before trying again",
+            "the change may have taken effect: check `quorate node list` before trying again",
         ),
         KvError::Refused(Refusal::Unhealthy | Refusal::MemberNotEnoughStarted) => (
             Kind::Refused,
@@ -235,7 +250,7 @@ fn explain(what: &str, error: KvError) -> Failure {
         }
         KvError::Refused(Refusal::MemberNotFound) => (
             Kind::Refused,
-            "`quorate member list` shows the ids; `quorate node remove` removes a worker",
+            "`quorate status` shows the ids and roles; `quorate node remove` also removes workers",
         ),
         _ => (Kind::Refused, "nothing was changed"),
     };

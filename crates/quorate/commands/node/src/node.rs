@@ -10,34 +10,82 @@ use quorate_cli::cluster::{
     ClusterFile, NodeEntry, Role, ask_status, node_config, node_data, node_directory,
 };
 use quorate_cli::failure::{Done, Failure, Kind, tell};
-use quorate_cli::operate::Subject;
+use quorate_cli::operate::{NodeArgument, Subject};
 use quorate_cli::process::is_alive;
 use quorate_cli::target::{select, up_directory};
 use quorate_server::ServicesStatus;
 
 use crate::drain::{Drain, Remove};
+use crate::member::{self, Action, Connection};
 use crate::up::{NotStarted, did_not_start, start};
 
-/// Drain or remove a node, transfer leadership to it, or restart one of `quorate up`
+/// List, add, drain and remove nodes, and change their roles
 #[derive(Subcommand)]
-#[allow(private_interfaces, reason = "the binary only parses and runs it")]
+#[command(after_help = "Examples:
+  quorate node list
+  quorate node drain 4
+  quorate node remove 4
+In a cluster from `quorate init`, hosts come in with `quorate invite` and `quorate join`.")]
+#[allow(private_interfaces, missing_docs, reason = "the binary only parses and runs it")]
 pub enum Node {
-    /// Restart a stopped node of `quorate up` in the background and wait until it is ready
-    #[command(after_help = "Example:\n  quorate node start --dir quorate-data --id 2")]
-    Start(Target),
+    /// List the voters and learners. `quorate status --workers` also lists the workers
+    #[command(after_help = "Example:\n  quorate node list --json")]
+    List(Connection),
+    /// Move data, work and leadership off a node, and wait until it can go
+    #[command(after_help = "Examples:
+  quorate node drain 4
+  quorate node drain 4 --no-wait
+  quorate node drain 4 --cancel")]
+    Drain(Drain),
+    /// Remove a node for good
+    #[command(after_help = "Example:
+  quorate node remove 4
+A worker must be drained or dead. A voter or a learner is removed unless that would cost the
+majority, or the last replica of a file's chunk.")]
+    Remove(Remove),
+    /// Make a learner or a worker a voter. A learner must have caught up; a worker restarts as a
+    /// learner first
+    #[command(after_help = "Example:\n  quorate node promote 4")]
+    Promote {
+        #[command(flatten)]
+        node: member::Id,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Make a voter or a learner a worker, which keeps its chunks
+    #[command(after_help = "Example:\n  quorate node demote 3")]
+    Demote {
+        #[command(flatten)]
+        node: Subject,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Transfer leadership of all Raft groups to a node, for example before stopping the current
     /// leader
     #[command(after_help = "Example:\n  quorate node lead 2")]
     Lead(Subject),
-    /// Move data, work and leadership off a node, and wait until it can go
+    /// Add a node to a cluster that was set up by hand, and print the next steps
     #[command(after_help = "Examples:
-  quorate node drain 4
-  quorate node drain --admin 10.0.0.1:8080 --id 4 --no-wait
-  quorate node drain 4 --cancel")]
-    Drain(Drain),
-    /// Remove a drained or dead worker from the cluster
-    #[command(after_help = "Example:\n  quorate node remove 4")]
-    Remove(Remove),
+  quorate node add 10.0.0.4:7400              votes once it has caught up
+  quorate node add 10.0.0.4:7400 --learner")]
+    Add {
+        #[command(flatten)]
+        node: member::NewNode,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Change the address of a voter or a learner (see also `quorate address`)
+    #[command(after_help = "Example:\n  quorate node move 4 10.0.0.9:7400")]
+    Move {
+        #[command(flatten)]
+        node: member::NewAddress,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Restart a stopped node of `quorate up` in the background and wait until it is ready
+    #[command(after_help = "Example:\n  quorate node start 2")]
+    Start(Target),
 }
 
 #[derive(Args)]
@@ -46,9 +94,8 @@ pub(crate) struct Target {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 
-    /// Node ID
-    #[arg(long, value_name = "ID")]
-    id: u64,
+    #[command(flatten)]
+    node: NodeArgument,
 }
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,6 +109,11 @@ impl Node {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         match self {
+            Self::List(connection) => connection.run(Action::List),
+            Self::Add { node, connection } => connection.run(Action::Add(node)),
+            Self::Promote { node, connection } => connection.run(Action::Promote(node)),
+            Self::Move { node, connection } => connection.run(Action::Move(node)),
+            Self::Demote { node, json } => member::demote(&node, json),
             Self::Start(target) => target.start(),
             Self::Lead(node) => lead(&node),
             Self::Drain(drain) => drain.run(),
@@ -84,48 +136,48 @@ fn lead(node: &Subject) -> Result<Done, Failure> {
 
 impl Target {
     fn start(self) -> Result<Done, Failure> {
-        let what = format!("start node {}", self.id);
+        let id = self.node.id();
+        let what = format!("start node {id}");
         let directory =
             self.dir.map_or_else(up_directory, Ok)?.canonicalize().map_err(|error| {
                 Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")
             })?;
         // Two commands for the same node take turns, so that the second one sees the first's process.
-        let turn =
-            File::open(node_directory(&directory, self.id)).ok().filter(|it| it.lock().is_ok());
+        let turn = File::open(node_directory(&directory, id)).ok().filter(|it| it.lock().is_ok());
         let cluster = ClusterFile::read(&directory)?;
         if cluster.admin_folder.is_some() {
             select(Some(directory.display().to_string()));
         }
         let up = cluster.up_pid.filter(|pid| is_alive(*pid));
-        let Some(entry) = cluster.nodes.iter().find(|node| node.id == self.id) else {
+        let Some(entry) = cluster.nodes.iter().find(|node| node.id == id) else {
             let cause = format!("the cluster in {} has no such node", directory.display());
             return Err(Failure::new(Kind::Usage, &what, cause, "`quorate status` lists them"));
         };
         if let Some(pid) = running_process(&directory, entry) {
-            ClusterFile::set_pid(&directory, self.id, pid)?;
+            ClusterFile::set_pid(&directory, id, pid)?;
             let cause = format!("it is already running, as process {pid}");
             return Err(Failure::new(Kind::Data, &what, cause, "nothing needs to be done"));
         }
-        let mut child = start(&directory, self.id, Some(up.unwrap_or(0)))?;
+        let mut child = start(&directory, id, Some(up.unwrap_or(0)))?;
         let pid = child.id();
         // Record the process at once. It keeps running even if it cannot serve for lack of a majority.
-        ClusterFile::set_pid(&directory, self.id, pid)?;
+        ClusterFile::set_pid(&directory, id, pid)?;
         drop(turn);
         let end = Instant::now() + TIMEOUT;
         while !ask_status::<ServicesStatus>(entry.admin)
             .is_ok_and(|status| status.is_ready() && status.pid == pid)
         {
             if let Ok(Some(status)) = child.try_wait() {
-                return Err(did_not_start(&directory, self.id, NotStarted::Ended(status)));
+                return Err(did_not_start(&directory, id, NotStarted::Ended(status)));
             }
             if Instant::now() > end {
-                return Err(did_not_start(&directory, self.id, NotStarted::Late));
+                return Err(did_not_start(&directory, id, NotStarted::Late));
             }
             std::thread::sleep(Duration::from_millis(20));
         }
         let address = entry.webhdfs.filter(|_| entry.role == Role::Worker);
         let address = address.unwrap_or(entry.zookeeper);
-        tell(&format!("node {} serves {address}, as process {pid}", self.id));
+        tell(&format!("node {id} serves {address}, as process {pid}"));
         Ok(Done::Yes)
     }
 }

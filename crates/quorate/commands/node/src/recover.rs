@@ -170,8 +170,8 @@ Nothing was changed. To do it:
                         on a lost member's host, move its directory away first"
                 .to_owned(),
             false => format!(
-                "quorate member add HOST:PORT          for each new member; prints the next steps there. Move a lost member's
-                                        directory away, and make a new one with `quorate format --cluster {cluster:x}`"
+                "quorate node add HOST:PORT            for each new member; prints the next steps there. Move a lost member's
+                                        directory away, and make a new one with `quorate format --cluster-id {cluster:x}`"
             ),
         };
         format!(

@@ -266,7 +266,7 @@ impl Up {
             let cause = format!("it holds a cluster of {there} nodes, not {}", self.nodes);
             let help = format!(
                 "start it with --nodes {there}, or make a new one with another --dir; \
-                 `quorate member add` and `remove` change the members of a running cluster"
+                 `quorate node add` and `remove` change the members of a running cluster"
             );
             return Err(Failure::new(Kind::Usage, &what, cause, help));
         }
@@ -566,7 +566,7 @@ fn watch_over(
                 _ = tick.tick() => {
                     while let Some((id, status)) = children.ended() {
                         say(&format!("node {id} ended with {status}; start it again with\n  \
-                            quorate node start --dir {} --id {id}", announce::quoted(directory)));
+                            quorate node start {id} --dir {}", announce::quoted(directory)));
                     }
                     adopted.look(directory, children);
                     roles.refresh(directory);

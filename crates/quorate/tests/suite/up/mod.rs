@@ -11,6 +11,7 @@ mod half_closed;
 mod import;
 mod kv;
 mod locks;
+mod nodes;
 mod operations;
 mod own_address;
 mod recipes;

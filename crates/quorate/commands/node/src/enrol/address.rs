@@ -104,7 +104,7 @@ impl Address {
 
 fn files_of(config: &ServeConfig) -> Result<AddressFiles, Failure> {
     AddressFiles::of(config).ok_or_else(|| {
-        let help = "edit its file and its certificates, and use `quorate member move`";
+        let help = "edit its file and its certificates, and use `quorate node move`";
         Failure::new(Kind::Refused, WHAT, "the node was set up by hand", help)
     })
 }

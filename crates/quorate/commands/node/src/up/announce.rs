@@ -55,7 +55,7 @@ fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<Str
     commands.push(format!("quorate status --dir {directory}"));
     commands.extend(layout.client_ports().filter_map(|(port, all)| Some(port.example?(&all))));
     commands.push(format!("kill -9 {}   # crash node {}", first.pid, first.id));
-    commands.push(format!("quorate node start --dir {directory} --id {}", first.id));
+    commands.push(format!("quorate node start {} --dir {directory}", first.id));
     commands
 }
 
@@ -90,7 +90,7 @@ pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path)
         "quorate user add ann --grant etcd:/ann/   # writes the folder ./ann".into(),
         "quorate dashboard   # prints a link that logs in".into(),
         format!("kill -9 {}   # crash node {}", first.pid, first.id),
-        format!("quorate node start --dir {} --id {}", quoted(directory), first.id),
+        format!("quorate node start {} --dir {}", first.id, quoted(directory)),
     ]);
     format!(
         "{text}\nEvery port asks for a user's credentials; {} shows how to connect clients.\n\

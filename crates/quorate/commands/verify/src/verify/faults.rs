@@ -89,8 +89,7 @@ impl Faults {
     fn start(&self, node: &NodeEntry) -> Result<(), Failure> {
         let what = format!("start node {} again", node.id);
         let failed = |cause: &dyn std::fmt::Display| {
-            let help =
-                format!("quorate node start --dir {} --id {}", self.directory.display(), node.id);
+            let help = format!("quorate node start {} --dir {}", node.id, self.directory.display());
             Failure::new(Kind::Data, &what, cause, help)
         };
         while is_alive(node.pid) {
@@ -100,7 +99,7 @@ impl Faults {
         let output = Command::new(program)
             .args(["node", "start", "--dir"])
             .arg(&self.directory)
-            .args(["--id", &node.id.to_string()])
+            .arg(node.id.to_string())
             .stdin(Stdio::null())
             .output()
             .map_err(|error| failed(&error))?;
