@@ -31,11 +31,12 @@ fn released_exit_codes_are_stable() {
         ("files", Kind::Data),
         ("configuration", Kind::Config),
     ];
-    let help = Arguments::command().render_long_help().to_string();
+    let help = Arguments::command().try_get_matches_from(["quorate", "help", "exit-codes"]);
+    let help = help.unwrap_err().to_string();
     for (name, kind) in kinds {
         assert!(
             help.contains(&format!("\n{:4}  ", kind.code())),
-            "--help lacks the code for: {name}"
+            "the help lacks the code for: {name}"
         );
     }
     let line = |(name, kind): (&str, Kind)| format!("{:2} {name}", kind.code());

@@ -4,6 +4,9 @@
 mod compatibility_tests;
 #[cfg(test)]
 mod docs_tests;
+mod help;
+#[cfg(test)]
+mod help_tests;
 mod shell;
 
 use std::process::ExitCode;
@@ -27,10 +30,11 @@ use quorate_cli_verify as verify;
 use quorate_cli_zk as zk;
 use quorate_server::BUILD_LEVEL;
 
-/// Replicated coordination, key-value storage, files and MapReduce for ZooKeeper, etcd, Redis and
-/// Hadoop clients.
+/// One replicated cluster for ZooKeeper, etcd, Redis, S3, WebHDFS and MapReduce
 #[derive(Parser)]
-#[command(name = "quorate", version = &**VERSION, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
+#[command(name = "quorate", version = &**VERSION, override_help = help::OVERVIEW)]
+#[command(after_help = help::manual_sections())]
+#[command(mut_subcommands(|command| help::hide_cluster_flag(command, "")))]
 struct Arguments {
     #[command(subcommand)]
     verb: Verb,
@@ -69,16 +73,6 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     let commit = option_env!("QUORATE_COMMIT").map_or(String::new(), |it| format!("commit {it}, "));
     format!("{} ({commit}format level {BUILD_LEVEL})", env!("CARGO_PKG_VERSION"))
 });
-
-const EXAMPLES: &str = "Examples:
-  quorate up                 start three nodes on this machine
-  quorate status             show their state
-  quorate sim raft --seed 7  simulate a cluster; the same seed gives the same run";
-
-const ADDRESSES: &str = "With --cluster, a command finds all ports by itself. These flags name single ports instead, as HOST:PORT:
-  --servers   client ports of the nodes (zk, kv, fs, mr, member, bench, verify)
-  --admin     admin ports of the nodes (status, top, view, mr, guest), or of one node (backup, export)
-  --via       admin port of one node, used to query the others (status)";
 
 #[derive(Subcommand)]
 enum Verb {
@@ -183,6 +177,12 @@ enum Verb {
     Completions(shell::Completions),
     /// Generate man pages for all commands
     Man(shell::Man),
+    /// A topic of `quorate help`
+    #[command(hide = true, override_help = admin::HELP)]
+    Credentials,
+    /// A topic of `quorate help`
+    #[command(hide = true, override_help = failure::EXIT_CODES)]
+    ExitCodes,
 }
 
 impl Verb {
@@ -212,7 +212,8 @@ fn parse_arguments() -> Result<Arguments, clap::Error> {
     if matches!(&words[..], [_, verb] if verb == "mr-task") {
         return Ok(Arguments { verb: Verb::MrTask, log_format: LogFormat::Text, cluster: None });
     }
-    Arguments::try_parse_from(words)
+    Arguments::try_parse_from(&words)
+        .map_err(|error| help::without_hidden_suggestions(error, &words))
 }
 
 fn main() -> ExitCode {
@@ -297,6 +298,8 @@ fn main() -> ExitCode {
         Verb::Token(token) => token.run(),
         Verb::Completions(completions) => completions.run(),
         Verb::Man(man) => man.run(),
+        Verb::Credentials => help::print_topic(admin::HELP),
+        Verb::ExitCodes => help::print_topic(failure::EXIT_CODES),
     };
     match done {
         Ok(Done::Yes) => ExitCode::SUCCESS,

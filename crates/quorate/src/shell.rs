@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
-use clap::{Args, Command, CommandFactory};
+use clap::{Arg, Args, Command, CommandFactory};
 use clap_complete::Shell;
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 
@@ -34,11 +35,50 @@ pub(crate) struct Man {
 impl Completions {
     pub(crate) fn run(self) -> Result<Done, Failure> {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Arguments::command(), "quorate", &mut script);
+        clap_complete::generate(self.shell, &mut completed_command(), "quorate", &mut script);
         // Ignore a closed pipe.
         let _ = io::stdout().write_all(&script);
         Ok(Done::Yes)
     }
+}
+
+/// The command line without its hidden parts, which `clap_complete` would offer too.
+fn completed_command() -> Command {
+    static WHOLE: LazyLock<Command> = LazyLock::new(|| {
+        let mut command = Arguments::command();
+        command.build();
+        command
+    });
+    visible_part(&WHOLE).version(env!("CARGO_PKG_VERSION"))
+}
+
+/// Copies a built command, because clap cannot remove anything from one.
+fn visible_part(command: &'static Command) -> Command {
+    Command::new(command.get_name())
+        .about(command.get_about().cloned().unwrap_or_default())
+        .visible_aliases(command.get_visible_aliases())
+        .disable_help_flag(true)
+        .disable_version_flag(true)
+        .disable_help_subcommand(true)
+        .args(command.get_arguments().filter(|it| !it.is_hide_set()).map(without_relations))
+        .subcommands(command.get_subcommands().filter(|it| !it.is_hide_set()).map(visible_part))
+}
+
+/// Copies an argument without its conflicts and requirements, which may name hidden ones.
+fn without_relations(argument: &'static Arg) -> Arg {
+    let copy = Arg::new(argument.get_id())
+        .short(argument.get_short())
+        .long(argument.get_long())
+        .help(argument.get_help().cloned().unwrap_or_default())
+        .action(argument.get_action().clone());
+    if !argument.get_action().takes_values() {
+        return copy;
+    }
+    copy.value_parser(argument.get_value_parser().clone())
+        .value_names(argument.get_value_names().unwrap_or_default())
+        .num_args(argument.get_num_args().unwrap_or_default())
+        .required(argument.is_required_set())
+        .last(argument.is_last_set())
 }
 
 impl Man {
@@ -76,6 +116,9 @@ fn write_page(directory: &Path, command: &Command, name: &str) -> io::Result<usi
 mod tests {
     use super::*;
 
+    const HIDDEN: [&str; 6] =
+        ["mr-task", "redis-replica", "Another spelling", "die-with", "--admin", "--seconds"];
+
     fn paths(command: &Command, name: &str) -> Vec<String> {
         let verbs = command.get_subcommands().filter(|verb| !verb.is_hide_set());
         let below = verbs.flat_map(|verb| paths(verb, &format!("{name}-{}", verb.get_name())));
@@ -94,6 +137,9 @@ mod tests {
             let page = std::fs::read_to_string(directory.join(format!("{name}.1"))).unwrap();
             assert!(page.contains(".TH"), "{name}: {page}");
             assert!(page.contains(".SH SYNOPSIS"), "{name}: {page}");
+            for hidden in HIDDEN {
+                assert!(!page.replace("\\-", "-").contains(hidden), "{name}: {hidden}");
+            }
         }
         let up = std::fs::read_to_string(directory.join("quorate-up.1")).unwrap();
         assert!(up.contains("Run a local cluster"), "{up}");
@@ -101,13 +147,16 @@ mod tests {
     }
 
     #[test]
-    fn every_shell_completes_every_subcommand() {
+    fn every_shell_completes_only_the_visible_commands() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish, Shell::Elvish, Shell::PowerShell] {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), "quorate", &mut script);
+            clap_complete::generate(shell, &mut completed_command(), "quorate", &mut script);
             let script = String::from_utf8(script).unwrap();
-            for verb in Arguments::command().get_subcommands() {
+            for verb in Arguments::command().get_subcommands().filter(|it| !it.is_hide_set()) {
                 assert!(script.contains(verb.get_name()), "{shell}: {}", verb.get_name());
+            }
+            for hidden in HIDDEN {
+                assert!(!script.contains(hidden), "{shell}: {hidden}");
             }
         }
     }

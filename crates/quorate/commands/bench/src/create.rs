@@ -19,6 +19,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 
 /// Create znodes or keys in bulk and report throughput and memory per item
 #[derive(Subcommand)]
+#[command(after_help = "Example:\n  quorate bench create kv --count 100000")]
 pub(crate) enum Create {
     /// Create znodes on any ZooKeeper-compatible server
     Zk(Count),
@@ -31,7 +32,7 @@ pub(crate) enum Create {
 #[command(after_help = "Examples:
   quorate bench create zk --count 1000000
   quorate bench create kv --count 100000 --size 1024 --pids 4711,4712,4713 --json
-  quorate bench create zk --servers zk1.example:2281 --tls      see `quorate --help` for certificates")]
+  quorate bench create zk --servers zk1.example:2281 --tls      see `quorate help credentials`")]
 pub(crate) struct Count {
     #[command(flatten)]
     servers: Servers,

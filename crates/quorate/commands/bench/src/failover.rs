@@ -19,7 +19,7 @@ use super::kv_writer::KvWriter;
   quorate bench failover --duration 20s      kill -9 a node while this runs
   quorate bench failover --servers 127.0.0.1:2182,127.0.0.1:2183 --json
   quorate bench failover --kv                use the etcd API
-  quorate bench failover --servers zk1.example:2281,zk2.example:2281 --tls      see `quorate --help` for certificates")]
+  quorate bench failover --servers zk1.example:2281,zk2.example:2281 --tls      see `quorate help credentials`")]
 pub(crate) struct Failover {
     #[command(flatten)]
     servers: Servers,
@@ -209,7 +209,7 @@ async fn remove(client: &Client, root: &str) -> Result<(), Refused> {
 }
 
 const WHAT: &str = "measure failover";
-const IF_DOWN: &str = "are the servers running? choose them with --servers";
+const IF_DOWN: &str = "are the servers running? choose them with --cluster or --servers";
 
 fn failed(cause: &impl std::fmt::Display) -> Failure {
     Failure::new(Kind::Unreachable, WHAT, cause, IF_DOWN)

@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(100);
   quorate bench kv --clients 100 --kubernetes --size 2048 --keys 5000
   quorate bench kv --clients 1000 --reads 100 --serializable --json
   quorate bench kv --servers 127.0.0.1:2379 --clients 10 --rate 2000     send at a fixed rate
-  quorate bench kv --servers zk1.example:2379 --tls                      see `quorate --help` for certificates")]
+  quorate bench kv --servers zk1.example:2379 --tls                      see `quorate help credentials`")]
 pub(crate) struct Kv {
     #[command(flatten)]
     servers: Servers,

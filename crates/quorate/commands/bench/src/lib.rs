@@ -29,6 +29,7 @@ use tokio::runtime::{LocalOptions, LocalRuntime};
 /// Benchmark a running cluster
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
+#[command(after_help = "Example:\n  quorate bench kv --clients 100 --duration 30s")]
 pub enum Bench {
     /// Benchmark setData and getData on any ZooKeeper-compatible server
     Zk(zk::Zk),
@@ -87,7 +88,7 @@ fn runtime() -> Result<LocalRuntime, Failure> {
 }
 
 fn failed(error: &io::Error) -> Failure {
-    let help = "are the servers running? choose them with --servers, and add --tls if they use TLS";
+    let help = "are the servers running? choose them with --cluster or --servers, and add --tls if they use TLS";
     let help = next_step(is_distrust(error), help);
     Failure::new(Kind::Unreachable, "run the load", error, help)
 }

@@ -55,7 +55,7 @@ pub(crate) struct Sessions {
     #[arg(long)]
     at_leader: bool,
 
-    /// Connect to the TLS ports. The admin ports must use TLS too (see `quorate --help` for
+    /// Connect to the TLS ports. The admin ports must use TLS too (see `quorate help credentials` for
     /// certificate settings)
     #[arg(long)]
     tls: bool,

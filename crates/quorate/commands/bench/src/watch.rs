@@ -33,7 +33,7 @@ const KEY: &[u8] = b"quorate-bench-watched";
 #[command(after_help = "Examples:
   quorate bench watch --watchers 1000
   quorate bench watch --watchers 10000 --connections 100 --writes 5 --json
-  quorate bench watch --servers zk1.example:2379 --tls          see `quorate --help` for certificates")]
+  quorate bench watch --servers zk1.example:2379 --tls          see `quorate help credentials`")]
 pub(crate) struct Watch {
     #[command(flatten)]
     servers: Servers,

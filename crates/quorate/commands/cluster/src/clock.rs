@@ -96,9 +96,12 @@ fn confirm_at(node: Address, noon_ms: i64) -> Result<(), Failure> {
         (404, _) => {
             Err(Failure::new(Kind::Refused, WHAT, "the node runs an older build", "upgrade it"))
         }
-        (401 | 403, text) => {
-            Err(Failure::new(Kind::Refused, WHAT, text_of(&text, "error"), "see `quorate --help`"))
-        }
+        (401 | 403, text) => Err(Failure::new(
+            Kind::Refused,
+            WHAT,
+            text_of(&text, "error"),
+            "see `quorate help credentials`",
+        )),
         (..500, text) => {
             let help = "`quorate clock` shows the clocks; set the wrong ones, and ask a voter";
             Err(Failure::new(Kind::Refused, WHAT, text_of(&text, "error"), help))

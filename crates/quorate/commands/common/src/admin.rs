@@ -35,7 +35,7 @@ pub const HELP: &str = "Environment variables for TLS and authentication, if --c
   QUORATE_ADMIN_TOKEN_FILE    file containing an access token (see `quorate token`)
   QUORATE_ADMIN_CERTIFICATE   client certificate, with its key in QUORATE_ADMIN_KEY
   QUORATE_ADMIN_NAME          host name to expect in the nodes' certificates, if it differs from their addresses
-`quorate zk`, `kv`, `fs`, `member`, `import`, `bench` and `verify` use the same variables with --tls.";
+`quorate zk`, `kv`, `import`, `bench` and `verify` use the same variables with --tls.";
 
 /// The token in the user's folder, which is also the password for Redis and WebHDFS. Send it only
 /// over TLS.
@@ -51,7 +51,7 @@ pub fn tls(wanted: bool) -> Result<Option<Tls>, Failure> {
     }
     let failed = |cause: String| {
         let help = format!(
-            "set {CA} to the certificate of the authority that signed the servers' certificates; see `quorate --help`"
+            "set {CA} to the certificate of the authority that signed the servers' certificates; see `quorate help credentials`"
         );
         Failure::new(Kind::Usage, "use TLS", cause, help)
     };

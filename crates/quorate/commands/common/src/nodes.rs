@@ -23,11 +23,11 @@ pub use listed::{with_all_members, worker_row};
 pub struct Nodes {
     /// Directory of `quorate up`, or of a voter [default: --cluster, or quorate-data, or this
     /// host's node]
-    #[arg(long, value_name = "DIR", conflicts_with = "admin")]
+    #[arg(long, hide = true, value_name = "DIR", conflicts_with = "admin")]
     pub(crate) dir: Option<PathBuf>,
 
     /// Comma-separated admin addresses of the nodes
-    #[arg(long, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
+    #[arg(long, hide = true, alias = "servers", value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     pub(crate) admin: Vec<String>,
 }
 

@@ -25,7 +25,7 @@ pub struct NodeArgument {
     node: Option<u64>,
 
     /// Node ID, as an option
-    #[arg(long, value_name = "ID", conflicts_with = "node")]
+    #[arg(long, hide = true, value_name = "ID", conflicts_with = "node")]
     id: Option<u64>,
 }
 
@@ -89,7 +89,9 @@ impl Subject {
             404 => {
                 Err(Failure::new(Kind::Refused, what, cause, "`quorate status` lists the nodes"))
             }
-            401 | 403 => Err(Failure::new(Kind::Refused, what, cause, "see `quorate --help`")),
+            401 | 403 => {
+                Err(Failure::new(Kind::Refused, what, cause, "see `quorate help credentials`"))
+            }
             ..500 => Err(Failure::new(Kind::Refused, what, cause, help)),
             _ => Err(unknown(cause)),
         }

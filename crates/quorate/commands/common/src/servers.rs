@@ -31,12 +31,11 @@ pub const IF_DISK_FULL: &str = "nothing was changed: `quorate status` shows whic
 /// `--servers` and `--tls`
 #[derive(Args, Clone, Debug)]
 pub struct Servers {
-    /// Comma-separated servers to connect to, with automatic failover [default: those of --cluster,
-    /// of `quorate up`, or of this host's node]
+    /// Client ports of another system, separated by commas, to use instead of a cluster
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     servers: Vec<String>,
 
-    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https:// etcd
+    /// Connect over TLS (see `quorate help credentials`). Implied by https:// etcd
     /// addresses
     #[arg(long)]
     tls: bool,
@@ -150,7 +149,7 @@ pub fn unreached(what: &str, error: &ConnectError, if_down: &'static str) -> Fai
 /// certificate was rejected, and `if_down` otherwise.
 pub fn next_step(is_distrust: bool, if_down: &'static str) -> &'static str {
     if is_distrust {
-        "set QUORATE_ADMIN_CA to the authority of the servers' certificates, and QUORATE_ADMIN_CERTIFICATE to one that they accept; see `quorate --help`"
+        "set QUORATE_ADMIN_CA to the authority of the servers' certificates, and QUORATE_ADMIN_CERTIFICATE to one that they accept; see `quorate help credentials`"
     } else {
         if_down
     }

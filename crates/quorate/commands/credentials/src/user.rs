@@ -36,6 +36,7 @@ const HELP: &str = "Grants:
 Examples:
   quorate user add shop --grant 'redis:shop:*' --grant etcd:/shop/
   quorate user add worker --grant redis@queue
+  quorate user grant shop s3:photos
   quorate user refusals shop
   quorate user renew shop --cluster shop";
 
@@ -63,13 +64,16 @@ enum Verb {
         grants: Vec<String>,
     },
     /// List the users and their grants
+    #[command(after_help = "Example:\n  quorate user list --json")]
     List,
     /// Give a user further grants
     #[command(after_help = HELP)]
     Grant(Grants),
     /// Take grants from a user; a service without a scope means all its scopes and modes
+    #[command(after_help = "Example:\n  quorate user revoke shop etcd:/shop/")]
     Revoke(Grants),
     /// Show what the nodes have lately refused a user, and the grants that would allow it
+    #[command(after_help = "Example:\n  quorate user refusals shop")]
     Refusals {
         /// User name
         #[arg(value_parser = name)]
@@ -77,8 +81,10 @@ enum Verb {
     },
     /// Replace only the certificate, the CAs and the addresses in a user's folder, also after the
     /// certificate has expired; users can do this for themselves
+    #[command(after_help = "Example:\n  quorate user renew shop --lifetime 90d")]
     Renew(Issue),
     /// Replace a user's credentials; users can do this for themselves
+    #[command(after_help = "Example:\n  quorate user rotate shop --keep-old")]
     Rotate {
         #[command(flatten)]
         issue: Issue,
@@ -93,6 +99,7 @@ enum Verb {
     #[command(subcommand)]
     Key(keys::Verb),
     /// Remove a user, close the user's connections and kill the user's jobs; the data stays
+    #[command(after_help = "Example:\n  quorate user remove shop")]
     Remove {
         /// User name
         #[arg(value_parser = name)]

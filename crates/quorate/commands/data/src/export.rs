@@ -18,6 +18,7 @@ use crate::instance::{DEFAULT, instance_name};
 /// Export a cluster's data in another system's format
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
+#[command(after_help = "Example:\n  quorate export redis --to dump.rdb")]
 pub enum Export {
     /// Export Redis data from a running cluster or a backup to an RDB file
     Redis(Redis),
@@ -25,7 +26,7 @@ pub enum Export {
 
 #[derive(Args)]
 #[command(after_help = "Examples:
-  quorate export redis --admin 127.0.0.1:8080 --to dump.rdb
+  quorate export redis --to dump.rdb
   quorate export redis --from quorate.backup --to dump.rdb
   quorate export redis --instance cache --to cache.rdb
 
@@ -33,7 +34,7 @@ Redis 7.0 or later can load the file. It contains all keys and function librarie
 Exporting from a running cluster takes a backup first, so it requires the same permissions as `quorate backup`.")]
 pub(crate) struct Redis {
     /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, hide = true, value_name = "HOST:PORT")]
     admin: Option<String>,
 
     /// Export from this `quorate backup` file instead of a running cluster

@@ -25,10 +25,11 @@ const PAGES_MAX: i64 = 300_000;
 
 /// `quorate crawl`
 #[derive(Args)]
-#[command(
-    after_help = "Run the same command on several machines to share the work, or run it again to resume. \
-                  A resumed crawl fetches the URLs that were unavailable, and may have higher limits."
-)]
+#[command(after_help = "Example:
+  quorate crawl https://www.example.com/ --pages 100 --output /crawls/example
+Run the same command on several machines to share the work, or run it again to resume. \
+                  A resumed crawl fetches the URLs that were unavailable, and may have higher limits.")]
+#[command(mut_arg("servers", |it| it.hide(true)), mut_arg("tls", |it| it.hide(true)))]
 pub struct Crawl {
     /// URL of the page or sitemap to start from
     #[arg(value_parser = start_url)]
@@ -84,7 +85,7 @@ pub struct Crawl {
     servers: Servers,
 
     /// Comma-separated WebHDFS addresses [default: same as `quorate fs`]
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
+    #[arg(long, hide = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     files: Vec<String>,
 }
 
@@ -171,7 +172,7 @@ impl Crawl {
 fn failure(path: &str, error: CrawlError) -> Failure {
     match error {
         CrawlError::Connect(error) => {
-            unreached("join the crawl", &error, "name the cluster's ZooKeeper ports in --servers")
+            unreached("join the crawl", &error, "is the cluster running? name it with --cluster")
         }
         CrawlError::Output(error) => fs::failure(&format!("store pages in {path}"), &error.into()),
         CrawlError::Coordination(error) => {

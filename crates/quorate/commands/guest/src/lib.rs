@@ -32,6 +32,9 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 /// Run WebAssembly servers that survive machine failures
 #[derive(Subcommand)]
 #[allow(private_interfaces, missing_docs, reason = "the binary only parses and runs it")]
+#[command(after_help = "Examples:
+  quorate guest run chat chat.wasm --port 7000
+  quorate guest logs chat --follow")]
 pub enum Guest {
     /// Start a WebAssembly server with a primary and a backup
     Run(run::Run),
@@ -71,7 +74,7 @@ pub enum Guest {
     },
     /// Run a local proxy for a guest, so that client connections survive the loss of any node
     #[command(
-        after_help = "Example:\n  quorate guest edge chat --listen 127.0.0.1:6000 --nodes 10.0.0.1:7600,10.0.0.2:7600,10.0.0.3:7600"
+        after_help = "Example:\n  quorate guest edge chat --listen 127.0.0.1:6000 --cluster 10.0.0.1"
     )]
     Edge {
         /// Name of the guest

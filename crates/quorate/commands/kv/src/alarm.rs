@@ -8,6 +8,7 @@ use quorate_client::kv::{Kv as Client, KvError, pb};
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
+#[command(after_help = "Example:\n  quorate kv alarm list")]
 pub(super) enum Alarm {
     /// List active alarms and the members that raised them
     #[command(after_help = "Example:\n  quorate kv alarm list --json")]

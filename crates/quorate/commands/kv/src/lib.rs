@@ -27,9 +27,9 @@ use quorate_client::kv::{Kv as Client, KvError, Options, Refusal};
   quorate kv txn --if 'version(counter) = 3' --then 'put counter 4' --else 'get counter'
   quorate kv watch --prefix jobs/ --rev 1    watch from the first revision
   quorate kv lock backup -- ./backup.sh      run on one machine at a time
-  quorate kv --servers 10.0.0.1:2379,10.0.0.2:2379 status
+  quorate kv status --cluster 10.0.0.1
   quorate kv --servers etcd1:2379 --plain put greeting hello    write to an etcd server
-  quorate kv --servers zk1.example:2379 --tls status            see `quorate --help` for certificates")]
+  quorate kv --servers etcd1:2379 --tls status                  see `quorate help credentials`")]
 pub struct Kv {
     #[command(flatten)]
     reach: Reach,
@@ -41,7 +41,7 @@ pub struct Kv {
 /// Connection and output options.
 #[derive(Args)]
 pub struct Reach {
-    /// Servers to connect to, tried in order [default: those of --cluster, or of `quorate up`]
+    /// Servers of etcd, separated by commas, to use instead of a cluster
     #[arg(
         long,
         global = true,
@@ -51,7 +51,7 @@ pub struct Reach {
     )]
     servers: Vec<String>,
 
-    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https://
+    /// Connect over TLS (see `quorate help credentials`). Implied by https://
     /// addresses
     #[arg(long, global = true)]
     tls: bool,
@@ -184,6 +184,7 @@ enum Action {
         follow: bool,
     },
     /// Discard the history before a revision
+    #[command(after_help = "Example:\n  quorate kv compact 1234")]
     Compact {
         /// Oldest revision to keep
         revision: i64,
@@ -192,8 +193,10 @@ enum Action {
     #[command(subcommand)]
     Alarm(alarm::Alarm),
     /// Show the status of each server
+    #[command(after_help = "Example:\n  quorate kv status")]
     Status,
     /// List the cluster members, as reported by a single server
+    #[command(after_help = "Example:\n  quorate kv members")]
     Members,
 }
 
@@ -222,20 +225,24 @@ struct Get {
 }
 
 #[derive(Subcommand)]
+#[command(after_help = "Example:\n  quorate kv lease grant 5m")]
 enum Lease {
     /// Create a lease
+    #[command(after_help = "Example:\n  quorate kv lease grant 5m")]
     Grant {
         /// Time to live
         #[arg(value_name = "DURATION", value_parser = units::SECONDS.parser::<i64>(..))]
         ttl: i64,
     },
     /// Revoke a lease and delete its keys
+    #[command(after_help = "Example:\n  quorate kv lease revoke 694d7a1c")]
     Revoke {
         /// Lease ID
         #[arg(value_parser = text::lease)]
         id: i64,
     },
     /// Keep a lease alive until Ctrl-C
+    #[command(after_help = "Example:\n  quorate kv lease keep-alive 694d7a1c")]
     KeepAlive {
         /// Lease ID
         #[arg(value_parser = text::lease)]
@@ -245,12 +252,14 @@ enum Lease {
         once: bool,
     },
     /// Show a lease's remaining time and its keys
+    #[command(after_help = "Example:\n  quorate kv lease show 694d7a1c")]
     Show {
         /// Lease ID
         #[arg(value_parser = text::lease)]
         id: i64,
     },
     /// List all leases
+    #[command(after_help = "Example:\n  quorate kv lease ls")]
     Ls,
 }
 
@@ -314,7 +323,7 @@ fn explain(error: KvError) -> Failure {
     let what = "complete the request";
     match error {
         KvError::Unreachable(_) => {
-            let help = "is the cluster running? `quorate up` starts one; choose others with --servers, and add --tls if they use TLS";
+            let help = "is the cluster running? `quorate up` starts one; name another with --cluster; with --servers, add --tls if they use TLS";
             Failure::new(Kind::Unreachable, "reach a server", error, help)
         }
         KvError::Refused(Refusal::CallsNotCounted) => {

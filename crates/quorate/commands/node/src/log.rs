@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 /// Inspect and verify a node's log files, or skip an entry that cannot be applied
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
+#[command(after_help = "Example:\n  quorate log verify /var/lib/quorate")]
 pub enum Log {
     /// Show the segments, groups and snapshots in a data directory, and any corruption
     #[command(after_help = "Example:\n  quorate log inspect quorate-data/n1")]

@@ -231,7 +231,7 @@ fn explain(what: &str, error: KvError) -> Failure {
     let (kind, help) = match &error {
         KvError::Unreachable(_) => (
             Kind::Unreachable,
-            "is the cluster running? choose its servers with --servers, and add --tls if they use TLS; check `quorate node list` before trying again",
+            "is the cluster running? name it with --cluster; check `quorate node list` before trying again",
         ),
         KvError::Unknown | KvError::Refused(Refusal::Timeout) => (
             Kind::Unknown,

@@ -51,7 +51,7 @@ impl Recover {
         let mut config = read_config(&self.config)?;
         config.check().map_err(|error| {
             let what = format!("recover node {}", config.node);
-            Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
+            Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
         })?;
         config.take_stored_role();
         as_owner_of(&config.data_dir, || self.recover(&config))

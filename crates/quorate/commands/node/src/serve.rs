@@ -29,7 +29,7 @@ Members on different hosts should authenticate each other. Generate a secret, co
 `member_secret_file`:
   (umask 077; head -c 32 /dev/urandom | base64 > member.secret)")]
 pub struct Serve {
-    /// Configuration file (TOML; docs/running/configuration.md lists the keys)
+    /// Configuration file (TOML; docs/reference/settings.md lists the keys)
     #[arg(long, value_name = "FILE", required_unless_present = "zoo_cfg")]
     config: Option<PathBuf>,
 
@@ -58,7 +58,7 @@ pub struct Serve {
 /// Initialize a node's data directory
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  quorate format --dir /var/lib/quorate --cluster 5f3a09c1 --node 2\n\nFormatting the first node prints a new cluster ID. Pass it as --cluster when formatting the other nodes."
+    after_help = "Example:\n  quorate format --dir /var/lib/quorate --cluster-id 5f3a09c1 --node 2\n\nFormatting the first node prints a new cluster ID. Pass it as --cluster-id when formatting the other nodes."
 )]
 pub struct Format {
     /// Data directory to initialize
@@ -66,7 +66,8 @@ pub struct Format {
     dir: Option<PathBuf>,
 
     /// Cluster ID in hexadecimal [default: generate and print a new ID]
-    #[arg(long, value_name = "HEX")]
+    // The field has the name of the global flag, so that it takes its place.
+    #[arg(long = "cluster-id", alias = "cluster", value_name = "HEX")]
     cluster: Option<String>,
 
     /// Node ID
@@ -196,7 +197,7 @@ impl Format {
     fn cluster(&self, what: &str) -> Result<u64, Failure> {
         match &self.cluster {
             Some(text) => u64::from_str_radix(text, 16).map_err(|error| {
-                let help = "--cluster takes up to 16 hexadecimal digits";
+                let help = "--cluster-id takes up to 16 hexadecimal digits";
                 Failure::new(Kind::Usage, what, error, help)
             }),
             None => random_id(what),
@@ -218,7 +219,7 @@ pub(crate) fn read_zoo_cfg(path: &Path) -> Result<ServeConfig, Failure> {
 pub(crate) fn read_config(path: &Path) -> Result<ServeConfig, Failure> {
     ServeConfig::read(path).map_err(|error| {
         let what = format!("use the configuration {}", path.display());
-        Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
+        Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
     })
 }
 
@@ -272,7 +273,7 @@ fn explain(config: &ServeConfig, error: ServeError) -> Failure {
             Failure::new(Kind::Config, what, error, help)
         }
         ServeError::Config(error) => {
-            Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
+            Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
         }
         error if error.is_shortage() => {
             let help = "the disk is fine: raise the limits on open files or memory; `quorate doctor` shows them";

@@ -291,7 +291,7 @@ impl Up {
             }
             let config = local_config(&base, directory, entry, &entries);
             config.check().map_err(|error| {
-                let help = "docs/running/configuration.md lists the keys";
+                let help = "docs/reference/settings.md lists the keys";
                 Failure::new(Kind::Config, &what, error, help)
             })?;
             let text = toml::to_string(&config).unwrap_or_default();
@@ -530,7 +530,7 @@ fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
         () if guarded && !admin::can_prove_itself() => "QUORATE_ADMIN_TOKEN_FILE is not set",
         () => return Ok(()),
     };
-    let help = "see `quorate --help` for TLS and tokens";
+    let help = "see `quorate help credentials` for TLS and tokens";
     Err(Failure::new(Kind::Usage, "read the nodes' status", missing, help))
 }
 

@@ -29,6 +29,15 @@ use files::TraceFiles;
 /// higher --checker-steps.
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
+#[command(after_help = "Examples:
+  quorate sim raft --seed 7
+  quorate sim raft --seed 7 --html storm.html      generate an HTML replay
+  quorate sim raft --seed 7 --trace storm.jsonl
+  quorate sim zk --seeds 100
+  quorate sim zk --seed 7 --history seen.jsonl && quorate check seen.jsonl --html seen.html
+  quorate sim raft --nodes 5 --seeds 1000
+  quorate sim raft --seed 1 --seeds 1000 --situations --json")]
+#[command(mut_subcommands(with_example))]
 pub enum Sim {
     /// Test Raft under crashes, partitions, message loss, slow disks and clock faults
     Raft(Members),
@@ -109,6 +118,15 @@ pub enum Sim {
     Lesson(Catalogue),
 }
 
+/// Gives a scenario an example, unless it has its own.
+fn with_example(scenario: clap::Command) -> clap::Command {
+    if scenario.get_after_help().is_some() {
+        return scenario;
+    }
+    let example = format!("Example:\n  quorate sim {} --seed 7", scenario.get_name());
+    scenario.after_help(example)
+}
+
 /// Seeds to run
 #[derive(Args)]
 pub(crate) struct SeedArgs {
@@ -148,14 +166,6 @@ impl SeedArgs {
 
 /// Options for a run that injects faults and then lets the cluster recover
 #[derive(Args)]
-#[command(after_help = "Examples:
-  quorate sim raft --seed 7
-  quorate sim raft --seed 7 --html storm.html      generate an HTML replay
-  quorate sim raft --seed 7 --trace storm.jsonl
-  quorate sim zk --seeds 100
-  quorate sim zk --seed 7 --history seen.jsonl && quorate check seen.jsonl --html seen.html
-  quorate sim raft --nodes 5 --seeds 1000
-  quorate sim raft --seed 1 --seeds 1000 --situations --json")]
 pub(crate) struct Storm {
     #[command(flatten)]
     seeds: SeedArgs,

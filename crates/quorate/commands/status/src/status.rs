@@ -31,10 +31,10 @@ use tables::Detail;
 #[command(after_help = "Examples:
   quorate status
   quorate status --watch                      refresh every second (press q to quit)
-  quorate status --admin 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080 --json
+  quorate status --cluster 10.0.0.1 --json
   quorate status --via 10.0.0.1:8080          show that node's view of the cluster
 
-See `quorate --help` for TLS and tokens.")]
+See `quorate help credentials` for TLS and tokens.")]
 pub struct Status {
     #[command(flatten)]
     nodes: Nodes,

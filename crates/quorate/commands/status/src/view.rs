@@ -16,6 +16,7 @@ const NONE_YET: &str = "There are no views yet. The first Redis client makes one
 /// Show which nodes serve each replication chain
 #[derive(Subcommand)]
 #[allow(private_interfaces, missing_docs, reason = "the binary only parses and runs it")]
+#[command(after_help = "Example:\n  quorate view list")]
 pub enum View {
     /// List the current view (membership) of each replication chain
     #[command(after_help = "Example:\n  quorate view list")]

@@ -12,7 +12,12 @@ d (delete children), r (read), w (write) and a (change the ACL).
   world:anyone:r         everyone can read
   auth::cdrwa            the user given with --user can do everything
   ip:10.0.0.0/8:rw       clients in this network can read and write
-  digest:ann:HASH:r      ann can read; HASH is the base64-encoded SHA-1 digest of ann:PASSWORD";
+  digest:ann:HASH:r      ann can read; HASH is the base64-encoded SHA-1 digest of ann:PASSWORD
+
+Examples:
+  quorate zk create /greeting hello
+  quorate zk get-acl /greeting
+  quorate zk set-acl /greeting world:anyone:ra";
 
 const LETTERS: [(char, i32); 5] = [
     ('c', perms::CREATE),

@@ -22,12 +22,12 @@ use acl::Acl;
   quorate zk create /greeting hello
   quorate zk get /greeting
   quorate zk lock /locks/nightly -- ./backup.sh
-  quorate zk --servers 10.0.0.1:2181,10.0.0.2:2181 ls -r /
-  quorate zk --servers zk1.example:2281 --tls ls /       see `quorate --help` for certificates
+  quorate zk ls -r / --cluster 10.0.0.1
+  quorate zk --servers zk1.example:2281 --tls ls /       see `quorate help credentials`
   quorate zk --user ann:secret create --acl auth::cdrwa /private hello
   quorate zk shell")]
 pub struct Zk {
-    /// Servers to connect to, tried in order [default: those of --cluster, or of `quorate up`]
+    /// Servers of ZooKeeper, separated by commas, to use instead of a cluster
     #[arg(
         long,
         global = true,
@@ -37,7 +37,7 @@ pub struct Zk {
     )]
     servers: Vec<String>,
 
-    /// Connect over TLS (see `quorate --help` for certificate settings)
+    /// Connect over TLS (see `quorate help credentials`)
     #[arg(long, global = true)]
     tls: bool,
 
@@ -57,6 +57,7 @@ pub struct Zk {
 #[derive(Subcommand)]
 enum Action {
     /// Start an interactive session
+    #[command(after_help = "Example:\n  quorate zk shell")]
     Shell,
     /// Run a command while holding a lock
     Lock(lock::Lock),
@@ -69,11 +70,13 @@ enum Action {
 #[derive(Subcommand)]
 enum Command {
     /// Print a znode's data
+    #[command(after_help = "Example:\n  quorate zk get /greeting")]
     Get {
         /// Path of the znode
         path: String,
     },
     /// Set a znode's data
+    #[command(after_help = "Example:\n  quorate zk set /greeting hello --version 3")]
     Set {
         /// Path of the znode
         path: String,
@@ -122,6 +125,7 @@ enum Command {
         version: i32,
     },
     /// List a znode's children
+    #[command(after_help = "Example:\n  quorate zk ls -r /")]
     Ls {
         /// Path of the znode
         #[arg(default_value = "/")]
@@ -131,11 +135,13 @@ enum Command {
         recursive: bool,
     },
     /// Print a znode's metadata
+    #[command(after_help = "Example:\n  quorate zk stat /greeting")]
     Stat {
         /// Path of the znode
         path: String,
     },
     /// Delete a znode
+    #[command(after_help = "Example:\n  quorate zk rm -r /app")]
     Rm {
         /// Path of the znode
         path: String,
@@ -147,6 +153,7 @@ enum Command {
         version: i32,
     },
     /// Watch a znode and its children for changes until interrupted
+    #[command(after_help = "Example:\n  quorate zk watch /app -n 3")]
     Watch {
         /// Path of the znode
         path: String,
@@ -198,7 +205,7 @@ fn explain(error: ClientError) -> Failure {
     let what = "complete the request";
     match error {
         ClientError::Unreachable { ref last, .. } => {
-            let help = "is a majority of the nodes running? `quorate status` shows them, `quorate up` starts a cluster; choose other servers with --servers, and add --tls if they use TLS";
+            let help = "is a majority of the nodes running? `quorate status` shows them, `quorate up` starts a cluster; name another with --cluster; with --servers, add --tls if they use TLS";
             let help = next_step(is_distrust(last), help);
             Failure::new(Kind::Unreachable, "reach a server", error, help)
         }

@@ -143,7 +143,7 @@ async fn interrupted() -> Result<Done, Failure> {
 }
 
 const IF_DOWN: &str =
-    "is the cluster running? choose its servers with --servers, and add --tls if they use TLS";
+    "is the cluster running? name it with --cluster; with --servers, add --tls if they use TLS";
 
 fn failed(what: &str, cause: &dyn std::fmt::Display) -> Failure {
     Failure::new(Kind::Unreachable, what, cause, IF_DOWN)

@@ -103,7 +103,7 @@ const DIFFERENT: &[(&str, &str, &str)] = &[
     (
         "SASLAuthenticationProvider.superPassword",
         "*",
-        "`superUser` names the superuser, whose password is in `sasl_passwords` (docs/running/configuration.md)",
+        "`superUser` names the superuser, whose password is in `sasl_passwords` (docs/reference/settings.md)",
     ),
     (
         "X509AuthenticationProvider.clientCertIdType",
@@ -147,7 +147,7 @@ const PROVIDERS: [(&str, Option<&str>); 4] = [
     (
         "SASLAuthenticationProvider",
         Some(
-            "JAAS files are not read; define SASL users in `sasl_passwords` (docs/running/configuration.md)",
+            "JAAS files are not read; define SASL users in `sasl_passwords` (docs/reference/settings.md)",
         ),
     ),
 ];

@@ -121,7 +121,7 @@ fn read_admin_tls(
 const UNCHECKED: [(&str, &str); 3] = [
     (
         "crl",
-        "revocation lists are not downloaded; name a local file with `crl` in `[zookeeper.tls]` (docs/running/configuration.md)",
+        "revocation lists are not downloaded; name a local file with `crl` in `[zookeeper.tls]` (docs/reference/settings.md)",
     ),
     ("ocsp", "OCSP revocation checks are not supported"),
     (

@@ -19,9 +19,9 @@ pub struct Port {
     always_moves: bool,
     /// Records the address in the node's entry of `cluster.json`.
     set: fn(&mut NodeEntry, SocketAddr),
-    /// Builds an example command from the addresses of all nodes. Only client ports have an
-    /// example.
-    pub example: Option<fn(&[SocketAddr]) -> String>,
+    /// Builds an example command from the cluster's directory and the first node's address. Only
+    /// client ports have an example.
+    pub example: Option<fn(&str, SocketAddr) -> String>,
 }
 
 impl Port {
@@ -49,7 +49,7 @@ impl Port {
         Self { always_moves: true, ..self }
     }
 
-    const fn for_clients(self, example: fn(&[SocketAddr]) -> String) -> Self {
+    const fn for_clients(self, example: fn(&str, SocketAddr) -> String) -> Self {
         Self { example: Some(example), ..self }
     }
 }
@@ -67,22 +67,22 @@ pub(crate) const STEP: u16 = 10;
 const PORTS: &[Port] = &[
     Port::new("ZooKeeper", 2181, |node, at| node.zookeeper = at)
         .only_on_members()
-        .for_clients(|all| format!("quorate zk --servers {} ls /", joined(all))),
+        .for_clients(|directory, _| format!("quorate zk ls / --cluster {directory}")),
     Port::new("ZooKeeper TLS", 2281, |node, at| node.zookeeper_tls = Some(at))
         .only_if(|shape| shape.zookeeper_tls),
     Port::new("etcd", 2379, |node, at| node.etcd = Some(at))
         .only_on_members()
-        .for_clients(|all| format!("quorate kv --servers {} put greeting hello", joined(all))),
+        .for_clients(|directory, _| format!("quorate kv put greeting hello --cluster {directory}")),
     Port::new("Redis", 6379, |node, at| node.redis = Some(at))
         .always_moving()
-        .for_clients(|all| format!("redis-cli -p {} set greeting hello", all[0].port())),
+        .for_clients(|_, first| format!("redis-cli -p {} set greeting hello", first.port())),
     Port::new("Sentinel", SENTINEL_PORT, |node, at| node.sentinel = Some(at))
         .always_moving()
         .only_if(|shape| shape.has_room_for(SENTINEL_PORT)),
     Port::new("WebHDFS", WEBHDFS_PORT, |node, at| node.webhdfs = Some(at))
         .always_moving()
         .only_if(|shape| shape.has_room_for(WEBHDFS_PORT))
-        .for_clients(|all| format!("quorate fs --servers {} ls /", joined(all))),
+        .for_clients(|directory, _| format!("quorate fs ls / --cluster {directory}")),
     Port::new("S3", S3_PORT, |node, at| node.s3 = Some(at))
         .always_moving()
         .only_if(|shape| shape.has_room_for(S3_PORT)),

@@ -8,14 +8,17 @@ use super::connection::Connection;
 use super::{Output, change, name};
 
 #[derive(Subcommand)]
+#[command(after_help = "Example:\n  quorate user key add shop")]
 pub(super) enum Verb {
     /// Add an access key with the user's grants, and print it as variables for a shell
+    #[command(after_help = "Example:\n  quorate user key add shop")]
     Add {
         /// User name
         #[arg(value_parser = name)]
         name: String,
     },
     /// End an access key that `add` has made; `quorate user list` shows the ids
+    #[command(after_help = "Example:\n  quorate user key remove shop QK7M2XW4T5NB3HZD6RFA")]
     Remove {
         /// User name
         #[arg(value_parser = name)]

@@ -67,7 +67,7 @@ pub struct Backup {
     action: Option<Action>,
 
     /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, hide = true, value_name = "HOST:PORT")]
     admin: Option<String>,
 
     /// Directory or s3://BUCKET/PREFIX to add a backup of the whole cluster to. The repository is created if necessary
@@ -97,10 +97,14 @@ pub struct Backup {
 #[derive(Subcommand)]
 enum Action {
     /// List the backups in a repository
+    #[command(after_help = "Example:\n  quorate backup list --repository /backups")]
     List(Location),
     /// List the files and directories in a backup
     Ls(paths::Paths),
     /// Read a whole repository, and name the backups and paths that any damage affects
+    #[command(
+        after_help = "Example:\n  quorate backup verify --repository /backups --password-file secret"
+    )]
     Verify(Location),
     /// Remove old backups, and the data that only they need
     Prune(prune::Prune),

@@ -105,7 +105,7 @@ pub struct Restore {
     overwrite: bool,
 
     /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, hide = true, value_name = "HOST:PORT")]
     admin: Option<String>,
 
     /// Print JSON

@@ -36,6 +36,9 @@ pub(crate) use report::Founded;
 /// Create a cluster from ZooKeeper, etcd or Redis data
 #[derive(Subcommand)]
 #[allow(private_interfaces, reason = "the binary only parses and runs it")]
+#[command(after_help = "Examples:
+  quorate import etcd --from etcd.db --to quorate-data/n1
+  quorate import redis --from dump.rdb --instance cache")]
 pub enum Import {
     /// Import ZooKeeper data files or a running ensemble into a new cluster
     Zookeeper(Zookeeper),
@@ -95,7 +98,7 @@ pub(crate) struct Zookeeper {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     check: Vec<String>,
 
-    /// Connect to the ensemble over TLS (see `quorate --help` for certificate settings)
+    /// Connect to the ensemble over TLS (see `quorate help credentials`)
     #[arg(long)]
     tls: bool,
 
@@ -129,7 +132,7 @@ pub(crate) struct Compare {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address, required = true)]
     with: Vec<String>,
 
-    /// Connect to both ensembles over TLS (see `quorate --help` for certificate settings)
+    /// Connect to both ensembles over TLS (see `quorate help credentials`)
     #[arg(long)]
     tls: bool,
 

@@ -49,7 +49,7 @@ pub(crate) struct Redis {
     #[arg(long, conflicts_with = "from")]
     follow: bool,
 
-    /// Connect to the --live server over TLS (see `quorate --help` for certificate settings)
+    /// Connect to the --live server over TLS (see `quorate help credentials`)
     #[arg(long)]
     tls: bool,
 
@@ -67,7 +67,13 @@ pub(crate) struct Redis {
     size: Size,
 
     /// Admin address of any running node, for --instance [default: one of --cluster, or 127.0.0.1:8080]
-    #[arg(long, value_name = "HOST:PORT", requires = "instance", conflicts_with = "to")]
+    #[arg(
+        long,
+        hide = true,
+        value_name = "HOST:PORT",
+        requires = "instance",
+        conflicts_with = "to"
+    )]
     admin: Option<String>,
 
     /// Print JSON

@@ -32,14 +32,19 @@ pub(crate) struct Authority {
 #[derive(Subcommand)]
 enum Action {
     /// Let all further backups keep the authority, sealed to a recovery secret
+    #[command(
+        after_help = "Example:\n  quorate backup authority keep --recovery-secret-file recovery-secret"
+    )]
     Keep {
         /// File with the recovery secret. If it does not exist, a new secret is written to it
         #[arg(long, value_name = "FILE")]
         recovery_secret_file: PathBuf,
     },
     /// Let further backups leave the authority out
+    #[command(after_help = "Example:\n  quorate backup authority omit")]
     Omit,
     /// Say whether backups keep the authority, and the id of their recovery secret
+    #[command(after_help = "Example:\n  quorate backup authority show")]
     Show,
 }
 

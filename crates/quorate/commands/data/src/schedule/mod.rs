@@ -35,7 +35,7 @@ const MISSES_MAX: u32 = 20;
 #[derive(Args)]
 struct Voter {
     /// Admin address of a voter [default: one of --cluster, or this host's]
-    #[arg(long, value_name = "HOST:PORT", global = true)]
+    #[arg(long, hide = true, value_name = "HOST:PORT", global = true)]
     admin: Option<String>,
 
     /// Print JSON
@@ -76,14 +76,17 @@ enum Action {
         wait: bool,
     },
     /// Show the schedule and its last runs
+    #[command(after_help = "Example:\n  quorate backup schedule show")]
     Show,
     /// Ask for a run at once
+    #[command(after_help = "Example:\n  quorate backup schedule run --wait")]
     Run {
         /// Wait for the run, and exit with 1 if it fails
         #[arg(long)]
         wait: bool,
     },
     /// Remove the schedule and its secrets from the cluster. The backups stay
+    #[command(after_help = "Example:\n  quorate backup schedule remove")]
     Remove,
     /// Run one step of a scheduled backup (used internally by nodes)
     #[command(hide = true)]

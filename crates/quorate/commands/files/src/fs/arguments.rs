@@ -15,7 +15,7 @@ use super::transfer::{THREADS, Upload};
     after_help = "Paths are absolute, or relative to /user/NAME. Use glob patterns to match existing files: * ? [a-z] {a,b}
 
 Environment variables:
-  QUORATE_FILES         default for --servers
+  QUORATE_FILES         WebHDFS addresses to use if there is no --cluster
   QUORATE_FILES_TOKEN   access token, if the cluster requires one
   HADOOP_USER_NAME      user name to use if no token is set [default: the login name]
 
@@ -29,16 +29,16 @@ Examples:
 pub struct Fs {
     /// Comma-separated WebHDFS addresses to connect to, with automatic failover [default: those of
     /// --cluster, or of `quorate up`]
-    #[arg(long, global = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = quorate_cli::servers::listed_address)]
+    #[arg(long, hide = true, global = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = quorate_cli::servers::listed_address)]
     pub(super) servers: Vec<String>,
 
     /// Print JSON
     #[arg(long, global = true)]
     pub(super) json: bool,
 
-    /// Connect over TLS (see `quorate --help` for certificate settings). Implied by https://
+    /// Connect over TLS (see `quorate help credentials`). Implied by https://
     /// addresses
-    #[arg(long, global = true)]
+    #[arg(long, hide = true, global = true)]
     pub(super) tls: bool,
 
     /// Stop retrying a failed request after this long
@@ -54,6 +54,7 @@ pub struct Fs {
 pub(super) enum Verb {
     /// Upload files and directories (use `-` for stdin). To resume an interrupted upload, run the
     /// same command again
+    #[command(after_help = "Example:\n  quorate fs put photos /photos")]
     Put {
         #[command(flatten)]
         copy: Copying,
@@ -67,12 +68,16 @@ pub(super) enum Verb {
     },
     /// Download files and directories. To resume an interrupted download, run the same command
     /// again
+    #[command(after_help = "Example:\n  quorate fs get /photos photos")]
     Get(Copying),
     /// Copy files and directories within the cluster. Copies share their chunks, and take no space
+    #[command(after_help = "Example:\n  quorate fs cp /photos /photos-copy")]
     Cp(Copying),
     /// Make a directory equal to another by copying only new and changed files
+    #[command(after_help = "Example:\n  quorate fs sync --delete photos /photos")]
     Sync(Syncing),
     /// List directory contents. Times are shown in UTC
+    #[command(after_help = "Example:\n  quorate fs ls -R /photos")]
     Ls {
         /// Directories or files
         #[arg(default_value = "/")]
@@ -82,6 +87,7 @@ pub(super) enum Verb {
         recursive: bool,
     },
     /// Print files
+    #[command(after_help = "Example:\n  quorate fs cat '/logs/*.txt'")]
     Cat {
         #[command(flatten)]
         paths: Paths,
@@ -90,6 +96,7 @@ pub(super) enum Verb {
         records: bool,
     },
     /// Print the end of a file
+    #[command(after_help = "Example:\n  quorate fs tail -f /app.log")]
     Tail {
         /// File to print
         path: String,
@@ -102,6 +109,7 @@ pub(super) enum Verb {
     },
     /// Append stdin to a file, creating the file if needed. Each line is appended atomically and
     /// exactly once
+    #[command(after_help = "Example:\n  quorate fs append /app.log --from today.log")]
     Append {
         /// The file to append to
         path: String,
@@ -113,6 +121,7 @@ pub(super) enum Verb {
         records: bool,
     },
     /// Create directories and their parents
+    #[command(after_help = "Example:\n  quorate fs mkdir /photos/2026")]
     Mkdir {
         #[command(flatten)]
         paths: Paths,
@@ -121,8 +130,10 @@ pub(super) enum Verb {
         _parents: bool,
     },
     /// Move or rename files and directories
+    #[command(after_help = "Example:\n  quorate fs mv /draft.txt /final.txt")]
     Mv(Route),
     /// Move files and directories to the trash
+    #[command(after_help = "Example:\n  quorate fs rm -r /photos-copy")]
     Rm {
         #[command(flatten)]
         paths: Paths,
@@ -137,6 +148,7 @@ pub(super) enum Verb {
         skip_trash: bool,
     },
     /// List the trash
+    #[command(after_help = "Example:\n  quorate fs trash /photos")]
     Trash {
         /// List only entries deleted from this path or below it
         #[arg(default_value = "/")]
@@ -146,6 +158,7 @@ pub(super) enum Verb {
         empty: bool,
     },
     /// Restore a file or directory from the trash
+    #[command(after_help = "Example:\n  quorate fs undelete /photos/cat.jpg")]
     Undelete {
         /// Original path of the deleted file or directory
         path: String,
@@ -158,6 +171,7 @@ pub(super) enum Verb {
     },
     /// Make the versions of an earlier time current again, in a bucket with versioning. No data is
     /// copied, and no version is lost
+    #[command(after_help = "Example:\n  quorate fs rewind /photos --to 90m --dry-run")]
     Rewind {
         /// The bucket, and how the keys start
         #[arg(value_name = "/BUCKET[/PREFIX]")]
@@ -170,6 +184,7 @@ pub(super) enum Verb {
         dry_run: bool,
     },
     /// Show the size of each entry in a directory
+    #[command(after_help = "Example:\n  quorate fs du -s /photos")]
     Du {
         /// Directories or files
         #[arg(default_value = "/")]
@@ -179,8 +194,10 @@ pub(super) enum Verb {
         summarize: bool,
     },
     /// Show a path's attributes and, for a file, the nodes that store it
+    #[command(after_help = "Example:\n  quorate fs stat /photos/cat.jpg")]
     Stat(Paths),
     /// Change permissions
+    #[command(after_help = "Example:\n  quorate fs chmod -R go-w /photos")]
     Chmod {
         /// New mode, either octal (640) or symbolic (go-w,a+X)
         mode: Mode,
@@ -191,6 +208,7 @@ pub(super) enum Verb {
         recursive: bool,
     },
     /// Change owners and groups
+    #[command(after_help = "Example:\n  quorate fs chown -R ann:staff /photos")]
     Chown {
         /// OWNER, OWNER:GROUP or :GROUP
         owner: String,
@@ -205,6 +223,7 @@ pub(super) enum Verb {
     #[command(subcommand)]
     Snapshot(Snapshot),
     /// Show or set the quotas of a directory
+    #[command(after_help = "Example:\n  quorate fs quota /photos --space 10G")]
     Quota {
         /// The directory
         path: String,
@@ -217,12 +236,14 @@ pub(super) enum Verb {
     },
     /// Show chunkservers and repair progress. Exits with 1 if any chunk is under-replicated or
     /// missing
+    #[command(after_help = "Example:\n  quorate fs health --all")]
     Health {
         /// List every chunkserver. By default, more than 12 are summarized by rack
         #[arg(long)]
         all: bool,
     },
     /// Find files with under-replicated or missing chunks. Exits with 1 if any are found
+    #[command(after_help = "Example:\n  quorate fs fsck /photos --read")]
     Fsck {
         /// Path to check recursively
         #[arg(default_value = "/")]
@@ -232,6 +253,7 @@ pub(super) enum Verb {
         read: bool,
     },
     /// Move all replicas off a node and wait until the node can be removed
+    #[command(after_help = "Example:\n  quorate fs drain 4")]
     Drain {
         /// ID of the node to drain, such as 3 or n3
         #[arg(value_parser = |text: &str| text.trim_start_matches('n').parse::<u64>())]
@@ -246,8 +268,10 @@ pub(super) enum Verb {
 }
 
 #[derive(Subcommand)]
+#[command(after_help = "Example:\n  quorate fs snapshot create /photos monday")]
 pub(super) enum Snapshot {
     /// Take a snapshot of a directory, or clone a file
+    #[command(after_help = "Example:\n  quorate fs snapshot create /photos monday")]
     Create {
         /// The directory or file
         path: String,
@@ -255,11 +279,13 @@ pub(super) enum Snapshot {
         name: String,
     },
     /// List the snapshots of a directory
+    #[command(after_help = "Example:\n  quorate fs snapshot list /photos")]
     List {
         /// The directory
         path: String,
     },
     /// Delete a snapshot of a directory
+    #[command(after_help = "Example:\n  quorate fs snapshot delete /photos monday")]
     Delete {
         /// The directory
         path: String,

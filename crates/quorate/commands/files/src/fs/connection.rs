@@ -80,7 +80,7 @@ fn variable(name: &str) -> Option<String> {
 /// Converts a file system error to a failure with an exit code and advice for the user. `what` is
 /// the action that failed, and is printed after "cannot".
 pub(crate) fn failure(what: &str, error: &Error) -> Failure {
-    let if_down = "start a cluster with `quorate up`, or name its WebHDFS ports in --servers or QUORATE_FILES";
+    let if_down = "start a cluster with `quorate up`, or name one with --cluster";
     let (kind, help) = match error {
         Error::Refused { exception, .. } => (Kind::Refused, after_refusal(exception)),
         Error::Unreachable(cause) => (Kind::Unreachable, next_step(is_distrust(cause), if_down)),

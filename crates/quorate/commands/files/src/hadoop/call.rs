@@ -178,7 +178,7 @@ impl Call {
     fn report(&self, error: &Error) {
         say(&format!("{}: {}", self.name, printable(error.to_string())));
         if let Error::Unreachable(_) = error {
-            say("Start a cluster with `quorate up`, or name its WebHDFS ports in QUORATE_FILES.");
+            say("Start a cluster with `quorate up`, or name one in QUORATE_CLUSTER.");
         }
         self.fail();
     }

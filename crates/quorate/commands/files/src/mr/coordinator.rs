@@ -231,7 +231,7 @@ fn explanation(code: u16, body: &str) -> String {
 fn refusal(what: &str, code: u16, body: &str) -> Failure {
     let help = match code {
         401 | 403 => {
-            "set QUORATE_ADMIN_TOKEN_FILE to a token that may make changes; see `quorate --help`"
+            "set QUORATE_ADMIN_TOKEN_FILE to a token that may make changes; see `quorate help credentials`"
         }
         413 => "use fewer input files, or a larger --split-size",
         _ => "`quorate mr list` shows the cluster's jobs",
@@ -241,7 +241,7 @@ fn refusal(what: &str, code: u16, body: &str) -> Failure {
 
 fn unreachable(what: &str, cause: &str) -> Failure {
     let help = format!(
-        "start a cluster with `quorate up`, or name its admin ports in --admin or {VARIABLE}. If QUORATE_ADMIN_CA is set, the nodes need `[admin_tls]`"
+        "start a cluster with `quorate up`, or name one with --cluster or {VARIABLE}. If QUORATE_ADMIN_CA is set, the nodes need `[admin_tls]`"
     );
     Failure::new(Kind::Unreachable, what, cause, help)
 }

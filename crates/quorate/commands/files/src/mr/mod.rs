@@ -26,7 +26,7 @@ pub struct Mr {
     verb: Verb,
 
     /// Comma-separated admin addresses of the nodes [default: those of --cluster, QUORATE_JOBS, or the local cluster]
-    #[arg(long, global = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
+    #[arg(long, hide = true, global = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = listed_address)]
     admin: Vec<String>,
 
     /// Print JSON

@@ -30,7 +30,10 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     }
     if nodes.is_empty() && config.members.len() > 1 {
         let (why, remedy) = if closed {
-            ("they require authentication or TLS", "see `quorate --help` for TLS and tokens")
+            (
+                "they require authentication or TLS",
+                "see `quorate help credentials` for TLS and tokens",
+            )
         } else {
             ("none answers", "run this again while the cluster runs")
         };
@@ -51,7 +54,7 @@ fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
         let what = format!(
             "node {id} belongs to cluster {cluster}, this one to cluster {own}: they refuse each other"
         );
-        let remedy = "of the two, remove the data directory that is new and still empty, and make it again with `quorate format --cluster` and the other cluster's id";
+        let remedy = "of the two, remove the data directory that is new and still empty, and make it again with `quorate format --cluster-id` and the other cluster's id";
         found.bad(what, remedy);
     }
     found

@@ -13,7 +13,7 @@ use super::{AS_THE_NODE, Findings};
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("configuration");
     if let Err(error) = config.check() {
-        found.bad(error.to_string(), "docs/running/configuration.md lists the keys");
+        found.bad(error.to_string(), "docs/reference/settings.md lists the keys");
         return found;
     }
     let mut config = config.clone();
@@ -35,7 +35,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     data_directory(&mut found, config);
     exposure(&mut found, config);
     if let Some(Err(error)) = config.services.etcd.jwt.as_ref().map(EtcdJwt::check) {
-        let help = "docs/running/configuration.md lists the keys of `[etcd.jwt]`";
+        let help = "docs/reference/settings.md lists the keys of `[etcd.jwt]`";
         found.bad(error.to_string(), help);
     }
     let tables = config.certificates();

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 #[derive(Args)]
 struct Voter {
     /// Admin address of a voter [default: one of --cluster, or this host's]
-    #[arg(long, value_name = "HOST:PORT", global = true)]
+    #[arg(long, hide = true, value_name = "HOST:PORT", global = true)]
     admin: Option<String>,
 
     /// Print JSON
@@ -152,12 +152,16 @@ pub struct Authority {
 #[derive(Subcommand)]
 enum Step {
     /// Print the CAs that clients should trust (PEM)
+    #[command(after_help = "Example:\n  quorate authority show > ca.pem")]
     Show,
     /// Create a new authority. The nodes renew their certificates, and nobody is locked out
+    #[command(after_help = "Example:\n  quorate authority rotate")]
     Rotate(OwnCa),
     /// Take back a rotation that has not been retired. Nobody is locked out
+    #[command(after_help = "Example:\n  quorate authority abandon")]
     Abandon,
     /// Stop trusting the former authority, and what it has signed
+    #[command(after_help = "Example:\n  quorate authority retire")]
     Retire {
         /// Do so even if that locks out nodes or users
         #[arg(long)]

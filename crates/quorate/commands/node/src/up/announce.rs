@@ -52,8 +52,10 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
 fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<String> {
     let (directory, first) = (quoted(directory), &cluster.nodes[0]);
     let mut commands = Vec::from_iter(path_command());
-    commands.push(format!("quorate status --dir {directory}"));
-    commands.extend(layout.client_ports().filter_map(|(port, all)| Some(port.example?(&all))));
+    commands.push(format!("quorate status --cluster {directory}"));
+    commands.extend(
+        layout.client_ports().filter_map(|(port, all)| Some(port.example?(&directory, all[0]))),
+    );
     commands.push(format!("kill -9 {}   # crash node {}", first.pid, first.id));
     commands.push(format!("quorate node start {} --dir {directory}", first.id));
     commands

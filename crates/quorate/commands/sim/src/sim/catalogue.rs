@@ -17,6 +17,7 @@ use super::files::{self, TraceFiles};
   quorate sim lab --seeds 100
   quorate sim lab --name TestFigure82C --seed 7 --html figure8.html
   quorate sim kv-lab --name TestOnePartition3A
+  quorate sim jobs-lab
   quorate sim lesson --seeds 100")]
 pub(crate) struct Catalogue {
     /// Run only this test [default: all tests]

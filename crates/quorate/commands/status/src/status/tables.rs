@@ -61,7 +61,9 @@ fn of_nodes(rows: &[Row]) -> Table<8> {
         let Some(status) = &row.status else {
             let silence = match &row.admin {
                 Some(admin) if row.closed => {
-                    format!("{admin} requires TLS or authentication; see `quorate --help`")
+                    format!(
+                        "{admin} requires TLS or authentication; see `quorate help credentials`"
+                    )
                 }
                 Some(admin) => format!("no answer from {admin}"),
                 None => "does not answer the node given by --via".to_string(),

@@ -22,7 +22,7 @@ use view::Samples;
 #[derive(Args)]
 #[command(after_help = "Examples:
   quorate top                       press q to quit; other keys change the sort order
-  quorate top --admin 10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
+  quorate top --cluster 10.0.0.1
   quorate top --rounds 5 | cat      print five updates in sequence
   quorate top --rounds 1 --json
 

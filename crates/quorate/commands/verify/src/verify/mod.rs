@@ -32,7 +32,7 @@ use workload::Workload;
   quorate verify --api etcd --servers e1:2379     test any etcd (writes only quorate-verify-* keys)
   quorate verify --api redis                      test the Redis API (reads the password from REDISCLI_AUTH)
   quorate verify --api s3                         test S3 in the bucket quorate-verify (reads the key from AWS_*)
-  quorate verify --servers zk1:2281 --tls         see `quorate --help` for certificates
+  quorate verify --servers zk1:2281 --tls         see `quorate help credentials`
 
 Checks for ZooKeeper: reads after `sync`, writes and conditional writes are linearizable; sequential znode numbers increase; plain
 reads meet ZooKeeper's guarantees (FIFO order, read your writes, monotonic reads), even when a client switches servers.

@@ -78,7 +78,7 @@ impl Workload {
 
 /// The text for error messages: the action that failed, and advice for the user.
 const WHAT: &str = "verify the cluster";
-const IF_DOWN: &str = "are the servers running? choose them with --servers";
+const IF_DOWN: &str = "are the servers running? choose them with --cluster or --servers";
 
 pub(super) fn unreachable(cause: &impl std::fmt::Display) -> Failure {
     Failure::new(Kind::Unreachable, WHAT, cause, IF_DOWN)

@@ -79,10 +79,10 @@ pub(super) struct Run {
     #[arg(long, requires = "local", value_name = "N")]
     pub(super) threads: Option<NonZeroUsize>,
     /// Comma-separated WebHDFS addresses [default: those of the cluster that runs the job]
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
+    #[arg(long, hide = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     pub(super) servers: Vec<String>,
     /// Connect to WebHDFS over TLS
-    #[arg(long)]
+    #[arg(long, hide = true)]
     pub(super) tls: bool,
 
     /// Regular expression to search for (`grep` job)
