@@ -1,5 +1,7 @@
 //! The text output of `quorate status`: the findings, a table of nodes, and a summary of each service.
 
+use std::net::IpAddr;
+
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, counted, duration, left, right};
 use quorate_server::health::{Health, Sickness, sickness};
 use quorate_server::{NodeStatus, ServicesStatus, host_of};
@@ -85,8 +87,10 @@ fn of_nodes(rows: &[Row]) -> Table<8> {
     table
 }
 
+/// The host of a node's client ports. Some, such as that of guests, may be on loopback only.
 pub(super) fn host(status: &NodeStatus) -> &str {
-    status.ports.values().next().map_or("-", |port| host_of(&port.address))
+    let hosts = status.ports.values().map(|port| host_of(&port.address));
+    hosts.min_by_key(|host| host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())).unwrap_or("-")
 }
 
 /// Returns the state to display for a node that did not report its status.
@@ -159,6 +163,14 @@ mod tests {
         status.services.zookeeper.sessions = 12;
         status.services.etcd.clients.serving = true;
         Row { id: Some(id), status: Some(status), ..Row::default() }
+    }
+
+    #[test]
+    fn a_port_on_loopback_does_not_name_the_host() {
+        let port = |address: &str| serde_json::json!({ "address": address, "tls": false });
+        let ports = serde_json::json!({ "guests": port("127.0.0.1:1"), "s3": port("10.0.0.4:2") });
+        let ports = serde_json::from_value(ports).unwrap();
+        assert_eq!(host(&NodeStatus { ports, ..NodeStatus::default() }), "10.0.0.4");
     }
 
     #[test]
