@@ -93,7 +93,11 @@ pub(crate) fn without_hidden_suggestions(
     mut error: clap::Error,
     words: &[OsString],
 ) -> clap::Error {
-    if !error.use_stderr() {
+    if error
+        .get(ContextKind::SuggestedSubcommand)
+        .or(error.get(ContextKind::SuggestedArg))
+        .is_none()
+    {
         return error;
     }
     let mut root = Arguments::command();

@@ -38,6 +38,8 @@ impl NodeArgument {
 
 /// A node, and where its cluster is.
 #[derive(Args)]
+// In `quorate member demote`, `--servers` is another flag.
+#[command(mut_arg("admin", |it| it.alias(None::<&str>)))]
 pub struct Subject {
     #[command(flatten)]
     node: NodeArgument,
