@@ -4,6 +4,9 @@
 mod compatibility_tests;
 #[cfg(test)]
 mod docs_tests;
+mod help;
+#[cfg(test)]
+mod help_tests;
 mod shell;
 
 use std::process::ExitCode;
@@ -13,20 +16,25 @@ use clap::{Parser, Subcommand};
 use quorate_cli::failure::{self, Done, Failure, Kind};
 use quorate_cli::{admin, target, terminal};
 use quorate_cli_bench as bench;
-use quorate_cli_certs as certs;
+use quorate_cli_cluster as cluster;
+use quorate_cli_credentials as credentials;
 use quorate_cli_data as data;
 use quorate_cli_files as files;
+use quorate_cli_guest as guest;
 use quorate_cli_kv as kv;
 use quorate_cli_node as node;
+use quorate_cli_redis as redis;
 use quorate_cli_sim as sim;
 use quorate_cli_status as status;
 use quorate_cli_verify as verify;
+use quorate_cli_zk as zk;
 use quorate_server::BUILD_LEVEL;
 
-/// Replicated coordination, key-value storage, files and MapReduce for ZooKeeper, etcd, Redis and
-/// Hadoop clients.
+/// One replicated cluster for ZooKeeper, etcd, Redis, S3, WebHDFS and MapReduce
 #[derive(Parser)]
-#[command(name = "quorate", version = &**VERSION, after_help = EXAMPLES, after_long_help = [EXAMPLES, ADDRESSES, admin::HELP, failure::EXIT_CODES].join("\n\n"))]
+#[command(name = "quorate", version = &**VERSION, override_help = help::OVERVIEW)]
+#[command(after_help = help::manual_sections())]
+#[command(mut_subcommands(|command| help::hide_cluster_flag(command, "")))]
 struct Arguments {
     #[command(subcommand)]
     verb: Verb,
@@ -66,16 +74,6 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{} ({commit}format level {BUILD_LEVEL})", env!("CARGO_PKG_VERSION"))
 });
 
-const EXAMPLES: &str = "Examples:
-  quorate up                 start three nodes on this machine
-  quorate status             show their state
-  quorate sim raft --seed 7  simulate a cluster; the same seed gives the same run";
-
-const ADDRESSES: &str = "With --cluster, a command finds all ports by itself. These flags name single ports instead, as HOST:PORT:
-  --servers   client ports of the nodes (zk, kv, fs, mr, member, bench, verify)
-  --admin     admin ports of the nodes (status, top, view, mr, guest), or of one node (backup, export)
-  --via       admin port of one node, used to query the others (status)";
-
 #[derive(Subcommand)]
 enum Verb {
     /// Run a local cluster until interrupted
@@ -97,20 +95,21 @@ enum Verb {
     /// Inspect and verify a node's log files, or skip an entry that cannot be applied
     #[command(subcommand)]
     Log(node::Log),
-    /// Drain or remove a node, transfer leadership to it, or restart one of `quorate up`
+    /// List, add, drain and remove nodes, and change their roles
     #[command(subcommand)]
     Node(node::Node),
-    /// List, add and remove members of a running cluster
-    Member(kv::Member),
+    /// Another spelling for some commands of `quorate node`
+    #[command(hide = true)]
+    Member(node::Member),
     /// Show and change the settings that all nodes share
-    Config(status::Config),
+    Config(cluster::Config),
     /// Show the cluster's time, or confirm it after a jump
-    Clock(status::Clock),
+    Clock(cluster::Clock),
     /// Print a link that opens the dashboard and logs in
     Dashboard(status::Dashboard),
     /// Restart the nodes one by one, to load a new binary or new settings
     #[command(visible_alias = "restart")]
-    Upgrade(status::Upgrade),
+    Upgrade(cluster::Upgrade),
     /// Show the state of each node
     Status(status::Status),
     /// Show which nodes serve each replication chain
@@ -121,11 +120,11 @@ enum Verb {
     /// Check a node's configuration and host for problems and suggest fixes
     Doctor(node::Doctor),
     /// Read and write znodes on any ZooKeeper-compatible server
-    Zk(kv::Zk),
+    Zk(zk::Zk),
     /// Read and write keys with exactly-once semantics
     Kv(kv::Kv),
     /// Create and manage Redis instances, one for each application
-    Redis(status::Redis),
+    Redis(redis::Redis),
     /// Store, read and manage files
     Fs(files::Fs),
     /// Run and inspect MapReduce jobs
@@ -143,13 +142,13 @@ enum Verb {
     Crawl(files::Crawl),
     /// Run WebAssembly servers that survive machine failures
     #[command(subcommand)]
-    Guest(status::Guest),
+    Guest(guest::Guest),
     /// Add users, and grant them access to services
-    User(certs::User),
+    User(credentials::User),
     /// Generate CA, node and client certificates
-    Certs(certs::Certs),
+    Certs(credentials::Certs),
     /// Generate an access token for the admin port or WebHDFS
-    Token(certs::Token),
+    Token(credentials::Token),
     /// Back up a running cluster, or list, verify and prune its backups
     Backup(data::Backup),
     /// Restore a cluster from a backup, or a part of it into a running cluster
@@ -178,6 +177,12 @@ enum Verb {
     Completions(shell::Completions),
     /// Generate man pages for all commands
     Man(shell::Man),
+    /// A topic of `quorate help`
+    #[command(hide = true, override_help = admin::HELP)]
+    Credentials,
+    /// A topic of `quorate help`
+    #[command(hide = true, override_help = failure::EXIT_CODES)]
+    ExitCodes,
 }
 
 impl Verb {
@@ -207,7 +212,8 @@ fn parse_arguments() -> Result<Arguments, clap::Error> {
     if matches!(&words[..], [_, verb] if verb == "mr-task") {
         return Ok(Arguments { verb: Verb::MrTask, log_format: LogFormat::Text, cluster: None });
     }
-    Arguments::try_parse_from(words)
+    Arguments::try_parse_from(&words)
+        .map_err(|error| help::without_hidden_suggestions(error, &words))
 }
 
 fn main() -> ExitCode {
@@ -292,6 +298,8 @@ fn main() -> ExitCode {
         Verb::Token(token) => token.run(),
         Verb::Completions(completions) => completions.run(),
         Verb::Man(man) => man.run(),
+        Verb::Credentials => help::print_topic(admin::HELP),
+        Verb::ExitCodes => help::print_topic(failure::EXIT_CODES),
     };
     match done {
         Ok(Done::Yes) => ExitCode::SUCCESS,

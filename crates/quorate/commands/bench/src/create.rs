@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, tell};
 use quorate_cli::process::resident_bytes;
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use serde_json::json;
 
 use super::channel::connect_all;
@@ -18,6 +19,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 
 /// Create znodes or keys in bulk and report throughput and memory per item
 #[derive(Subcommand)]
+#[command(after_help = "Example:\n  quorate bench create kv --count 100000")]
 pub(crate) enum Create {
     /// Create znodes on any ZooKeeper-compatible server
     Zk(Count),
@@ -30,7 +32,7 @@ pub(crate) enum Create {
 #[command(after_help = "Examples:
   quorate bench create zk --count 1000000
   quorate bench create kv --count 100000 --size 1024 --pids 4711,4712,4713 --json
-  quorate bench create zk --servers zk1.example:2281 --tls      see `quorate --help` for certificates")]
+  quorate bench create zk --servers zk1.example:2281 --tls      see `quorate help credentials`")]
 pub(crate) struct Count {
     #[command(flatten)]
     servers: Servers,
@@ -39,8 +41,9 @@ pub(crate) struct Count {
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
 
-    /// Value size in bytes
-    #[arg(long, value_name = "B", default_value_t = 100)]
+    /// Value size
+    #[arg(long, value_name = "SIZE", default_value = "100")]
+    #[arg(value_parser = units::BYTES.parser::<usize>(..))]
     size: usize,
 
     /// Comma-separated server PIDs, for reporting memory usage before and after the run

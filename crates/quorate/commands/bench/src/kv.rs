@@ -12,6 +12,7 @@ use clap::Args;
 use futures_util::future::try_join_all;
 use quorate_cli::failure::{Done, Failure, say};
 use quorate_cli::servers::{Endpoints, Servers};
+use quorate_cli::units;
 use quorate_client::kv::{Connection, StreamEvent};
 use quorate_contracts::Random;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -37,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(100);
   quorate bench kv --clients 100 --kubernetes --size 2048 --keys 5000
   quorate bench kv --clients 1000 --reads 100 --serializable --json
   quorate bench kv --servers 127.0.0.1:2379 --clients 10 --rate 2000     send at a fixed rate
-  quorate bench kv --servers zk1.example:2379 --tls                      see `quorate --help` for certificates")]
+  quorate bench kv --servers zk1.example:2379 --tls                      see `quorate help credentials`")]
 pub(crate) struct Kv {
     #[command(flatten)]
     servers: Servers,
@@ -45,8 +46,9 @@ pub(crate) struct Kv {
     #[command(flatten)]
     load: Load,
 
-    /// Value size in bytes
-    #[arg(long, value_name = "B", default_value_t = 256)]
+    /// Value size
+    #[arg(long, value_name = "SIZE", default_value = "256")]
+    #[arg(value_parser = units::BYTES.parser::<usize>(..))]
     size: usize,
 
     /// Number of distinct keys

@@ -8,6 +8,7 @@ use clap::{Args, value_parser};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::servers::{Servers, listed_address, unreached};
 use quorate_cli::terminal::redraw;
+use quorate_cli::units;
 use quorate_client::Options;
 use quorate_client::files::{self, Files};
 use quorate_crawler::{
@@ -24,10 +25,11 @@ const PAGES_MAX: i64 = 300_000;
 
 /// `quorate crawl`
 #[derive(Args)]
-#[command(
-    after_help = "Run the same command on several machines to share the work, or run it again to resume. \
-                  A resumed crawl fetches the URLs that were unavailable, and may have higher limits."
-)]
+#[command(after_help = "Example:
+  quorate crawl https://www.example.com/ --pages 100 --output /crawls/example
+Run the same command on several machines to share the work, or run it again to resume. \
+                  A resumed crawl fetches the URLs that were unavailable, and may have higher limits.")]
+#[command(mut_arg("servers", |it| it.hide(true)), mut_arg("tls", |it| it.hide(true)))]
 pub struct Crawl {
     /// URL of the page or sitemap to start from
     #[arg(value_parser = start_url)]
@@ -49,8 +51,9 @@ pub struct Crawl {
     #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = value_parser!(u32).range(1..=PAGES_MAX))]
     pages: u32,
 
-    /// Skip pages larger than this many bytes
-    #[arg(long, default_value_t = PAGE_BYTES_MAX, value_name = "BYTES", value_parser = value_parser!(u32).range(1..=PAGE_BYTES_MAX.into()))]
+    /// Skip pages larger than this
+    #[arg(long, value_name = "SIZE", default_value_t = PAGE_BYTES_MAX)]
+    #[arg(value_parser = units::BYTES.parser::<u32>(1..=PAGE_BYTES_MAX))]
     page_bytes: u32,
 
     /// Maximum requests per second to each host, shared by all machines (0 means no limit)
@@ -58,7 +61,8 @@ pub struct Crawl {
     interval: Duration,
 
     /// Retry a URL for this long after a network error or a server error
-    #[arg(long, default_value_t = 30, value_name = "SECONDS")]
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = units::SECONDS.parser::<u32>(..))]
     retry_for: u32,
 
     /// Number of concurrent requests in this process
@@ -81,7 +85,7 @@ pub struct Crawl {
     servers: Servers,
 
     /// Comma-separated WebHDFS addresses [default: same as `quorate fs`]
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
+    #[arg(long, hide = true, value_delimiter = ',', value_name = "HOST:PORT", value_parser = listed_address)]
     files: Vec<String>,
 }
 
@@ -168,7 +172,7 @@ impl Crawl {
 fn failure(path: &str, error: CrawlError) -> Failure {
     match error {
         CrawlError::Connect(error) => {
-            unreached("join the crawl", &error, "name the cluster's ZooKeeper ports in --servers")
+            unreached("join the crawl", &error, "is the cluster running? name it with --cluster")
         }
         CrawlError::Output(error) => fs::failure(&format!("store pages in {path}"), &error.into()),
         CrawlError::Coordination(error) => {

@@ -51,7 +51,7 @@ impl Recover {
         let mut config = read_config(&self.config)?;
         config.check().map_err(|error| {
             let what = format!("recover node {}", config.node);
-            Failure::new(Kind::Config, what, error, "docs/running/configuration.md lists the keys")
+            Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
         })?;
         config.take_stored_role();
         as_owner_of(&config.data_dir, || self.recover(&config))
@@ -170,8 +170,8 @@ Nothing was changed. To do it:
                         on a lost member's host, move its directory away first"
                 .to_owned(),
             false => format!(
-                "quorate member add HOST:PORT          for each new member; prints the next steps there. Move a lost member's
-                                        directory away, and make a new one with `quorate format --cluster {cluster:x}`"
+                "quorate node add HOST:PORT            for each new member; prints the next steps there. Move a lost member's
+                                        directory away, and make a new one with `quorate format --cluster-id {cluster:x}`"
             ),
         };
         format!(

@@ -266,7 +266,7 @@ impl Up {
             let cause = format!("it holds a cluster of {there} nodes, not {}", self.nodes);
             let help = format!(
                 "start it with --nodes {there}, or make a new one with another --dir; \
-                 `quorate member add` and `remove` change the members of a running cluster"
+                 `quorate node add` and `remove` change the members of a running cluster"
             );
             return Err(Failure::new(Kind::Usage, &what, cause, help));
         }
@@ -291,7 +291,7 @@ impl Up {
             }
             let config = local_config(&base, directory, entry, &entries);
             config.check().map_err(|error| {
-                let help = "docs/running/configuration.md lists the keys";
+                let help = "docs/reference/settings.md lists the keys";
                 Failure::new(Kind::Config, &what, error, help)
             })?;
             let text = toml::to_string(&config).unwrap_or_default();
@@ -530,7 +530,7 @@ fn require_admin_credentials(base: &ServeConfig) -> Result<(), Failure> {
         () if guarded && !admin::can_prove_itself() => "QUORATE_ADMIN_TOKEN_FILE is not set",
         () => return Ok(()),
     };
-    let help = "see `quorate --help` for TLS and tokens";
+    let help = "see `quorate help credentials` for TLS and tokens";
     Err(Failure::new(Kind::Usage, "read the nodes' status", missing, help))
 }
 
@@ -566,7 +566,7 @@ fn watch_over(
                 _ = tick.tick() => {
                     while let Some((id, status)) = children.ended() {
                         say(&format!("node {id} ended with {status}; start it again with\n  \
-                            quorate node start --dir {} --id {id}", announce::quoted(directory)));
+                            quorate node start {id} --dir {}", announce::quoted(directory)));
                     }
                     adopted.look(directory, children);
                     roles.refresh(directory);

@@ -13,7 +13,7 @@ pub use live::{Pace, View, watch};
 pub use progress::{Progress, bar};
 pub use quorate_runtime::status::{bytes, duration};
 pub use table::{Cell, Table, left, right};
-pub use text::{counted, minute, parse_noon, parse_past, parse_size, second};
+pub use text::{counted, minute, parse_noon, parse_past, second};
 
 /// A semantic text style, which determines the colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -69,6 +69,15 @@ pub fn redraw(line: &str) {
         let codes = format!("\r\x1b[K\x1b[?7l{}\x1b[?7h", printable(line));
         let _ = std::io::stderr().write_all(codes.as_bytes());
     }
+}
+
+/// Prints stored data. It is escaped only on a terminal, so that a script gets the value itself.
+pub fn tell_value(text: &str) {
+    use std::io::{IsTerminal, Write, stdout};
+    if stdout().is_terminal() {
+        return crate::failure::tell(&harmless(text, false));
+    }
+    let _ = writeln!(stdout(), "{text}");
 }
 
 #[cfg(test)]

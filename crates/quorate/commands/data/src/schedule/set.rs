@@ -2,16 +2,17 @@
 
 use clap::{Args, value_parser};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::terminal::parse_size;
+use quorate_cli::units::{self, parse_size};
 use quorate_management::backups::{Keep, S3Access, ScheduleRequest};
-use quorate_runtime::config::units::Unit;
 
 use crate::backup::Password;
 
 const DEFAULT_KEEP: Keep = Keep { last: 3, daily: 7, weekly: 8 };
 
 #[derive(Args)]
-#[command(after_help = "Without a --keep option, 3 latest, 7 daily and 8 weekly backups stay.
+#[command(after_help = "Example:
+  quorate backup schedule set --repository s3://backups/prod --password-file secret --every 6h
+Without a --keep option, 3 latest, 7 daily and 8 weekly backups stay.
 
 An s3:// repository takes its server and key from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID,
 AWS_SECRET_ACCESS_KEY, and optionally AWS_REGION and AWS_CA_BUNDLE.
@@ -25,7 +26,8 @@ pub(super) struct Options {
     password: Password,
 
     /// The time between two backups, such as 30m, 6h or 1d
-    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = |text: &str| Unit::Seconds.parse(text))]
+    #[arg(long, value_name = "DURATION", default_value = "1d")]
+    #[arg(value_parser = units::SECONDS.parser::<u64>(..))]
     every: u64,
 
     /// The time of day (UTC) from which the periods count [default: now]

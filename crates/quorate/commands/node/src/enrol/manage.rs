@@ -6,18 +6,19 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::units::parse_duration;
 use quorate_cli::{target, terminal};
 use quorate_server::unix_ms;
 use serde_json::{Value, json};
 
-use super::{duration, read};
+use super::read;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Args)]
 struct Voter {
     /// Admin address of a voter [default: one of --cluster, or this host's]
-    #[arg(long, value_name = "HOST:PORT", global = true)]
+    #[arg(long, hide = true, value_name = "HOST:PORT", global = true)]
     admin: Option<String>,
 
     /// Print JSON
@@ -60,7 +61,7 @@ pub struct Invite {
     uses: u32,
 
     /// How long the token is valid
-    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
     expires: Duration,
 
     /// List the tokens that can still be used
@@ -151,12 +152,16 @@ pub struct Authority {
 #[derive(Subcommand)]
 enum Step {
     /// Print the CAs that clients should trust (PEM)
+    #[command(after_help = "Example:\n  quorate authority show > ca.pem")]
     Show,
     /// Create a new authority. The nodes renew their certificates, and nobody is locked out
+    #[command(after_help = "Example:\n  quorate authority rotate")]
     Rotate(OwnCa),
     /// Take back a rotation that has not been retired. Nobody is locked out
+    #[command(after_help = "Example:\n  quorate authority abandon")]
     Abandon,
     /// Stop trusting the former authority, and what it has signed
+    #[command(after_help = "Example:\n  quorate authority retire")]
     Retire {
         /// Do so even if that locks out nodes or users
         #[arg(long)]

@@ -52,10 +52,12 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
 fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<String> {
     let (directory, first) = (quoted(directory), &cluster.nodes[0]);
     let mut commands = Vec::from_iter(path_command());
-    commands.push(format!("quorate status --dir {directory}"));
-    commands.extend(layout.client_ports().filter_map(|(port, all)| Some(port.example?(&all))));
+    commands.push(format!("quorate status --cluster {directory}"));
+    commands.extend(
+        layout.client_ports().filter_map(|(port, all)| Some(port.example?(&directory, all[0]))),
+    );
     commands.push(format!("kill -9 {}   # crash node {}", first.pid, first.id));
-    commands.push(format!("quorate node start --dir {directory} --id {}", first.id));
+    commands.push(format!("quorate node start {} --dir {directory}", first.id));
     commands
 }
 
@@ -90,7 +92,7 @@ pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path)
         "quorate user add ann --grant etcd:/ann/   # writes the folder ./ann".into(),
         "quorate dashboard   # prints a link that logs in".into(),
         format!("kill -9 {}   # crash node {}", first.pid, first.id),
-        format!("quorate node start --dir {} --id {}", quoted(directory), first.id),
+        format!("quorate node start {} --dir {}", first.id, quoted(directory)),
     ]);
     format!(
         "{text}\nEvery port asks for a user's credentials; {} shows how to connect clients.\n\

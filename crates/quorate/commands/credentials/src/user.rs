@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::terminal::{Table, left};
+use quorate_cli::units;
 use quorate_cli::user_folder::{Secrets, UserFolder};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::users::{ADMIN, Grant, check_name};
@@ -35,6 +36,7 @@ const HELP: &str = "Grants:
 Examples:
   quorate user add shop --grant 'redis:shop:*' --grant etcd:/shop/
   quorate user add worker --grant redis@queue
+  quorate user grant shop s3:photos
   quorate user refusals shop
   quorate user renew shop --cluster shop";
 
@@ -62,13 +64,16 @@ enum Verb {
         grants: Vec<String>,
     },
     /// List the users and their grants
+    #[command(after_help = "Example:\n  quorate user list --json")]
     List,
     /// Give a user further grants
     #[command(after_help = HELP)]
     Grant(Grants),
     /// Take grants from a user; a service without a scope means all its scopes and modes
+    #[command(after_help = "Example:\n  quorate user revoke shop etcd:/shop/")]
     Revoke(Grants),
     /// Show what the nodes have lately refused a user, and the grants that would allow it
+    #[command(after_help = "Example:\n  quorate user refusals shop")]
     Refusals {
         /// User name
         #[arg(value_parser = name)]
@@ -76,8 +81,10 @@ enum Verb {
     },
     /// Replace only the certificate, the CAs and the addresses in a user's folder, also after the
     /// certificate has expired; users can do this for themselves
+    #[command(after_help = "Example:\n  quorate user renew shop --lifetime 90d")]
     Renew(Issue),
     /// Replace a user's credentials; users can do this for themselves
+    #[command(after_help = "Example:\n  quorate user rotate shop --keep-old")]
     Rotate {
         #[command(flatten)]
         issue: Issue,
@@ -92,6 +99,7 @@ enum Verb {
     #[command(subcommand)]
     Key(keys::Verb),
     /// Remove a user, close the user's connections and kill the user's jobs; the data stays
+    #[command(after_help = "Example:\n  quorate user remove shop")]
     Remove {
         /// User name
         #[arg(value_parser = name)]
@@ -107,8 +115,9 @@ struct Issue {
     /// Folder to write [default: ./NAME, or the user's folder in --cluster]
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
-    /// Lifetime of the certificate
-    #[arg(long, default_value_t = 365)]
+    /// Lifetime of the certificate. A bare number is in days
+    #[arg(long = "lifetime", alias = "days", value_name = "DURATION", default_value = "365d")]
+    #[arg(value_parser = units::DAYS.parser::<u64>(..))]
     days: u64,
 }
 
