@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, NodeId, Progress, Snapshottable, StateMachine};
+use quorate_contracts::{GroupId, NodeId, Progress, StateMachine};
 use quorate_roster::{Member, Roster, RosterVersion};
 
 use crate::address::{check_address, reachable};

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use quorate_contracts::{NodeId, Snapshottable, StateMachine, WireFormat};
+use quorate_contracts::{NodeId, StateMachine, WireFormat};
 use quorate_raft::Membership;
 use quorate_storage::SnapshotContent;
 

@@ -149,7 +149,7 @@ pub(super) mod tests {
         let inbox = Inbox::new(Arc::new(Notify::new()));
         let info = NodeInfo {
             control: Remote::channel().0,
-            cluster_id: 1,
+            cluster_id: quorate_contracts::ClusterId(1),
             node: NodeId(1),
             schemes: Schemes { peer: "http", client: "http" },
             limits: crate::api::ApiLimits {

@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use quorate_contracts::{Progress, Snapshottable, StateMachine};
+use quorate_contracts::{Progress, Snapshottable};
 use quorate_files::State;
 use quorate_pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
 use quorate_runtime::os::random_u64;

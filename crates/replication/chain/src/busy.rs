@@ -1,7 +1,7 @@
 //! Tells a busy replica from a dead one. One command can keep a replica from answering for seconds.
 //! Its node then reports that it is working, and every timeout that waits for it starts again.
 
-use quorate_contracts::{ChainService, LogIndex, NodeId, Service, Time};
+use quorate_contracts::{ChainService, LogIndex, NodeId, Time};
 
 use crate::Replica;
 

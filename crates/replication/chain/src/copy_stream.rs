@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    ChainService, EntryId, LogIndex, NodeId, Output, Progress, Service, SnapshotWindow,
-    Snapshottable, StateMachine, Time, Window,
+    ChainService, EntryId, LogIndex, NodeId, Output, Progress, SnapshotWindow, Snapshottable, Time,
+    Window,
 };
 
 use crate::reason::{CopyCause, Transfer};

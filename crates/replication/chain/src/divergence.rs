@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_contracts::{ChainService, LogIndex, NodeId, Output, Service, Time};
+use quorate_contracts::{ChainService, LogIndex, NodeId, Output, Time};
 use quorate_digests::{Comparison, DigestMessage, Findings, ReplicaSet};
 use quorate_views::{Member, View};
 

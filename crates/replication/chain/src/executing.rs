@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use quorate_contracts::{
-    ChainService, Entry, EntryId, EntryKind, Execution, ExecutionTurn, Output, Proposal, Service,
+    ChainService, Entry, EntryId, EntryKind, Execution, ExecutionTurn, Output, Proposal,
     StateMachine, Time,
 };
 

@@ -4,9 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{
-    ChainService, Input, NodeId, Output, Process, Record, Service, Time, When,
-};
+use quorate_contracts::{ChainService, Input, NodeId, Output, Process, Record, Time, When};
 use quorate_views::{
     Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, ViewServerRequest, ViewUpdate,
 };

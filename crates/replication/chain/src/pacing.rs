@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{
-    ChainService, Memory, RaftService, Service, SnapshotPace, Snapshottable, StateMachine, Time,
-};
+use quorate_contracts::{ChainService, Memory, SnapshotPace, Snapshottable, Time};
 
 use crate::Replica;
 

@@ -1,7 +1,7 @@
 //! Decides which view to propose next. Each proposal is a compare-and-set on the epoch, so only one
 //! of several concurrent proposals can succeed.
 
-use quorate_contracts::{ChainService, DiskSpace, LogIndex, NodeId, Output, Service, Time};
+use quorate_contracts::{ChainService, DiskSpace, LogIndex, NodeId, Output, Time};
 use quorate_views::{Epoch, Member, Role, View};
 
 use crate::replica::now_reply;

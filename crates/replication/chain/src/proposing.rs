@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_contracts::{
     ChainService, DiskSpace, Entry, EntryId, EntryKind, NodeId, Object, Output, Proposal, Refusal,
-    RequestId, Service, ServiceInput, Time,
+    RequestId, ServiceInput, Time,
 };
 
 use crate::dirty::Dirty;

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    ChainService, LogIndex, NodeId, Output, ReadOptions, RequestId, Service, ServiceInput, Time,
+    ChainService, LogIndex, NodeId, Output, ReadOptions, RequestId, ServiceInput, Time,
 };
 
 use crate::{Body, Replica};

@@ -13,8 +13,7 @@
 //! its state already contains such an entry, it gets a copy (`state_transfer`).
 
 use quorate_contracts::{
-    ChainService, DiskSpace, Entry, EntryId, LogIndex, NodeId, Output, Service, Snapshottable,
-    StateMachine, Time,
+    ChainService, DiskSpace, Entry, EntryId, LogIndex, NodeId, Output, Snapshottable, Time,
 };
 use quorate_views::View;
 

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{
     ChainService, DiskSpace, Entry, EntryId, Input, LogIndex, NodeId, Output, Process, Proposal,
-    RaftService, Record, Recovered, Refusal, Service, ServiceInput, ServiceOutput, StateMachine,
-    Time, When,
+    Record, Recovered, Refusal, ServiceInput, ServiceOutput, StateMachine, Time, When,
 };
 use quorate_digests::Comparison;
 use quorate_views::{Epoch, View};

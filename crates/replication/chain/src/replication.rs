@@ -8,9 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{
-    ChainService, Entry, EntryId, LogIndex, NodeId, Output, Service, Time, WriteMark,
-};
+use quorate_contracts::{ChainService, Entry, EntryId, LogIndex, NodeId, Output, Time, WriteMark};
 
 use crate::link::{AckedPosition, Link};
 use crate::{Body, Replica};

@@ -6,8 +6,8 @@ use std::io::Read;
 use std::time::Duration;
 
 use quorate_contracts::{
-    ChainService, Entry, EntryId, Output, Progress, Service, ServiceInput, SnapshotInput,
-    SnapshotMeta, SnapshotOutput, Snapshottable, StateMachine, Time,
+    ChainService, Entry, EntryId, Output, Progress, ServiceInput, SnapshotInput, SnapshotMeta,
+    SnapshotOutput, Snapshottable, StateMachine, Time,
 };
 
 use crate::Replica;

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_contracts::{
-    ChainService, EntryId, LogIndex, Output, Service, SnapshotMeta, SnapshotOutput, Time,
+    ChainService, EntryId, LogIndex, Output, SnapshotMeta, SnapshotOutput, Time,
 };
 
 use crate::copy_stream::PIECES_MAX;

@@ -1,6 +1,6 @@
 //! Updates the replica's state and its position in the chain when a new view arrives.
 
-use quorate_contracts::{ChainService, NodeId, Output, RaftService, Service, Time};
+use quorate_contracts::{ChainService, NodeId, Output, Time};
 use quorate_views::{Epoch, Role, View};
 
 use crate::link::Link;

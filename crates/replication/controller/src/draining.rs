@@ -47,7 +47,7 @@ pub struct DrainProgress {
 
 impl DrainProgress {
     /// Whether the node holds no Raft state.
-    pub fn is_worker(&self) -> bool {
+    fn is_worker(&self) -> bool {
         self.role == Role::Worker
     }
 

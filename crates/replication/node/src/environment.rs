@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_contracts::{
-    GroupId, LogIndex, NodeId, RaftService, Record, Service, SnapshotInput, SnapshotOutput, Time,
-    When, WireFormat, WriteMark,
+    GroupId, LogIndex, NodeId, RaftService, Record, SnapshotInput, SnapshotOutput, Time, When,
+    WireFormat, WriteMark,
 };
 use quorate_raft::{ChangeOutcome, Outage, Replica, ReplicaMessage, TransferOutcome};
 use quorate_roster::Roster;

@@ -6,8 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use quorate_contracts::{
-    GroupId, Input, LogIndex, Malformed, NodeId, RaftService, Record, Service, SnapshotOutput,
-    Time, When, WireFormat, WriteMark,
+    GroupId, Input, LogIndex, Malformed, NodeId, RaftService, Record, SnapshotOutput, Time, When,
+    WireFormat, WriteMark,
 };
 use quorate_raft::{
     Members, Membership, Outage, Replica, ReplicaMessage, ReplicaReply, ReplicaRequest,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{RaftService, Service};
+use quorate_contracts::RaftService;
 use quorate_raft::Replica;
 use tokio::sync::Notify;
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_chain::{ChainEnvironment, LogDirectory, Message, Notice, Replica};
-use quorate_contracts::{NodeId, RaftService, Service, Time};
+use quorate_contracts::{NodeId, Service, Time};
 use quorate_storage::{Completion, Identity};
 use quorate_views::{Nonce, ViewServerRequest};
 use tokio::sync::{Notify, oneshot};

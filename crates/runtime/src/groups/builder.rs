@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use quorate_contracts::{
-    ClusterId, EntryId, GroupId, NodeId, RaftService, Recovered, RequestId, Service, Term,
+    ClusterId, EntryId, GroupId, NodeId, RaftService, Recovered, RequestId, Term,
 };
 use quorate_node::Group;
 use quorate_raft::{Replica, Skips, Timing};

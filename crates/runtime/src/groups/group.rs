@@ -1,8 +1,8 @@
 //! Connects a node's groups (`quorate_node`) to the disk, the network and monitoring.
 
 use quorate_contracts::{
-    ClusterId, EntryId, Export, GroupId, LogIndex, NodeId, RaftService, Record, Service,
-    SnapshotInput, SnapshotOutput, Time, When, WireFormat, WriteMark,
+    ClusterId, EntryId, Export, GroupId, LogIndex, NodeId, RaftService, Record, SnapshotInput,
+    SnapshotOutput, Time, When, WireFormat, WriteMark,
 };
 use quorate_digests::Alarm;
 use quorate_node::{ClientAdapter, Environment, Event, Group, Hosted, Probe};
@@ -399,7 +399,7 @@ mod tests {
     /// every 50 ms.
     #[test]
     fn a_new_member_that_fails_to_catch_up_is_reported_once() {
-        let mut monitor = GroupMonitor::new(1, GroupId(1), "service", None);
+        let mut monitor = GroupMonitor::new(ClusterId(1), GroupId(1), "service", None);
         let behind = |node, last| ChangeOutcome::NotCaughtUp {
             node: NodeId(node),
             matched: LogIndex(0),

@@ -4,9 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{
-    EntryKind, GroupId, Malformed, NodeId, RaftService, Service, StateMachine, Time,
-};
+use quorate_contracts::{EntryKind, GroupId, Malformed, NodeId, RaftService, StateMachine, Time};
 use quorate_node::{Event, Group, Hosted, Summary};
 use quorate_raft::Replica;
 use quorate_roster::{Convergence, Roster};

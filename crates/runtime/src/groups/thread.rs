@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{RaftService, Service, Time, WriteMark};
+use quorate_contracts::{RaftService, Time, WriteMark};
 use quorate_node::{Delivery, DeliveryQueue, Event, Group, Hosted, Summary};
 
 use super::batch::{Batch, GroupEvent};

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use quorate_contracts::{DiskSpace, GroupId, NodeId, Time};
-use quorate_raft::{FollowerView, Raft, RoleName, Status};
+use quorate_raft::{FollowerView, Raft, Status};
 use quorate_views::{Role, View};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Shows operators which replicas have failed or stalled.
 
-use quorate_contracts::{EntryId, LogIndex, RaftService, Service, Term};
+use quorate_contracts::{EntryId, LogIndex, RaftService, Term};
 use quorate_raft::{Outage, Replica};
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{EntryId, LogIndex, NodeId, RaftService, Service, Term};
+use quorate_contracts::{EntryId, LogIndex, NodeId, RaftService, Term};
 use quorate_raft::{Body, Raft, ReplicaMessage, RoleName};
 
 macro_rules! situations {

@@ -124,8 +124,8 @@ impl Environment for SimEnvironment {
         let place = self.place(group);
         self.groups[place].1.situations.reach(CoveragePoint::EntriesFromDisk);
         match &mut self.machine().disk {
-            Some(DiskStore { storage: Some(storage), disk_event, .. }) => {
-                storage.read_log(group, from, to, bytes_max, disk_event);
+            Some(DiskStore { storage: Some(storage), events, .. }) => {
+                storage.read_log(group, from, to, bytes_max, events);
             }
             _ => self.ask_disk(place, |store| {
                 let entries: Vec<Entry> = store.read_log(from, to, bytes_max);
@@ -136,8 +136,8 @@ impl Environment for SimEnvironment {
 
     fn snapshot(&mut self, group: GroupId, work: SnapshotOutput) {
         match &mut self.machine().disk {
-            Some(DiskStore { storage: Some(storage), disk_event, .. }) => {
-                storage.snapshot(group, work, disk_event);
+            Some(DiskStore { storage: Some(storage), events, .. }) => {
+                storage.snapshot(group, work, events);
             }
             _ => {
                 let place = self.place(group);

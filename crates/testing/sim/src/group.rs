@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::rc::Rc;
 
-use quorate_contracts::{GroupId, NodeId, RaftService, Recovered, RequestId, Service, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, Recovered, RequestId, Time};
 use quorate_node::{ClientAdapter, Group, Hosted};
 use quorate_raft::{Config, Raft, Replica};
 use quorate_roster::{List, Registrar, Registry};

@@ -1,9 +1,7 @@
 //! Checks each group after every step. This module verifies Raft's safety properties and confirms
 //! that acknowledged data is really on disk. It also updates the coverage counters.
 
-use quorate_contracts::{
-    EntryId, HardState, LogIndex, NodeId, RaftService, Record, Service, StateMachine,
-};
+use quorate_contracts::{EntryId, HardState, LogIndex, NodeId, RaftService, Record, StateMachine};
 use quorate_contracts::{Time, When, WriteMark};
 use quorate_node::Probe;
 use quorate_raft::{Body, ChangeOutcome, Message, Replica, ReplicaMessage, TransferOutcome};

@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_contracts::{
-    EntryId, LogIndex, NodeId, RaftService, Record, Service, StateMachine, Term,
-};
+use quorate_contracts::{EntryId, LogIndex, NodeId, RaftService, Record, StateMachine, Term};
 use quorate_raft::{Body, Message, Replica};
 
 use crate::servers::Servers;

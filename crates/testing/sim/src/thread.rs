@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Input, Malformed, NodeId, RaftService, Service, Time};
+use quorate_contracts::{GroupId, Input, Malformed, NodeId, RaftService, Time};
 use quorate_node::{Delivery, DeliveryQueue, Event, Hosted, Proxy, Summary};
 use quorate_raft::{Raft, ReplicaRequest};
 use quorate_roster::{Convergence, Roster};

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use quorate_contracts::{GroupId, NodeId, RaftService, Service, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, Time};
 use quorate_raft::Replica;
 
 use crate::Violation;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_contracts::{Progress, Random, Snapshottable, StateMachine};
+use quorate_contracts::{Progress, Random, Snapshottable};
 
 use super::*;
 use crate::{

@@ -1,6 +1,6 @@
 //! Tests of leases, marks, refilling and importing.
 
-use quorate_contracts::{Random, Snapshottable, StateMachine, hex};
+use quorate_contracts::{Random, Snapshottable, hex};
 use quorate_namespace::{Change, ChunkId, Command, ErrorKind, Extent, Inode, Namespace};
 
 use crate::support::{DONE, Files, TRASH, edit, saved};

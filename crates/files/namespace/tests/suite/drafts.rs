@@ -1,6 +1,6 @@
 //! Tests of edits that take several steps, on a file of 33,000 extents.
 
-use quorate_contracts::{Snapshottable, StateMachine};
+use quorate_contracts::Snapshottable;
 use quorate_namespace::{CallId, Change, Command, Edit, ErrorKind, Extent, Namespace, Outcome};
 
 use crate::support::{DONE, Files, PURGE, edit, saved};

@@ -1,6 +1,6 @@
 //! Tests of operations that span more than one page or command.
 
-use quorate_contracts::{Snapshottable, StateMachine};
+use quorate_contracts::Snapshottable;
 use quorate_namespace::{Answer, Ask, CallId, Change, Done, Edit, ErrorKind, Extent};
 
 use crate::support::{DONE, Files, PURGE, TRASH, edit};

@@ -1,6 +1,6 @@
 //! Decides when a replica that is not placed may leave the chain, and when its files may go.
 
-use quorate_contracts::{ChainService, NodeId, Service, Time};
+use quorate_contracts::{ChainService, NodeId, Time};
 
 use crate::Replica;
 

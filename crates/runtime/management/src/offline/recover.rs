@@ -341,7 +341,7 @@ fn answers(address: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_contracts::{Proposal, Snapshottable, StateMachine};
+    use quorate_contracts::{Proposal, StateMachine};
     use quorate_roster::Registry;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! Tests that a full disk on the leader makes writes fail explicitly while other requests continue.
 
-use quorate_contracts::{DiskSpace, RaftService, Refusal, Service};
+use quorate_contracts::{DiskSpace, RaftService, Refusal};
 use quorate_zk::command::{CreateMode, Op};
 use quorate_zk::server::{ClientRequest, HostFacts, Server};
 use quorate_zk::wire::{ConnectRequest, opcode};

@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args};
 use quorate_cli::data_dir::{explain_data_dir, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::units::parse_duration;
-use quorate_contracts::{ClusterId, NodeId};
+use quorate_contracts::NodeId;
 use quorate_management::authority::NodeKey;
 use quorate_management::enrolment::{self, Applicant, EnrolError, Replaces, Token, Welcome};
 use quorate_server::DataDir;
