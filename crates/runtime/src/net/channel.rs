@@ -257,6 +257,14 @@ impl Write for NonBlocking<'_> {
         self.0.try_write(bytes)
     }
 
+    /// Without this, each TLS record would take a system call and a packet of its own.
+    fn write_vectored(&mut self, records: &[IoSlice<'_>]) -> io::Result<usize> {
+        match records {
+            [record] => self.write(record),
+            _ => self.0.try_write_vectored(records),
+        }
+    }
+
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
