@@ -129,7 +129,6 @@ impl Leader {
             Body::SnapshotProgress { last, next_offset } => {
                 return self.handle_snapshot_progress(cx, now, from, last, next_offset, out);
             }
-            Body::ReadRequest { attempt } => return self.queue_read(from, attempt),
             _ => return,
         };
         self.record_response(cx, now, from, round, out);

@@ -125,8 +125,8 @@ pub enum Body {
         /// Echoed in the response.
         attempt: Attempt,
     },
-    /// Response to `ReadRequest`. It confirms that the sender was still the leader after receiving
-    /// the request.
+    /// Response to `ReadRequest`. It confirms that the sender was still the leader after the
+    /// request's reads arrived.
     ReadAnswer {
         /// Echoed from the request.
         attempt: Attempt,

@@ -522,6 +522,12 @@ impl Raft {
             Body::TimeoutNow => self.campaign_for_transfer(now, out),
             Body::Awake => self.hear_announcement(now, from),
             Body::Stale => {}
+            Body::ReadRequest { attempt } => {
+                let incarnation = message.incarnation;
+                self.lead(|leader, cx| {
+                    leader.handle_read_request(cx, from, incarnation, attempt, out)
+                });
+            }
             Body::ReadAnswer { attempt, index } => {
                 self.answers.extend(self.reads.complete(attempt, index));
             }
@@ -531,7 +537,6 @@ impl Raft {
             | Body::Rejected { .. }
             | Body::Damaged { .. }
             | Body::SnapshotProgress { .. }
-            | Body::ReadRequest { .. }
             | Body::Hibernating { .. } => {
                 self.lead(|leader, cx| leader.receive(cx, now, from, &message.body, out));
             }

@@ -14,6 +14,10 @@
 //! unique id, so a late response is never used for newer reads. A new leader does not know the true
 //! commit index until it commits an entry of its own term, so it delays reads until then.
 //!
+//! A follower's request is such a confirmation too: it carries the follower's term, and it left after
+//! the reads arrived. If that follower and the leader are a majority, as with three voters, no newer
+//! leader had been elected when the reads arrived, and the leader answers without a round.
+//!
 //! Correctness depends on clocks only if `Config::lease` is set. After acknowledging a round, a
 //! voter refuses to vote for another server until `election_min` has passed (see `candidate`).
 //! During that period, shortened to allow for clock drift, the leader can serve reads without
@@ -25,7 +29,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_contracts::{LogIndex, NodeId, Refusal, RequestId, Time};
+use quorate_contracts::{Incarnation, LogIndex, NodeId, Refusal, RequestId, Time};
 
 use crate::context::Context;
 use crate::leader::Leader;
@@ -200,6 +204,25 @@ impl Raft {
 }
 
 impl Leader {
+    /// Answers a request of the current term at once if its sender completes a majority. Another
+    /// incarnation does not count, because it has no record of the voter's term.
+    pub(crate) fn handle_read_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        incarnation: Incarnation,
+        attempt: Attempt,
+        out: &mut Outputs,
+    ) {
+        let is_voter = cx.membership().incarnation_of(from) == Some(incarnation);
+        let is_majority = cx.membership().is_quorum(|node| node == from || node == cx.config.node);
+        if is_voter && is_majority && *cx.commit >= self.first {
+            cx.answer_readers(&[(from, attempt)], *cx.commit, out);
+        } else {
+            self.queue_read(from, attempt);
+        }
+    }
+
     /// Queues a read index request. A server that is not the leader ignores such requests, and the
     /// sender retries once it has found the leader.
     pub(crate) fn queue_read(&mut self, from: NodeId, attempt: Attempt) {
