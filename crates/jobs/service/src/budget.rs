@@ -71,6 +71,11 @@ impl Limits {
         Self { asked_memory_bytes: spare.max(self.worker_memory_bytes), ..self }
     }
 
+    /// How much map output may wait in the page cache.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        (self.worker_memory_bytes / 2).min(512 * MIB)
+    }
+
     /// The memory that a task can use while all slots are busy.
     pub(crate) fn slot_memory_bytes(&self) -> u64 {
         self.task_memory_bytes.min(self.worker_memory_bytes / u64::from(self.slots.max(1)))

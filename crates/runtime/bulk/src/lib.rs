@@ -39,7 +39,8 @@ pub fn sync_behind(file: &File, appended: Range<u64>) -> io::Result<()> {
     if completed_steps(appended).is_empty() { Ok(()) } else { file.sync_data() }
 }
 
-fn completed_steps(appended: Range<u64>) -> Range<u64> {
+/// The whole steps that an append has completed.
+pub fn completed_steps(appended: Range<u64>) -> Range<u64> {
     let round_down = |offset| offset - offset % STEP_BYTES;
     round_down(appended.start)..round_down(appended.end)
 }

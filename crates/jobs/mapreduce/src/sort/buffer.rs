@@ -25,6 +25,14 @@ struct Entry {
 }
 
 impl Entry {
+    /// Loads the cache lines of a short record. No load depends on another, so their misses overlap.
+    #[inline]
+    fn prefetch(self, records: &[u8]) {
+        for distance in [0, 64, 128] {
+            std::hint::black_box(records.get(self.offset as usize + distance).copied());
+        }
+    }
+
     #[inline]
     fn record(self, records: &[u8]) -> (&[u8], &[u8]) {
         Span::decode(records, self.offset as usize)
@@ -113,6 +121,7 @@ impl Source for Cursor<'_> {
         self.ahead.pop();
         if self.ahead.is_empty() {
             let (next, rest) = self.entries.split_at(self.entries.len().min(LOOKAHEAD));
+            next.iter().for_each(|entry| entry.prefetch(self.records));
             self.ahead.extend(next.iter().rev().map(|entry| entry.record(self.records)));
             self.entries = rest;
         }

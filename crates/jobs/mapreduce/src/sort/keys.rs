@@ -5,6 +5,7 @@
 //! appended to the value.
 
 use super::buffer::Buffer;
+use super::prefix::Prefix;
 use crate::error::Result;
 use crate::fields::java_hash;
 use crate::job::{Job, Partitioner};
@@ -13,13 +14,19 @@ use crate::record::Source;
 pub(super) struct Router<'a> {
     job: &'a Job,
     partitions: u32,
+    /// The prefixes of the keys at which the ranges of a total order start.
+    starts: Vec<Prefix>,
     key: Vec<u8>,
     value: Vec<u8>,
 }
 
 impl<'a> Router<'a> {
     pub(super) fn new(job: &'a Job, partitions: u32) -> Self {
-        Self { job, partitions, key: Vec::new(), value: Vec::new() }
+        let starts = match &job.partitioner {
+            Partitioner::Ranges(starts) => starts.iter().map(|start| Prefix::of(start)).collect(),
+            _ => Vec::new(),
+        };
+        Self { job, partitions, starts, key: Vec::new(), value: Vec::new() }
     }
 
     #[inline]
@@ -40,7 +47,13 @@ impl<'a> Router<'a> {
             Partitioner::Hash => java_hash(1, key),
             Partitioner::Fields(fields) => fields.hash(key),
             Partitioner::Ranges(starts) => {
-                starts.partition_point(|start| start.as_slice() <= stored_key) as u32
+                let prefix = Prefix::of(stored_key);
+                let mut count = self.starts.partition_point(|start| *start < prefix);
+                if self.starts.get(count) == Some(&prefix) {
+                    count +=
+                        starts[count..].partition_point(|start| start.as_slice() <= stored_key);
+                }
+                count as u32
             }
         };
         ((number & 0x7fff_ffff) % self.partitions) as usize

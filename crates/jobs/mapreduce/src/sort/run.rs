@@ -78,6 +78,8 @@ pub(super) struct RunWriter<'a> {
     name: Arc<RunFile>,
     file: File,
     written: u64,
+    /// Whether the file is written to the disk as it grows.
+    pub(super) syncs: bool,
     /// Both buffers reserve space at the front for the block header.
     plain: Vec<u8>,
     packed: Vec<u8>,
@@ -97,6 +99,7 @@ impl<'a> RunWriter<'a> {
             file: File::create(&name.path).doing("create", name.path.display())?,
             name: Arc::new(name),
             written: 0,
+            syncs: true,
             plain: vec![0; HEADER_BYTES],
             packed: Vec::new(),
             encoder: snap::raw::Encoder::new(),
@@ -133,10 +136,11 @@ impl<'a> RunWriter<'a> {
         block[..4].copy_from_slice(&checksum.to_le_bytes());
         let start = self.written;
         self.written += block.len() as u64;
-        self.file
-            .write_all(block)
-            .and_then(|()| sync_behind(&self.file, start..self.written))
-            .doing("write", self.name.path.display())?;
+        self.file.write_all(block).doing("write", self.name.path.display())?;
+        if self.syncs {
+            sync_behind(&self.file, start..self.written)
+                .doing("write", self.name.path.display())?;
+        }
         self.plain.truncate(HEADER_BYTES);
         self.context.progress.touch();
         Ok(())

@@ -138,6 +138,7 @@ impl Attempts {
         };
         let progress = |share| self.report(id, Event::Progress(share));
         let ending = Process::run(setup, &order, stop, &progress).await?;
+        setup.folders.write_back_output(id, setup.limits().unwritten_bytes()).await;
         tokio::select! {
             biased;
             ending = watch.judge(id, ending) => Ok(ending),

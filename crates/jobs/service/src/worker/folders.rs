@@ -25,6 +25,7 @@ use quorate_runtime::sync::{Mutex, lock};
 use quorate_runtime::tasks::spawn_blocking;
 use rustix::fs::{Mode, OFlags};
 
+use super::write_back::WriteBack;
 use crate::budget::{Limits, Meters};
 
 /// How long a measurement of all the worker's files is used.
@@ -37,6 +38,7 @@ pub(super) struct Folders {
     open_files: Meter,
     /// The service's share of the disk, if it has one, and when to measure its use again.
     disk: Option<(Meter, Mutex<Instant>)>,
+    pub(super) write_back: WriteBack,
 }
 
 impl Folders {
@@ -62,6 +64,7 @@ impl Folders {
             log_bytes_max: limits.log_disk_bytes,
             open_files: meters.open_files.clone(),
             disk: meters.disk.clone().map(|meter| (meter, Mutex::new(Instant::now()))),
+            write_back: WriteBack::default(),
         })
     }
 
@@ -78,6 +81,7 @@ impl Folders {
 
     /// Deletes a folder in the background.
     pub(super) fn discard(&self, folder: PathBuf) {
+        self.write_back.forget(&folder);
         let open_files = self.open_files.clone();
         spawn_blocking(move || remove(&folder, &open_files));
     }
@@ -117,6 +121,16 @@ impl Folders {
             }
         }
         fs::write(self.beside(id, "index"), index)
+    }
+
+    /// Schedules the write-back of an attempt's kept output, if it has any.
+    pub(super) async fn write_back_output(&self, id: AttemptId, unwritten_bytes_max: u64) {
+        let path = self.beside(id, "out");
+        if let Ok(file) = path.symlink_metadata() {
+            // A task can make a sparse file of any length.
+            let bytes = file.len().min(file.blocks() * 512);
+            self.write_back.add(&path, 0..bytes, unwritten_bytes_max).await;
+        }
     }
 
     pub(super) fn segment(&self, map: AttemptId, partition: u32) -> io::Result<Segment> {

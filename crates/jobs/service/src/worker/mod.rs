@@ -11,6 +11,7 @@
 //! | `usage` | measures memory and disk space |
 //! | `folders` | where map output and logs are kept |
 //! | `transfer` | sends map output and logs between nodes |
+//! | `write_back` | writes map output to the disk late |
 
 mod attempts;
 mod definition;
@@ -21,6 +22,7 @@ mod restarts;
 mod setup;
 mod transfer;
 mod usage;
+mod write_back;
 
 use std::io;
 use std::rc::Rc;
@@ -105,6 +107,8 @@ async fn work(setup: Arc<Setup>, commands: Commands, reports: Arc<Reports>) -> i
         );
     }
     let attempts = Rc::new(Attempts::new(setup.clone(), reports.clone()));
+    let writer = setup.clone();
+    spawn_essential("jobs write-back", async move { writer.folders.write_back.run().await });
     let turns = Rc::new(Semaphore::new(transfer::SERVED_MAX));
     let mut commands = commands.lock_owned().await;
     while let Some(command) = commands.recv().await {

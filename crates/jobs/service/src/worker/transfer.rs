@@ -14,7 +14,6 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use quorate_bulk::sync_behind;
 use quorate_jobs::AttemptId;
 use quorate_jobs::task::Segment;
 use quorate_runtime::net::{Channel, Detached};
@@ -175,7 +174,8 @@ pub(super) async fn fetch_segments(
         check_disk(setup, &folder, length).map_err(Here)?;
         for (at, count) in pieces(length) {
             file.write_all(&connection.read(count).await.map_err(Source)?).map_err(here)?;
-            sync_behind(&file, offset + at..offset + at + count as u64).map_err(here)?;
+            let appended = offset + at..offset + at + count as u64;
+            setup.folders.write_back.add(&path, appended, setup.limits().unwritten_bytes()).await;
         }
         out.push(Segment { map, path: path.clone(), offset, length });
     }
