@@ -122,6 +122,17 @@ def member_tls(binary: str) -> None:
         assert nodes.client(1).get("/file") == data and not nodes.chunk_files(1)
 
 
+def new_blocks(binary: str) -> None:
+    """a block has a location as soon as its write is acknowledged"""
+    with FileNodes(binary, 1) as nodes:
+        nodes.start_all()
+        client = nodes.client()
+        for number in range(50):
+            client.put(f"/{number}", bytes(300_000))
+            (block,) = client.ask("GETFILEBLOCKLOCATIONS", f"/{number}")["BlockLocation"]
+            assert block["hosts"] and not block["corrupt"], (number, block)
+
+
 def disasters(binary: str) -> None:
     """backup, restore and recover lose no chunk silently"""
     with FileNodes(binary, files='directories = ["disk{i}"]') as nodes:
@@ -158,4 +169,4 @@ def disasters(binary: str) -> None:
         assert "chunks of another cluster" in nodes.quorate("serve", "--config", str(config), expect=(78,))
 
 
-run_cases(__doc__, odd_requests, connections, credentials, member_tls, disasters)
+run_cases(__doc__, odd_requests, connections, credentials, member_tls, new_blocks, disasters)

@@ -1,6 +1,7 @@
 //! Operations that report the master's view of chunkservers and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_files::{DiskHealth, Error, Liveness, PIECE_BYTES_MAX, Replicas, ServerHealth};
@@ -14,6 +15,8 @@ const PROBLEMS_MAX: usize = 1_000;
 /// The maximum number of chunks to locate per request. The limit keeps the master's thread from
 /// being blocked for long.
 const LOCATED_MAX: usize = 4_096;
+/// A chunkserver reports a new chunk within 20 ms, unless it is very busy.
+const REPORT_PAUSES_MS: [u64; 2] = [30, 120];
 
 pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
     let root = Query { caller: api.access.trusted(""), path: "/".into(), ask: Ask::Status };
@@ -157,20 +160,31 @@ pub(super) async fn locations(
     Ok(form.reply(&slice, &|chunk| located[&chunk].intact.iter().filter_map(location).collect()))
 }
 
+/// A write can be acknowledged before any chunkserver has reported its new chunk. So a chunk without
+/// a known replica is looked up again before it is called missing.
 async fn locate(
     api: &Api,
     chunks: BTreeSet<ChunkId>,
 ) -> HandlerResult<BTreeMap<ChunkId, Replicas>> {
     let mut located = BTreeMap::new();
-    for batch in Vec::from_iter(chunks).chunks(LOCATED_MAX) {
-        located.extend(
-            batch
-                .iter()
-                .copied()
-                .zip(api.data_path.locate(batch.to_vec()).await.map_err(error_response)?),
-        );
+    let mut unreported = Vec::from_iter(chunks);
+    let mut pauses = REPORT_PAUSES_MS.into_iter();
+    loop {
+        for batch in unreported.chunks(LOCATED_MAX) {
+            let replicas = api.data_path.locate(batch.to_vec()).await.map_err(error_response)?;
+            located.extend(batch.iter().copied().zip(replicas));
+        }
+        unreported.retain(|chunk| {
+            let Replicas { intact, damaged, unreachable, .. } = &located[chunk];
+            intact.is_empty() && damaged.is_empty() && unreachable.is_empty()
+        });
+        match pauses.next() {
+            Some(ms) if !unreported.is_empty() => {
+                tokio::time::sleep(Duration::from_millis(ms)).await
+            }
+            _ => return Ok(located),
+        }
     }
-    Ok(located)
 }
 
 fn as_json(value: &Value) -> Response {
