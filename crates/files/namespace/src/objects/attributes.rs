@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use quorate_contracts::{WireFormat, wire_format};
+use quorate_contracts::{WireFormat, WireReader, wire_format};
 
 use super::requests::Version;
 use crate::codec::{Ordered, encoded};
@@ -30,7 +30,10 @@ wire_format!(Ordered: struct Etag { hash, parts });
 
 impl fmt::Display for Etag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", u128::from_be_bytes(self.hash))?;
+        // A listing has a thousand ETags, and `{:032x}` takes several times as long.
+        let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+        let digits = self.hash.map(|byte| [digit(byte >> 4), digit(byte & 0x0f)]);
+        f.write_str(str::from_utf8(digits.as_flattened()).map_err(|_| fmt::Error)?)?;
         if self.parts > 0 { write!(f, "-{}", self.parts) } else { Ok(()) }
     }
 }
@@ -130,6 +133,12 @@ impl Stored {
         xattrs.get(SYSTEM).and_then(|bytes| Self::from_slice(bytes).ok()).unwrap_or_default()
     }
 
+    /// Decodes only the first field.
+    fn digest_of(xattrs: &Xattrs) -> Option<Digest> {
+        let mut input = WireReader::from_slice(xattrs.get(SYSTEM)?);
+        <Option<Digest> as WireFormat<Ordered>>::decode(&mut input).ok()?
+    }
+
     pub(super) fn store(&self, xattrs: &mut Xattrs) -> Result<()> {
         xattrs.insert(SYSTEM.into(), encoded(self).into());
         let fits = xattrs::bytes(xattrs) <= BYTES_MAX;
@@ -201,16 +210,19 @@ wire_format!(Ordered: struct Object { id, version, modified_ms, owner, digest, a
 impl Object {
     /// Returns `None` for a directory.
     pub(super) fn of(inode: &Inode) -> Option<Self> {
-        let version = Version::of(inode.file()?);
         let (attributes, digest) = Attributes::of(&inode.xattrs);
+        Self::with(inode, attributes, digest)
+    }
+
+    fn with(inode: &Inode, attributes: Attributes, digest: Option<Digest>) -> Option<Self> {
+        let version = Version::of(inode.file()?);
         let digest = digest.unwrap_or(Digest { etag: Etag::of(version), ..Digest::default() });
-        let (id, modified_ms, owner) = (inode.id, inode.modified_ms, inode.owner.to_string());
+        let (id, modified_ms, owner) = (inode.id, inode.modified_ms, inode.owner.as_str().into());
         Some(Self { id, version, modified_ms, owner, digest, attributes })
     }
 
     pub(super) fn listed(inode: &Inode) -> Option<Self> {
-        let object = Self::of(inode)?;
-        let digest = Digest { parts: None, ..object.digest };
-        Some(Self { digest, attributes: Attributes::default(), ..object })
+        let digest = Stored::digest_of(&inode.xattrs).map(|it| Digest { parts: None, ..it });
+        Self::with(inode, Attributes::default(), digest)
     }
 }

@@ -31,12 +31,16 @@ impl Selection {
 
     /// The common prefix under which a key is listed, if any.
     pub(super) fn group<'a>(&self, key: &'a str) -> Option<&'a str> {
-        let rest = key.strip_prefix(&self.prefix).filter(|_| !self.delimiter.is_empty())?;
+        if self.delimiter.is_empty() {
+            return None;
+        }
+        let rest = key.strip_prefix(&self.prefix)?;
         Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
     }
 
     fn lists_alone(&self, key: &str) -> bool {
-        key.starts_with(&self.prefix) && self.group(key).is_none()
+        // Comparing with an empty `String` is slow, because `memcmp` touches its dangling pointer.
+        (self.prefix.is_empty() || key.starts_with(&self.prefix)) && self.group(key).is_none()
     }
 
     /// The least key that can follow a key or its group.
