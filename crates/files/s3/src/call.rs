@@ -95,8 +95,11 @@ impl<E: Exchange> Call<'_, E> {
             self.operation = "Preflight";
             return cors::preflight(&self.request, self.cors.as_ref());
         }
-        let verifier =
-            Verifier { keys: &|id| self.exchange.access_key(id), unix_ms: self.exchange.unix_ms() };
+        let verifier = Verifier {
+            keys: &|id| self.exchange.access_key(id),
+            signing_keys: &self.exchange.settings().signing_keys,
+            unix_ms: self.exchange.unix_ms(),
+        };
         self.identity = verifier.identify(&mut self.request)?;
         let operation = Operation::of(&self.request)?;
         self.operation = operation.name();

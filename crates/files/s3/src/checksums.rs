@@ -34,8 +34,14 @@ pub(crate) fn name(algorithm: Algorithm) -> &'static str {
     ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"][algorithm as usize]
 }
 
-pub(crate) fn header(algorithm: Algorithm) -> String {
-    format!("x-amz-checksum-{}", name(algorithm).to_ascii_lowercase())
+pub(crate) fn header(algorithm: Algorithm) -> &'static str {
+    match algorithm {
+        Algorithm::Crc32 => "x-amz-checksum-crc32",
+        Algorithm::Crc32c => "x-amz-checksum-crc32c",
+        Algorithm::Crc64Nvme => "x-amz-checksum-crc64nvme",
+        Algorithm::Sha1 => "x-amz-checksum-sha1",
+        Algorithm::Sha256 => "x-amz-checksum-sha256",
+    }
 }
 
 pub(crate) fn element(algorithm: Algorithm) -> String {
@@ -54,7 +60,7 @@ pub(crate) fn parse(text: &str) -> Result<Algorithm> {
 /// The checksum that a request's headers state.
 pub(crate) fn stated(request: &Request) -> Result<Option<(Algorithm, String)>> {
     let mut all =
-        ALGORITHMS.into_iter().filter_map(|it| Some((it, request.header(&header(it))?.to_owned())));
+        ALGORITHMS.into_iter().filter_map(|it| Some((it, request.header(header(it))?.to_owned())));
     match (all.next(), all.next(), request.header("x-amz-checksum-md5")) {
         (.., Some(_)) => {
             Err(error!(NotImplemented, "Use Content-MD5 instead of x-amz-checksum-md5"))
@@ -74,7 +80,7 @@ pub(crate) fn text(digest: &Digest) -> Option<(Algorithm, String)> {
 pub(crate) fn add_headers(response: Response, digest: &Digest) -> Response {
     let Some((algorithm, text)) = text(digest) else { return response };
     response
-        .with(&header(algorithm), text)
+        .with(header(algorithm), text)
         .with_some("x-amz-checksum-type", digest.checksum.as_ref().map(kind))
 }
 

@@ -10,17 +10,21 @@ const LAST_MS: i64 = 253_402_300_799_999;
 
 /// Formats a time like `2026-01-31T12:00:00.000Z`. Headers have no fractions, so neither has this.
 pub(crate) fn iso(unix_ms: i64) -> String {
+    fill(*b"YYYY-MM-DDThh:mm:ss.000Z", [0, 2, 5, 8, 11, 14, 17], unix_ms)
+}
+
+/// Writes the seven pairs of digits of a time at these positions of a template.
+fn fill<const N: usize>(mut text: [u8; N], positions: [usize; 7], unix_ms: i64) -> String {
     let at = OffsetDateTime::UNIX_EPOCH + since_1970(unix_ms);
     let (year, month, day) = at.to_calendar_date();
     let (hour, minute, second) = at.to_hms();
     let pairs = [(year / 100) as u8, (year % 100) as u8, month.into(), day, hour, minute, second];
     // A listing has a thousand times, and `format!` would take several times as long.
-    let mut text = String::with_capacity(24);
-    for (pair, separator) in pairs.into_iter().zip(["", "-", "-", "T", ":", ":", ".000Z"]) {
-        text.extend([pair / 10, pair % 10].map(|digit| char::from(b'0' + digit)));
-        text.push_str(separator);
+    for (pair, position) in pairs.into_iter().zip(positions) {
+        text[position] = b'0' + pair / 10;
+        text[position + 1] = b'0' + pair % 10;
     }
-    text
+    str::from_utf8(&text).expect("digits are ASCII").to_owned()
 }
 
 /// Like [`iso`], with the milliseconds.
@@ -49,7 +53,7 @@ pub fn parse_zoned(text: &str) -> Option<i64> {
 
 /// Formats a time like `20260131T120000Z`.
 pub(crate) fn compact(unix_ms: i64) -> String {
-    iso(unix_ms).replace(".000", "").replace(['-', ':'], "")
+    fill(*b"YYYYMMDDThhmmssZ", [0, 2, 4, 6, 9, 11, 13], unix_ms)
 }
 
 pub(crate) fn http(unix_ms: i64) -> String {

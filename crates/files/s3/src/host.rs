@@ -9,6 +9,7 @@ use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectAsk, ObjectChange, 
 use quorate_namespace::{Answer, Ask, Caller, Change, Done, Edit, Query};
 
 use crate::access::{KeyGrant, PolicyCache, Verbs};
+use crate::auth::SigningKeys;
 use crate::checksums::Digests;
 use crate::error::{Result, error};
 use crate::response::Download;
@@ -33,6 +34,8 @@ pub struct Settings {
     pub has_versions: Rc<dyn Fn() -> bool>,
     /// The policies that the node has read.
     pub policies: PolicyCache,
+    /// The signing keys that the node has derived.
+    pub signing_keys: SigningKeys,
 }
 
 /// What an access key's id stands for.

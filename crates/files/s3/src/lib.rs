@@ -51,7 +51,7 @@ mod rules;
 mod xml;
 
 pub use access::{KeyGrant, PolicyCache, Verbs};
-pub use auth::{LINK_SECONDS_MAX, presign, sign};
+pub use auth::{LINK_SECONDS_MAX, SigningKeys, presign, sign};
 pub use call::{Served, serve};
 pub use checksums::Digests;
 pub use dates::parse_zoned;

@@ -1,5 +1,6 @@
 //! Splits a request into bucket, key, parameters and headers. A key is never normalized.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 
 use http::request::Parts;
@@ -29,8 +30,8 @@ pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
-pub(crate) fn encode_path(text: &str) -> String {
-    utf8_percent_encode(text, RESERVED_IN_PATH).to_string()
+pub(crate) fn encode_path(text: &str) -> Cow<'_, str> {
+    utf8_percent_encode(text, RESERVED_IN_PATH).into()
 }
 
 pub(crate) fn decode(text: &str) -> Result<String> {

@@ -8,6 +8,9 @@ use quorate_namespace::{Ask, Caller, Query, Slice};
 
 use crate::xml::Xml;
 
+/// Room for this many headers saves growing their table twice.
+const USUAL_HEADERS: usize = 12;
+
 /// The answer to a request.
 pub type Response = http::Response<Body>;
 
@@ -39,6 +42,7 @@ impl Download {
 
 pub(crate) fn empty(status: u16) -> Response {
     let mut response = Response::new(Body::Bytes(Vec::new()));
+    response.headers_mut().reserve(USUAL_HEADERS);
     *response.status_mut() = StatusCode::from_u16(status).expect("S3 has valid statuses");
     response
 }

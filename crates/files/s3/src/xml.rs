@@ -210,10 +210,27 @@ impl Xml {
         xml.0.into_bytes()
     }
 
+    /// Makes room for this many more bytes.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.0.reserve(bytes);
+    }
+
+    /// It is inlined so that a name, which is usually a literal, is copied without a call.
+    #[inline(always)]
     pub(crate) fn element(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
-        self.0.extend(["<", name, ">"]);
+        self.0.push('<');
+        self.0.push_str(name);
+        self.0.push('>');
         content(self);
-        self.0.extend(["</", name, ">"]);
+        self.0.push_str("</");
+        self.0.push_str(name);
+        self.0.push('>');
+    }
+
+    /// Like [`Self::leaf`], without the cost of formatting.
+    #[inline(always)]
+    pub(crate) fn string(&mut self, name: &str, text: &str) {
+        self.element(name, |xml| _ = xml.write_str(text));
     }
 
     pub(crate) fn text(&mut self, text: impl Display) {
@@ -229,7 +246,10 @@ impl Xml {
     }
 
     pub(crate) fn user(&mut self, name: &str, user: &str) {
-        self.element(name, |xml| ["ID", "DisplayName"].iter().for_each(|it| xml.leaf(it, user)));
+        self.element(name, |xml| {
+            xml.string("ID", user);
+            xml.string("DisplayName", user);
+        });
     }
 
     /// Writes a grant of an access control list. `who` writes the grantee's content.

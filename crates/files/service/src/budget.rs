@@ -27,6 +27,8 @@ pub(crate) struct Limits {
     buffer_bytes: u64,
     /// The memory for reading ahead, and for writes that are not durable yet.
     pub(crate) data_path_bytes: usize,
+    /// The memory for the cache of small objects.
+    pub(crate) small_object_bytes: usize,
     /// The size limit for a request's headers, and for each read of its body.
     pub(crate) connection_bytes: usize,
     pub(crate) send_buffer_bytes: Option<usize>,
@@ -62,6 +64,7 @@ impl Limits {
             namespace_bytes: Self::namespace_bytes(config, share),
             buffer_bytes: or(config.buffer_bytes_max, (memory / 4).max(4 * MIB)),
             data_path_bytes: (memory / 8).clamp(8 * MIB, 64 * MIB) as usize,
+            small_object_bytes: (memory / 64).clamp(MIB, 32 * MIB) as usize,
             connection_bytes: (memory / 2_048).clamp(CONNECTION_BYTES_MIN, CONNECTION_BYTES_MAX)
                 as usize,
             chunk_descriptors,

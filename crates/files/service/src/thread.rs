@@ -162,7 +162,7 @@ async fn run(
     if let Some(port) = port {
         spawn_essential("WebHDFS port", accept(api.clone(), port, Protocol::WebHdfs));
     }
-    let gateway = s3_port.is_some().then(|| Gateway::new(&config, parts.keys, level));
+    let gateway = s3_port.is_some().then(|| Gateway::new(&api, &config, parts.keys, level));
     if let Some((port, gateway)) = s3_port.zip(gateway.clone()) {
         spawn_essential("S3 port", accept(api.clone(), port, Protocol::S3(gateway)));
     }

@@ -26,7 +26,12 @@ fn identify(line: &str, headers: &[(&str, &str)], unix_ms: i64) -> Result<Identi
     let mut request =
         Request::parse(request.body(()).unwrap().into_parts().0, &["s3.amazonaws.com".into()])?;
     let key = AccessKey { secret: SECRET.into(), user: "example".into(), grants: Vec::new() };
-    Verifier { keys: &|id| (id == ID).then(|| key.clone()), unix_ms }.identify(&mut request)
+    Verifier {
+        keys: &|id| (id == ID).then(|| key.clone()),
+        signing_keys: &Default::default(),
+        unix_ms,
+    }
+    .identify(&mut request)
 }
 
 fn signed(line: &str, headers: &[(&str, &str)], signature: &str) -> Result<Identity> {

@@ -4,13 +4,16 @@
 //! | --- | --- |
 //! | `v4`, `v2` | the two versions of signatures, in headers and in presigned URLs |
 //! | `policy` | the signed policy of a browser's form |
+//! | `signing_keys` | caches the keys that are derived from secrets |
 
 #[cfg(test)]
 mod examples;
 pub(crate) mod policy;
+mod signing_keys;
 mod v2;
 mod v4;
 
+pub use signing_keys::SigningKeys;
 use subtle::ConstantTimeEq;
 pub(crate) use v4::Signer;
 pub use v4::{LINK_SECONDS_MAX, presign, sign};
@@ -26,6 +29,7 @@ const SKEW_MS_MAX: u64 = 15 * 60_000;
 #[derive(Clone, Copy)]
 pub(crate) struct Verifier<'a> {
     pub(crate) keys: &'a dyn Fn(&str) -> Option<AccessKey>,
+    pub(crate) signing_keys: &'a SigningKeys,
     pub(crate) unix_ms: i64,
 }
 

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use serde_json::Value;
 
+use super::signing_keys::derive;
 use super::v4::{Signer, split_credential};
 use super::{Verifier, check_signature, v2};
 use crate::checksums::from_base64;
@@ -122,7 +123,7 @@ impl Verifier<'_> {
         let key = self.key(id)?;
         check_signature(
             field(fields, "x-amz-signature")?,
-            [Signer::new(&key.secret, "", scope).sign(policy)],
+            [Signer::new(derive(&key.secret, scope), "", scope).sign(policy)],
         )
         .map(|()| key)
     }

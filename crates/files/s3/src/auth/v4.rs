@@ -3,8 +3,9 @@
 use http::request::Parts;
 use quorate_contracts::hex;
 use ring::digest::{SHA256, digest};
-use ring::hmac::{self, HMAC_SHA256, Key};
+use ring::hmac::{self, Key};
 
+use super::signing_keys::{SigningKeys, derive};
 use super::{Identity, SKEW_MS_MAX, Verifier, check_signature, is_amz};
 use crate::dates;
 use crate::error::{Result, ensure, error};
@@ -36,12 +37,7 @@ pub(super) fn split_credential(credential: &str) -> Option<(&str, &str)> {
 }
 
 impl Signer {
-    pub(super) fn new(secret: &str, time: &str, scope: &str) -> Self {
-        let derive =
-            |key, part: &str| Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
-        let key = scope
-            .split('/')
-            .fold(Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes()), derive);
+    pub(super) fn new(key: Key, time: &str, scope: &str) -> Self {
         Self { key, context: format!("{time}\n{scope}"), previous: String::new() }
     }
 
@@ -107,6 +103,7 @@ pub fn sign(
     (id, secret): (&str, &str),
     region: &str,
     unix_ms: i64,
+    keys: &SigningKeys,
 ) -> Result<()> {
     let time = dates::compact(unix_ms);
     set_header(&mut head.headers, "x-amz-date", &time)?;
@@ -117,12 +114,8 @@ pub fn sign(
         std::collections::BTreeSet::from_iter(request.headers.keys().map(|name| name.as_str()));
     let (names, scope) =
         (Vec::from_iter(names).join(";"), format!("{}/{region}/s3/aws4_request", &time[..8]));
-    let signature = Signer::new(secret, &time, &scope).sign_request(&canonical_request(
-        &request,
-        &request.path,
-        &names,
-        &payload,
-    ));
+    let signature = Signer::new(keys.get(id, secret, &scope), &time, &scope)
+        .sign_request(&canonical_request(&request, &request.path, &names, &payload));
     let value = format!(
         "{ALGORITHM} Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
     );
@@ -143,7 +136,8 @@ pub fn presign(
         "X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={credential}&X-Amz-Date={time}&X-Amz-Expires={seconds}&X-Amz-SignedHeaders=host"
     );
     let canonical = format!("GET\n{path}\n{query}\nhost:{host}\n\nhost\n{UNSIGNED}");
-    let signature = Signer::new(secret, &time, &scope).sign_request(canonical.as_bytes());
+    let signature =
+        Signer::new(derive(secret, &scope), &time, &scope).sign_request(canonical.as_bytes());
     format!("{query}&X-Amz-Signature={signature}")
 }
 
@@ -244,8 +238,10 @@ impl Verifier<'_> {
             "The credential has another date"
         );
         claim.check_coverage(request)?;
-        let signer = Signer::new(&key.secret, &time, claim.scope);
-        let paths = [encode_path(&decode(&request.path)?), request.path.clone()];
+        let signing_key = self.signing_keys.get(claim.id, &key.secret, claim.scope);
+        let signer = Signer::new(signing_key, &time, claim.scope);
+        let decoded = decode(&request.path)?;
+        let paths = [encode_path(&decoded), request.path.as_str().into()];
         let ours = paths.iter().map(|path| {
             signer.sign_request(&canonical_request(request, path, claim.headers, payload))
         });

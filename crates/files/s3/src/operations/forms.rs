@@ -203,8 +203,11 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     fn authenticate_form(&mut self, fields: &Fields) -> Result<RangeInclusive<u64>> {
-        let verifier =
-            Verifier { keys: &|id| self.exchange.access_key(id), unix_ms: self.exchange.unix_ms() };
+        let verifier = Verifier {
+            keys: &|id| self.exchange.access_key(id),
+            signing_keys: &self.exchange.settings().signing_keys,
+            unix_ms: self.exchange.unix_ms(),
+        };
         let is_signed = ["policy", "awsaccesskeyid", "x-amz-credential"]
             .iter()
             .any(|it| fields.contains_key(*it));

@@ -17,6 +17,9 @@ use crate::request::{Request, encode_path};
 use crate::response::{Response, document};
 use crate::xml::Xml;
 
+/// The usual size of an entry in XML, apart from its key.
+const ENTRY_BYTES: usize = 280;
+
 /// The operations that list objects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
@@ -52,7 +55,7 @@ impl<'a> Page<'a> {
     }
 
     fn key<'k>(&self, key: &'k str) -> Cow<'k, str> {
-        if self.is_encoded() { encode_path(key).into() } else { key.into() }
+        if self.is_encoded() { encode_path(key) } else { key.into() }
     }
 
     /// The last entry, if another page follows.
@@ -80,9 +83,10 @@ impl<'a> Page<'a> {
         entries: &Listing<T>,
         write: impl Fn(&mut Xml, &T),
     ) {
+        xml.reserve(entries.iter().map(|(key, _)| ENTRY_BYTES + key.len()).sum());
         for (key, value) in entries.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))) {
             xml.element(name(value), |xml| {
-                xml.leaf("Key", self.key(key));
+                xml.string("Key", &self.key(key));
                 write(xml, value);
             });
         }
@@ -121,7 +125,7 @@ impl<'a> Page<'a> {
         xml.leaf("ETag", format_args!("\"{}\"", object.digest.etag));
         xml.checksum_kind(object.digest.checksum.as_ref());
         xml.leaf("Size", object.version.length);
-        xml.leaf("StorageClass", "STANDARD");
+        xml.string("StorageClass", "STANDARD");
         if style != Style::Second || self.request.parameter("fetch-owner") == Some("true") {
             xml.user("Owner", &object.owner);
         }
@@ -181,7 +185,7 @@ impl<E: Exchange> Call<'_, E> {
                 |_| "Contents",
                 &entries,
                 |xml, object| {
-                    xml.leaf("LastModified", dates::iso(object.modified_ms));
+                    xml.string("LastModified", &dates::iso(object.modified_ms));
                     page.write_object(xml, style, object)
                 },
             );

@@ -160,7 +160,7 @@ impl<E: Exchange> Call<'_, E> {
             Some(Span::Part(number)) => part_checksum(digest, number.into()).into_iter().fold(
                 response,
                 |it, (algorithm, text)| {
-                    it.with(&checksums::header(algorithm), text).with_some(
+                    it.with(checksums::header(algorithm), text).with_some(
                         "x-amz-checksum-type",
                         digest.checksum.as_ref().map(checksums::kind),
                     )

@@ -43,6 +43,7 @@ impl Server {
             has_safeguards: Rc::new(|| true),
             has_versions: Rc::new(|| true),
             policies: PolicyCache::default(),
+            signing_keys: Default::default(),
         };
         let (names, chunk, start, digests, unread, last_random) = Default::default();
         let mut server = Self {
@@ -110,6 +111,7 @@ impl Server {
                 (&key.replace('/', "+").replace(':', "_"), SECRET),
                 "us-east-1",
                 self.unix_ms,
+                &Default::default(),
             )
             .ok()?;
         }

@@ -34,6 +34,13 @@ pub(super) struct Piece {
     memory: Option<Reserved>,
 }
 
+impl Piece {
+    /// The bytes, which keep the piece's memory reserved until their last clone is dropped.
+    pub(super) fn into_reserved_bytes(self) -> Bytes {
+        self.memory.into_iter().fold(self.bytes, |bytes, memory| memory.attach(bytes))
+    }
+}
+
 impl Pieces {
     pub(super) fn new(expected: u64, first_bytes_max: u32) -> Self {
         Self { expected, pace: Pace::assuming(first_bytes_max), filling: None }

@@ -81,10 +81,10 @@ impl S3 {
     async fn drive(&self, servers: &Endpoints, credentials: Credentials) -> io::Result<Measured> {
         // Some servers compress what they store.
         let mut random = Random::new(0);
-        let body = std::iter::repeat_with(|| random.next_u64().to_le_bytes())
-            .flatten()
-            .take(self.size as usize)
-            .collect();
+        let mut body = vec![0; self.size as usize];
+        for word in body.chunks_mut(8) {
+            word.copy_from_slice(&random.next_u64().to_le_bytes()[..word.len()]);
+        }
         let work = Rc::new(Work {
             bucket: self.bucket.clone(),
             body,

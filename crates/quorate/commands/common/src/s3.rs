@@ -42,7 +42,7 @@ pub struct Reply {
     pub status: u16,
     /// The ETag, with its quotes.
     pub etag: String,
-    /// The start of the body.
+    /// The start of the body, as far as it is text.
     pub text: String,
 }
 
@@ -64,6 +64,7 @@ pub struct Connection {
     /// The index of the server.
     pub at: usize,
     credentials: Credentials,
+    signing_keys: quorate_s3::SigningKeys,
     stream: Option<Stream>,
     input: BytesMut,
 }
@@ -71,7 +72,14 @@ pub struct Connection {
 impl Connection {
     /// Makes a connection to the server at this index.
     pub fn new(servers: &Endpoints, at: usize, credentials: Credentials) -> Self {
-        Self { servers: servers.clone(), at, credentials, stream: None, input: BytesMut::new() }
+        Self {
+            servers: servers.clone(),
+            at,
+            credentials,
+            signing_keys: Default::default(),
+            stream: None,
+            input: BytesMut::new(),
+        }
     }
 
     /// The server's address.
@@ -129,8 +137,14 @@ impl Connection {
         let request = header.into_iter().fold(request, |it, (name, value)| it.header(name, value));
         let (mut head, ()) = request.body(()).map_err(io::Error::other)?.into_parts();
         let Credentials { id, secret, region } = &self.credentials;
-        quorate_s3::sign(&mut head, (id, secret), region, unix_ms().cast_signed())
-            .map_err(|it| io::Error::other(it.message))?;
+        quorate_s3::sign(
+            &mut head,
+            (id, secret),
+            region,
+            unix_ms().cast_signed(),
+            &self.signing_keys,
+        )
+        .map_err(|it| io::Error::other(it.message))?;
         let mut text =
             format!("{method} {path} HTTP/1.1\r\ncontent-length: {length}\r\n").into_bytes();
         for (name, value) in &head.headers {
@@ -187,7 +201,8 @@ impl Connection {
             self.input.truncate(start + KEPT_BYTES);
             received += self.fill(stream).await?;
         }
-        reply.text = String::from_utf8_lossy(&self.input[start..][..received.min(1_000)]).into();
+        let mut parts = self.input[start..][..received.min(1_000)].utf8_chunks();
+        reply.text = parts.next().map_or("", |part| part.valid()).into();
         Ok((reply, length.is_some() && !closes))
     }
 }

@@ -12,16 +12,16 @@ use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
 use quorate_runtime::level::USERS_AND_OBJECTS;
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_expiry_ms, unix_ms};
-use quorate_runtime::tasks::spawn_blocking;
 use quorate_s3::{
     AccessKey, Code, Digests, Download, Error, Exchange, ObjectStore, Refusal, Result, Settings,
 };
 use quorate_webhdfs::Response;
 
 use super::Gateway;
+use super::hashing::Hashing;
 use crate::data_path::Upload;
 use crate::http::access::Peer;
-use crate::http::api::{Api, SMALL_BYTES};
+use crate::http::api::Api;
 use crate::http::download::Reader;
 use crate::http::pieces::{Piece, Pieces};
 use crate::http::request_body::{Broken, RequestBody};
@@ -117,17 +117,7 @@ pub(super) struct Connected<'a> {
     pieces: Pieces,
     /// The bytes that the commit adds. If they are all bytes, the commit can be repeated.
     last: Option<Piece>,
-    digests: Option<Box<Digests>>,
-}
-
-/// Hashes a large piece on another thread, so that the data thread goes on serving.
-async fn hash(mut digests: Box<Digests>, bytes: Bytes) -> Box<Digests> {
-    let is_small = bytes.len() <= SMALL_BYTES;
-    let work = move || {
-        digests.update(&bytes);
-        digests
-    };
-    if is_small { work() } else { spawn_blocking(work).await.expect("hashing cannot fail") }
+    hashing: Hashing,
 }
 
 impl<'a> Connected<'a> {
@@ -147,7 +137,7 @@ impl<'a> Connected<'a> {
             upload: None,
             pieces: Pieces::new(0, PIECE_BYTES_MAX),
             last: None,
-            digests: None,
+            hashing: Hashing::Idle(None),
         }
     }
 
@@ -187,9 +177,10 @@ impl<'a> Connected<'a> {
 
     async fn write(&mut self, piece: Piece) -> Result<()> {
         let mut upload = self.take_upload();
-        let hashing = hash(self.digests.take().unwrap_or_default(), piece.bytes.clone());
-        let (digests, written) = tokio::join!(hashing, upload.write(piece.bytes.clone()));
-        (self.digests, self.upload) = (Some(digests), Some(upload));
+        let writing = upload.write(piece.bytes.clone());
+        let reserved = piece.into_reserved_bytes();
+        let ((), written) = tokio::join!(self.hashing.add(reserved.clone()), writing);
+        self.upload = Some(upload);
         let ControlFlow::Break(ended) = written else { return Ok(()) };
         settled(ended).and(settled(Err(quorate_files::Error::Interrupted))).map(drop)
     }
@@ -274,7 +265,7 @@ impl Exchange for Connected<'_> {
 
     fn begin(&mut self, length_max: u64, digests: Digests) {
         self.pieces = Pieces::new(length_max, PIECE_BYTES_MAX);
-        self.digests = Some(digests.into());
+        self.hashing = Hashing::new(digests);
     }
 
     async fn store(&mut self, mut bytes: Bytes) -> Result<()> {
@@ -286,7 +277,8 @@ impl Exchange for Connected<'_> {
 
     async fn finish(&mut self) -> Result<Digests> {
         let last = self.last.insert(self.pieces.finish());
-        Ok(*hash(self.digests.take().unwrap_or_default(), last.bytes.clone()).await)
+        self.hashing.add(last.bytes.clone()).await;
+        Ok(*self.hashing.finish().await)
     }
 
     async fn commit(&mut self, edit: Edit) -> Result<Done> {
@@ -308,10 +300,11 @@ impl Exchange for Connected<'_> {
     async fn digest(&self, download: Download, digests: Digests) -> Result<Digests> {
         self.names.answer.take();
         let reader = Reader::at(self.names.api, download.query, download.slice);
-        let (mut reader, mut digests) = (reader.await.map_err(unavailable)?, Box::new(digests));
+        let mut reader = reader.await.map_err(unavailable)?;
+        let mut hashing = Hashing::new(digests);
         while let Some(bytes) = reader.next().await.map_err(unavailable)? {
-            digests = hash(digests, bytes).await;
+            hashing.add(bytes).await;
         }
-        Ok(*digests)
+        Ok(*hashing.finish().await)
     }
 }

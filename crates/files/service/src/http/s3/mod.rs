@@ -4,16 +4,21 @@
 //! | --- | --- |
 //! | `keys` | looks up access keys |
 //! | `exchange` | one request's body, and its calls to the master and the chunkservers |
+//! | `hashing` | hashes a body beside its transfer |
 //! | `expiry` | deletes expired objects |
 //! | `passing` | requests that come from the dashboard |
+//! | `small_objects` | caches the bytes of small objects |
 //! | `metrics` | counts requests |
 
 mod exchange;
 mod expiry;
+mod hashing;
 mod keys;
 pub(crate) mod metrics;
 mod passing;
+mod small_objects;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -24,10 +29,11 @@ use hyper::http::request::Parts;
 pub(crate) use keys::{GRANT, Keyring, READ_GRANT, WRITE_GRANT};
 pub(crate) use passing::DashboardUser;
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, VERSIONS};
-use quorate_s3::{Body, PolicyCache, Served, Settings};
+use quorate_s3::{Body, Download, PolicyCache, Served, Settings, SigningKeys};
+use small_objects::{Key, SmallObjects};
 
 use super::access::Peer;
-use super::api::Api;
+use super::api::{Api, HandlerResult};
 use super::content::{Content, Reply, until_read};
 use super::download::{Reader, content};
 use super::request_body::RequestBody;
@@ -37,10 +43,11 @@ use crate::Config;
 pub(crate) struct Gateway {
     settings: Settings,
     keys: Keyring,
+    small_objects: RefCell<SmallObjects>,
 }
 
 impl Gateway {
-    pub(crate) fn new(config: &Config, keys: Keyring, level: ClusterLevel) -> Rc<Self> {
+    pub(crate) fn new(api: &Api, config: &Config, keys: Keyring, level: ClusterLevel) -> Rc<Self> {
         let region = config.s3.region.clone();
         let domains = [&config.s3.domains[..], &["localhost".into()]].concat();
         let scheme = if config.tls.is_some() { "https" } else { "http" };
@@ -58,9 +65,23 @@ impl Gateway {
                 has_safeguards: has_level(SAFEGUARDS),
                 has_versions: has_level(VERSIONS),
                 policies: PolicyCache::default(),
+                signing_keys: SigningKeys::default(),
             },
             keys,
+            small_objects: SmallObjects::new(api.budget.limits.small_object_bytes).into(),
         })
+    }
+
+    async fn open(&self, api: &Rc<Api>, download: Box<Download>) -> HandlerResult<Content> {
+        let key = Key::of(&download.slice);
+        if let Some(first) = key.and_then(|key| self.small_objects.borrow_mut().get(key)) {
+            return Ok(Content { first, rest: None });
+        }
+        let content = content(Reader::at(api, download.query, download.slice).await?).await?;
+        if let Some(key) = key {
+            self.small_objects.borrow_mut().insert(key, &content.first);
+        }
+        Ok(content)
     }
 
     pub(super) async fn respond(
@@ -89,9 +110,7 @@ impl Gateway {
             Body::Object(download) => {
                 drop(reserved);
                 let length = download.slice.length;
-                let open =
-                    async { content(Reader::at(api, download.query, download.slice).await?).await };
-                open.await.map_or_else(
+                self.open(api, download).await.map_or_else(
                     |refusal| (0, failure(&unavailable(refusal))),
                     |it| (length, Reply::from_parts(head, it)),
                 )

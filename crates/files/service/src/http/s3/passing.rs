@@ -55,7 +55,8 @@ impl Gateway {
         });
         wait_for_voters().await;
         head.headers.insert(header::HOST, HeaderValue::from_static("localhost"));
-        quorate_s3::sign(&mut head, key, &self.settings.region, unix_ms().cast_signed())
+        let quorate_s3::Settings { region, signing_keys, .. } = &self.settings;
+        quorate_s3::sign(&mut head, key, region, unix_ms().cast_signed(), signing_keys)
             .map_err(|error| io::Error::other(error.message))?;
         let peer = Peer { address, has_tls, stand_in, ..Peer::default() };
         let mut body = RequestBody::passed_on(body);
