@@ -160,8 +160,8 @@ pub(super) async fn locations(
     Ok(form.reply(&slice, &|chunk| located[&chunk].intact.iter().filter_map(location).collect()))
 }
 
-/// A write can be acknowledged before any chunkserver has reported its new chunk. So a chunk without
-/// a known replica is looked up again before it is called missing.
+/// A write can be acknowledged before any chunkserver has reported its chunk's final length. So a
+/// chunk without a complete replica is looked up again before it is called missing.
 async fn locate(
     api: &Api,
     chunks: BTreeSet<ChunkId>,
@@ -175,8 +175,8 @@ async fn locate(
             located.extend(batch.iter().copied().zip(replicas));
         }
         unreported.retain(|chunk| {
-            let Replicas { intact, damaged, unreachable, .. } = &located[chunk];
-            intact.is_empty() && damaged.is_empty() && unreachable.is_empty()
+            let Replicas { intact, unreachable, .. } = &located[chunk];
+            intact.is_empty() && unreachable.is_empty()
         });
         match pauses.next() {
             Some(ms) if !unreported.is_empty() => {
