@@ -46,6 +46,23 @@ pub fn add_credential(view: View<'_>, held: Option<&str>, new: Credential, numbe
     view.store(put(view.records, Section::USERS, &user.name, &user))
 }
 
+/// The edits that end the hosts' credentials from other CAs than `issuer`, with their tokens and S3
+/// keys. A host that has no other credential gets a new user when it next runs.
+pub fn revoke_other_issuers(records: &Records, issuer: &str) -> Vec<RecordEdit> {
+    let is_current = |credential: &Credential| credential.issuer == issuer;
+    let is_affected =
+        |user: &User| user.host().is_some() && !user.credentials.iter().all(is_current);
+    let revoke = |mut user: User| {
+        user.credentials.retain(is_current);
+        if user.credentials.is_empty() {
+            records.delete(Section::USERS, &user.name)
+        } else {
+            put(records, Section::USERS, &user.name, &user)
+        }
+    };
+    users(records).filter(is_affected).map(revoke).collect()
+}
+
 /// The change that removes the administrators of hosts that do not vote, if there are any.
 pub(crate) fn remove_former(view: View<'_>) -> Option<Change> {
     let is_former = |user: &User| {

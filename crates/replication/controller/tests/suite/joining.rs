@@ -225,6 +225,26 @@ fn the_former_authority_is_retired_once_nobody_needs_it() {
 }
 
 #[test]
+fn a_retired_authority_takes_the_hosts_credentials_with_it() {
+    for (issuers, expected) in [(&["old", "new"][..], "ann:old root@n1:new"), (&["old"], "ann:old")]
+    {
+        let mut cluster = Cluster::new();
+        add_user(&mut cluster, 2, "s3", &["old"]);
+        for issuer in issuers {
+            let new = credential(issuer, issuer, 0);
+            let change = cluster.survey(|it| hosts::add_credential(it.view, Some("old"), new, 1));
+            cluster.apply(change).unwrap();
+        }
+        cluster.store(|records| hosts::revoke_other_issuers(records, "new"));
+        let mut left = Vec::new();
+        for user in users(cluster.records()) {
+            left.extend(user.credentials.iter().map(|it| format!("{}:{}", user.name, it.id)));
+        }
+        assert_eq!(left.join(" "), expected);
+    }
+}
+
+#[test]
 fn a_voter_keeps_an_administrator_for_its_host() {
     let mut cluster = Cluster::new();
     let needs =

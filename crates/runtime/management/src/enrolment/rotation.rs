@@ -1,6 +1,7 @@
 //! Replaces the authority in two steps. After the first, old and new certificates work everywhere,
 //! and the replacement can be abandoned. The second ends the trust in the old ones.
 
+use quorate_controller::hosts;
 use quorate_controller::joining::Enrolled;
 use quorate_controller::rotation::may_retire;
 use quorate_roster::{RecordEdit, Records};
@@ -35,6 +36,7 @@ impl Enrolment {
             return Err(Refused("there is no former authority".into()));
         }
         let mut edits = authority.revoke_former(&records);
+        edits.extend(hosts::revoke_other_issuers(&records, &authority.issuers().clients));
         if !force {
             edits.push(may_retire(self.roles.survey_all().await.survey(), &authority.issuers())?);
         }
