@@ -39,7 +39,7 @@ for _ in $(seq 100); do [ "$(pods)" = 3 ] && break; sleep 0.2; done
 [ "$(pods)" = 3 ] || { echo "the StatefulSet has $(pods) pods"; failed=1; }
 kubectl delete -f "$here/../../packaging/kubernetes/quorate.yaml" >/dev/null
 # The kubeadm configuration in the documentation must be valid.
-sed -n '/^```yaml$/,/^```$/{/^```/d;p}' "$here/../../docs/running/kubernetes.md" >"$work/kubeadm.yaml"
+sed -n '/^```yaml$/,/^```$/{/^```/d;p}' "$here/../../docs/recipes/kubernetes.md" >"$work/kubeadm.yaml"
 "$BIN/kubeadm" config validate --config "$work/kubeadm.yaml" || failed=1
 
 for _ in $(seq "$kills"); do

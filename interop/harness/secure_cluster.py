@@ -126,10 +126,13 @@ class SecureCluster(Clients):
     def add(self, name: str, *grants: str) -> Path:
         """Adds a user, waits until every running node knows it, and returns its folder."""
         self.quorate("user", "add", name, *(f"--grant={it}" for it in grants))
+        self.wait_for_user(name)
+        return self.dir / name
+
+    def wait_for_user(self, name: str) -> None:
         proof = Proof.of(self.dir / name)
         ports = [ADMIN + node - 1 for node, pid in self.pids().items() if alive(pid)]
         wait_until(f"{name} on all nodes", lambda: all(self.request(proof, port, "GET", "/roles")[0] != 401 for port in ports), 60)
-        return self.dir / name
 
 
 def exchange(connection: http.client.HTTPConnection, token: str, method: str, path: str, body: bytes) -> tuple[int, bytes]:

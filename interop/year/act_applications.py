@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from app_kafka import Kafka
 from app_patroni import PatroniOnEtcd, PatroniOnZooKeeper
 from app_vault import Vault
-from application import PAGE, Application
+from application import RECIPES, Application
 from cluster import Missing
 from year import Year
 
@@ -18,7 +18,7 @@ OUTAGE_S = 35
 
 
 def add_user(year: Year, application: Application) -> None:
-    arguments, = re.findall(rf"^sudo quorate (user add {application.user} .*)$", PAGE.read_text(), re.MULTILINE)
+    arguments, = re.findall(rf"^sudo quorate (user add {application.user} .*)$", RECIPES, re.MULTILINE)
     year.cluster.admin(arguments)
     place = f"/etc/{application.program}/quorate"
     first, *others = application.hosts

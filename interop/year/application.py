@@ -1,4 +1,4 @@
-"""What the applications have in common. Their users and configurations come from the manual's page."""
+"""What the applications have in common. Their users and configurations come from the manual's recipes."""
 
 import json
 import re
@@ -12,14 +12,14 @@ from cluster import wait_until
 from manual import DOCS
 from year_hosts import PATIENCE_S, Host
 
-PAGE = DOCS / "using" / "applications.md"
+RECIPES = "".join((DOCS / "recipes" / f"{name}.md").read_text() for name in ("patroni", "kafka", "vault"))
 INSTALLED = DOCS.parent / "target" / "applications"
-# The page shows the files of this host.
+# The recipes show the files of this host.
 FIRST_ADDRESS = "10.0.0.11"
 
 
 def configuration(name: str, host: Host) -> str:
-    text, = re.findall(rf"^<!-- file: {re.escape(name)} -->\n```\w+\n(.*?)^```$", PAGE.read_text(), re.DOTALL | re.MULTILINE)
+    text, = re.findall(rf"^<!-- file: {re.escape(name)} -->\n```\w+\n(.*?)^```$", RECIPES, re.DOTALL | re.MULTILINE)
     return str(text).replace(FIRST_ADDRESS, host.address)
 
 

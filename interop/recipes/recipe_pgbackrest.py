@@ -1,0 +1,49 @@
+"""A lost database returns from a full backup, an incremental one and the archived log."""
+
+import json
+import shlex
+import shutil
+
+from recipe import Recipe
+
+DATA = "/var/lib/postgresql/orders"
+SERVER = f"postgres -D {DATA}"
+READY = "psql -Atc 'select pg_is_in_recovery()' | grep -x f"
+ROWS = 1000
+CONTENTS = "select count(*), md5(string_agg(item, ',' order by item)) from orders"
+
+
+def sql(recipe: Recipe, statement: str) -> str:
+    return recipe.run(shlex.join(["psql", "-Atc", statement]))
+
+
+def insert_rows(recipe: Recipe) -> None:
+    sql(recipe, f"insert into orders select random()::text from generate_series(1, {ROWS})")
+
+
+def check(recipe: Recipe) -> None:
+    recipe.run("install -d -o postgres /run/postgresql; chmod 1777 /tmp")
+    recipe.add_user("pgbackrest", "/etc/pgbackrest/quorate", unix_user="postgres")
+    recipe.write_file("/etc/pgbackrest/pgbackrest.conf")
+    recipe.run(f"initdb {DATA}")
+    with recipe.serving(SERVER, READY):
+        recipe.run(recipe.block("archive"))
+    with recipe.serving(SERVER, READY):
+        sql(recipe, "create table orders (item text)")
+        insert_rows(recipe)
+        recipe.run(recipe.block("backup"))
+        recipe.kill_leader()
+        insert_rows(recipe)
+        recipe.run(recipe.block("backup"))
+        # These rows are only in the log, which `check` archives.
+        insert_rows(recipe)
+        recipe.run("pgbackrest --stanza=orders check")
+        contents = sql(recipe, CONTENTS)
+    assert contents.startswith(f"{3 * ROWS}|"), contents
+    stanza, = json.loads(recipe.run("pgbackrest info --output=json"))
+    assert [backup["type"] for backup in stanza["backup"]] == ["full", "incr"], stanza
+
+    shutil.rmtree(DATA)
+    recipe.run(recipe.block("restore"))
+    with recipe.serving(SERVER, READY):
+        assert sql(recipe, CONTENTS) == contents
