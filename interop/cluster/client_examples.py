@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGE = "docs/using/clients.md"
 COPY = ROOT / "target/client-examples"
 ROW = re.compile(r"^\| `(?P<language>\w+)` \| `(?P<install>.+)` \| `(?P<zookeeper>.+)` \| `(?P<etcd>.+)` \|$", re.MULTILINE)
-REJECTION = re.compile(r"NoAuth|NO_AUTH|not authenticated|authentication failed")
+REJECTION = re.compile(r"AuthFailed|AUTH_FAILED|authentication failed")
 
 
 def check_example(typist: documented.Typist, language: str, command: str) -> None:

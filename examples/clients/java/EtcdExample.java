@@ -7,16 +7,14 @@ import java.io.File;
 import java.net.URI;
 import java.util.Arrays;
 
-/** Writes and reads a key with mutual TLS and password authentication. See docs/using/clients.md. */
+/** Writes and reads a key over TLS, with a user's token. See docs/using/clients.md. */
 public class EtcdExample {
     public static void main(String[] args) throws Exception {
         String certs = System.getenv("CERTS");
         String[] servers = System.getenv("ETCD_SERVERS").split(",");
         var builder = Client.builder()
                 .endpoints(Arrays.stream(servers).map(server -> URI.create("https://" + server)).toList())
-                .sslContext(tls -> tls
-                        .trustManager(new File(certs, "ca.pem"))
-                        .keyManager(new File(certs, "app.pem"), new File(certs, "app.key")))
+                .sslContext(tls -> tls.trustManager(new File(certs, "ca.pem")))
                 .user(bytes("app"))
                 .password(bytes(System.getenv("APP_PASSWORD")));
 

@@ -1,11 +1,11 @@
-// Writes and reads a key with mutual TLS and password authentication. See docs/using/clients.md.
+// Writes and reads a key over TLS, with a user's token. See docs/using/clients.md.
 
 import { Etcd3 } from "etcd3";
-import { ca, cert, key, setting } from "./settings.mjs";
+import { ca, setting } from "./settings.mjs";
 
 const client = new Etcd3({
   hosts: setting("ETCD_SERVERS").split(",").map((server) => `https://${server}`),
-  credentials: { rootCertificate: ca, certChain: cert, privateKey: key },
+  credentials: { rootCertificate: ca },
   auth: { username: "app", password: setting("APP_PASSWORD") },
 });
 try {

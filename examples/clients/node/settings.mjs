@@ -9,4 +9,4 @@ export function setting(name) {
   return value;
 }
 
-export const [ca, cert, key] = ["ca.pem", "app.pem", "app.key"].map((file) => readFileSync(`${setting("CERTS")}/${file}`));
+export const ca = readFileSync(`${setting("CERTS")}/ca.pem`);

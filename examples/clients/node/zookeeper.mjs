@@ -1,21 +1,20 @@
-// Writes and reads a znode with mutual TLS and digest authentication. See docs/using/clients.md.
+// Writes and reads a znode over TLS, with a user's token. See docs/using/clients.md.
 
 import { once } from "node:events";
 import net from "node:net";
 import { pipeline } from "node:stream";
 import tls from "node:tls";
 import zookeeper from "node-zookeeper-client";
-import { ca, cert, key, setting } from "./settings.mjs";
+import { ca, setting } from "./settings.mjs";
 
 /**
  * Opens a TLS tunnel to a server and returns its loopback address, because node-zookeeper-client does not support TLS.
- * Any local process can use the tunnel, so grant permissions to the password and not to the certificate.
  * @param {string} server
  */
 async function openTunnel(server) {
   const [host, port] = server.split(":");
   const listener = net.createServer((plain) => {
-    const secure = tls.connect({ host, port: Number(port), ca, cert, key });
+    const secure = tls.connect({ host, port: Number(port), ca });
     secure.on("error", (error) => console.error(`${server}: ${error.message}`));
     pipeline(plain, secure, plain, () => plain.destroy());
   });

@@ -1,4 +1,4 @@
-"""Writes and reads a key with mutual TLS and password authentication. See docs/using/clients.md."""
+"""Writes and reads a key over TLS, with a user's token. See docs/using/clients.md."""
 
 import os
 
@@ -11,8 +11,6 @@ with pyetcd.client(
     host=host,
     port=int(port),
     ca_cert=f"{certs}/ca.pem",
-    cert_cert=f"{certs}/app.pem",
-    cert_key=f"{certs}/app.key",
     user="app",
     password=os.environ["APP_PASSWORD"],
     timeout=10,

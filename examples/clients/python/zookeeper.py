@@ -1,4 +1,4 @@
-"""Writes and reads a znode with mutual TLS and digest authentication. See docs/using/clients.md."""
+"""Writes and reads a znode over TLS, with a user's token. See docs/using/clients.md."""
 
 import os
 
@@ -10,8 +10,6 @@ client = KazooClient(
     use_ssl=True,
     check_hostname=True,
     ca=f"{certs}/ca.pem",
-    certfile=f"{certs}/app.pem",
-    keyfile=f"{certs}/app.key",
     auth_data=[("digest", f"app:{os.environ['APP_PASSWORD']}")],
 )
 client.start(timeout=10)

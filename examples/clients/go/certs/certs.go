@@ -1,4 +1,4 @@
-// Package certs loads the TLS files that both examples use.
+// Package certs loads the CA that both examples use.
 package certs
 
 import (
@@ -8,12 +8,8 @@ import (
 	"os"
 )
 
-// Load returns a mutual TLS configuration for the client "app" from the files in dir.
+// Load returns a TLS configuration that trusts the CA in the user's folder dir.
 func Load(dir string) (*tls.Config, error) {
-	certificate, err := tls.LoadX509KeyPair(dir+"/app.pem", dir+"/app.key")
-	if err != nil {
-		return nil, err
-	}
 	ca, err := os.ReadFile(dir + "/ca.pem")
 	if err != nil {
 		return nil, err
@@ -22,5 +18,5 @@ func Load(dir string) (*tls.Config, error) {
 	if !roots.AppendCertsFromPEM(ca) {
 		return nil, fmt.Errorf("no certificate in %s/ca.pem", dir)
 	}
-	return &tls.Config{Certificates: []tls.Certificate{certificate}, RootCAs: roots}, nil
+	return &tls.Config{RootCAs: roots}, nil
 }

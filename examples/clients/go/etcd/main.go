@@ -1,4 +1,4 @@
-// Writes and reads a key with mutual TLS and password authentication. See docs/using/clients.md.
+// Writes and reads a key over TLS, with a user's token. See docs/using/clients.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Writes and reads a znode with mutual TLS and digest authentication. See docs/using/clients.md.
+// Writes and reads a znode over TLS, with a user's token. See docs/using/clients.md.
 package main
 
 import (
