@@ -1,7 +1,7 @@
-"""Follows the deployment guides in `docs/running/` literally: sets up three hosts with TLS, and replaces one.
+"""Follows the deployment guides literally: sets up three hosts with TLS, and adds a fourth.
 
     deploy.py --quorate target/release/quorate              deploy.md and joining.md
-    deploy.py --quorate target/release/quorate --by-hand    by-hand.md, which also upgrades the hosts
+    deploy.py --quorate target/release/quorate --by-hand    by-hand.md, which also replaces a host and upgrades all
 
 Each host, including the workstation (`here`), has its own network and mount namespaces. A comment above each block selects its hosts:
 `<!-- at: 1 2 3 -->`. With `file: PATH`, the block is written to that file. `STAND_INS` replaces sudo, scp, apt and systemctl, and the package is
@@ -25,7 +25,7 @@ from cluster import Record, wait_until
 from documented import commands
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-PAGES = Path(ROOT, "docs", "running")
+PAGES = Path(ROOT, "docs")
 HOSTS, BIN, UNIT = "/run/hosts", "/run/stand-ins", os.path.join(ROOT, "packaging", "quorate.service")
 PORTS = {"members": 7400, "ZooKeeper's clients": 2281, "etcd's clients": 2379}
 # Matches the page's headings, code blocks and directives.
@@ -268,13 +268,13 @@ def main():
     hosts = arrange("/run/quorate")
     reader = Reader(hosts, record)
     if not args.by_hand:
-        reader.read((PAGES / "deploy.md").read_text())
+        reader.read((PAGES / "running/deploy.md").read_text())
         record.case("three hosts vote", has_voters, hosts, [1, 2, 3])
         hosts["here"].type("scp target/debian/quorate_*.deb 10.0.0.4:")
-        reader.read((PAGES / "joining.md").read_text())
-        record.case("the new host votes in place of the dead one", has_voters, hosts, [1, 2, 4])
+        reader.read((PAGES / "running/joining.md").read_text())
+        record.case("the new host votes too", has_voters, hosts, [1, 2, 3, 4])
         return record.close()
-    reader.read((PAGES / "by-hand.md").read_text())
+    reader.read((PAGES / "appendix/by-hand.md").read_text())
     record.case("the firewall lets clients in, and only members to the members' port", firewall_keeps_to_the_page, hosts)
     record.case("every host serves what was written first", nothing_is_lost, reader)
     return record.close()

@@ -1,4 +1,4 @@
-"""Runs every command in the README and docs/, except for the pages that `deploy.py` runs on several hosts.
+"""Runs every command in the README and docs/, except for the pages that have scripts of their own (`RUN_ELSEWHERE`).
 
     documented.py --quorate target/release/quorate [PAGE ...]
 
@@ -35,11 +35,14 @@ BIN, SCRATCH = "/run/bin", "/run/documented"
 BLOCK = re.compile(r"((?:^<!-- not run: .*? -->\n)*)^```(\w+)\n(.*?)^```", re.S | re.M)
 MARK = re.compile(r"<!-- not run: (.*?): (.*?) -->")
 SHORTER = (
-    (r"--seconds \d+", "--seconds 1"), (r"--seeds \d+", "--seeds 3"), (r"--clients 100\b", "--clients 10"),
-    (r"quorate (bench \w+|verify)(?!.*--seconds)", r"\g<0> --seconds 1"),
+    (r"--(seconds|duration) \w+", "--duration 1s"), (r"--seeds \d+", "--seeds 3"), (r"--clients 100\b", "--clients 10"),
+    (r"quorate (bench \w+|verify)(?!.*--duration)", r"\g<0> --duration 1s"),
     (r"quorate (top|status --watch)(?!.*--rounds)", r"\g<0> --rounds 1"),
 )
-ON_SEVERAL_HOSTS = {"docs/running/deploy.md", "docs/running/joining.md", "docs/running/by-hand.md"}
+# By `deploy.py`, `interop/year/runbooks.py` and `interop/recipes/`.
+RUN_ELSEWHERE = ("docs/running/deploy.md", "docs/running/joining.md", "docs/runbooks/", "docs/recipes/")
+# A block of the appendix that `deploy.py` runs.
+ON_HOSTS = re.compile(r"^<!-- at: .*?^```$", re.S | re.M)
 STAYS = ("quorate up", "quorate serve", "python3 -m http.server")
 LINEARIZABLE = (
     '{"client":1,"f":"write","key":"x","value":1,"call":100,"return":250}\n'
@@ -160,13 +163,6 @@ def zoo_cfg(typist, file):
         f.write("dataDir=/var/lib/zookeeper\nclientPort=2181\n")
 
 
-def last_member(typist, file):
-    """The configuration of a member that has permanently lost both peers."""
-    typist.stop()
-    os.makedirs(os.path.dirname(file), exist_ok=True)
-    shutil.copy(os.path.join(typist.cluster, "n1", "serve.toml"), file)
-
-
 def newcomer(typist, name):
     """The configuration of a fourth node, which waits to be added."""
     own = {"id": 4, "member": "10.0.0.4:7400", "zookeeper": "10.0.0.4:2181", "admin": "10.0.0.4:8080"}
@@ -197,7 +193,6 @@ THINGS = {
     "reads.jsonl": lambda typist, name: typist.write(name, LINEARIZABLE),
     "/var/lib/zookeeper": zookeeper_files,
     "/etc/zookeeper/conf/zoo.cfg": zoo_cfg,
-    "/etc/quorate/serve.toml": last_member,
     "--config serve.toml": lambda typist, _: newcomer(typist, "serve.toml"),
 }
 # Placeholders, and the functions that return their values.
@@ -210,7 +205,7 @@ MEANT = {
 def runnable(page):
     """Yields the commands of a page, and reports those that it marks as not run."""
     with open(os.path.join(ROOT, page)) as f:
-        blocks = [block for block in BLOCK.findall(f.read()) if block[1] in ("sh", "python", "crontab")]
+        blocks = [block for block in BLOCK.findall(ON_HOSTS.sub("", f.read())) if block[1] in ("sh", "python", "crontab")]
     for marks, language, text in blocks:
         for line in commands(language, text):
             reason = next((reason for words, reason in MARK.findall(marks) if line.startswith(words)), None)
@@ -253,7 +248,7 @@ def main():
     args = parser.parse_args()
     arrange(args.quorate)
     record = Record()
-    pages = args.pages or ["README.md", *sorted(set(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)) - ON_SEVERAL_HOSTS)]
+    pages = args.pages or ["README.md", *sorted(page for page in glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True) if not page.startswith(RUN_ELSEWHERE))]
     began = time.monotonic()
     for page in pages:
         with Typist(page) as typist:

@@ -65,7 +65,7 @@ class Growing(QuorateCluster):
         return os.path.join(self.data, "n%d" % i)
 
     def join(self, i):
-        """A new server, as docs/running/configuration.md says it is made."""
+        """A new server, as docs/appendix/by-hand.md says it is made."""
         with open(os.path.join(self.directory(1), "identity.json")) as f:
             cluster = json.load(f)["cluster"]
         made = [self.binary, "format", "--dir", self.directory(i), "--cluster", "%x" % cluster, "--node", str(i)]

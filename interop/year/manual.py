@@ -10,7 +10,7 @@ GROUPS = {"authority", "clock", "config", "fs", "kv", "member", "mr", "node", "u
 
 
 def pages() -> list[str]:
-    return [page.read_text() for part in ("running", "using") for page in (DOCS / part).glob("*.md")]
+    return [page.read_text() for page in DOCS.rglob("*.md")]
 
 
 def not_shown(line: str, manual: list[str]) -> list[str]:
