@@ -66,8 +66,7 @@ install_files() {
   "$bin/quorate" completions bash >"$share/bash-completion/completions/quorate"
   "$bin/quorate" completions zsh >"$share/zsh/site-functions/_quorate"
   "$bin/quorate" completions fish >"$share/fish/vendor_completions.d/quorate.fish"
-  install -D -m 644 -t "$doc" "$root"/{README.md,LICENSE,docs/using/clients.md} \
-    "$root"/docs/running/{install,deploy,joining,by-hand,configuration,members,admin,operations,certificates,backup,disks,chunk-disks}.md
+  python3 "$root/packaging/manual.py" install "$doc"
   install -D -m 644 -t "$doc/examples" "$root"/packaging/monitoring/quorate-{alerts.yml,dashboard.json}
   python3 "$root/packaging/licences.py" >"$doc/THIRD-PARTY-LICENSES"
 }
@@ -82,7 +81,7 @@ make_package() {
   mkdir -p "$tree/DEBIAN" "$folder"
   cp -a "$1" "$tree/usr"
   mv "$tree"/usr/share/zsh/{site-functions,vendor-completions}
-  mv "$tree"/usr/share/doc/quorate/{LICENSE,copyright}
+  cp "$tree"/usr/share/doc/quorate/{LICENSE,copyright}
   install -D -m 644 -t "$tree/etc/quorate" "$root/packaging/serve.toml"
   install -D -m 644 -t "$tree/usr/lib/systemd/system" "$root/packaging/quorate.service"
   install -t "$tree/DEBIAN" "$root"/packaging/debian/{postinst,prerm,postrm}

@@ -45,21 +45,29 @@ def verify_checksum(file: Path) -> None:
     assert line in file.with_name("SHA256SUMS").read_text().splitlines(), f"SHA256SUMS lacks `{line}`"
 
 
+def check_manual(prefix: Path) -> None:
+    run(sys.executable, ROOT / "packaging/manual.py", "check", prefix / "share/doc/quorate")
+
+
 def from_archive(archive: Path, prefix: Path) -> Path:
     verify_checksum(archive)
     run("tar", "-xzf", archive, "--strip-components=1", "-C", prefix)
     documents = [f"doc/quorate/{name}" for name in ("README.md", "LICENSE", "THIRD-PARTY-LICENSES")]
     for file in [*documents, "man/man1/quorate-serve.1.gz", "bash-completion/completions/quorate"]:
         assert (prefix / "share" / file).stat().st_size > 0, file
+    check_manual(prefix)
     run(prefix / "bin/quorate-guest", "--version")
     return prefix / "bin/quorate"
 
 
-def from_package(package: Path, _: Path) -> Path:
+def from_package(package: Path, unpacked: Path) -> Path:
     require("dpkg")
     if Path("/proc/self/uid_map").read_text().split()[2] == "1":
         raise Missing("root")
     verify_checksum(package)
+    # On a minimal system, dpkg is configured to install no documentation.
+    run("dpkg-deb", "--extract", package, unpacked)
+    check_manual(unpacked / "usr")
     for directory in ("/etc", "/usr", "/var"):
         namespaces.own(directory)
     run("dpkg", "-i", package)

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. They expect a job called `quorate` that scrapes every node's `metrics` address (docs/running/operations.md).
+# Alert rules for Prometheus. They expect a job called `quorate` that scrapes every node's admin port (docs/runbooks/going-live.md).
 # For several clusters, use one job each with that prefix: `quorate-east`, `quorate-west`.
 groups:
   - name: quorate
@@ -9,7 +9,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "The cluster stays available while a majority is up. Check `journalctl -u quorate` and restart the node."
+          description: "The cluster stays available while a majority is up. Check `journalctl -u quorate` and restart the node, or replace it (docs/runbooks/dead-host.md)."
       - alert: QuorateDown
         expr: max by (job) (up{job=~"quorate.*"}) == 0
         for: 30s
@@ -101,14 +101,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.service }} on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its budget for {{ $labels.budget }}"
-          description: "Requests are refused at 100%. `quorate status --budgets` shows all budgets, and docs/running/budgets.md the key that raises each."
+          description: "Requests are refused at 100%. `quorate status --budgets` shows all budgets, and docs/reference/limits.md the key that raises each."
       - alert: QuorateBudgetRefuses
         expr: rate(quorate_budget_refusals_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.service }} on {{ $labels.instance }} keeps refusing clients at its budget for {{ $labels.budget }}"
-          description: "Find the client that causes the load, or raise the limit (docs/running/budgets.md)."
+          description: "Find the client that causes the load, or raise the limit (docs/reference/limits.md)."
       - alert: QuorateRedisFilling
         expr: quorate_budget_used{service="redis",budget="data"} / quorate_budget_limit > 0.8 unless on (job) rate(redis_evicted_keys_total[1h]) > 0
         for: 10m
