@@ -1,8 +1,8 @@
-"""Compares two builds of Quorate on the rows of the performance pages. They get each load in turn.
+"""Compares two builds of Quorate on the rows of the detailed performance pages. `figures.py --old` does so for the headline rows.
 
-    builds.py "$(.ci/build-commit 3aa506f guest wordcount)" target/release/quorate [SERVICE...]
+    builds.py "$(.ci/build-commit 3a7083f guest wordcount)" target/release/quorate [SERVICE...]
 
-Both should have the same profile. The newer build generates the load for both, but each runs its own job in Rust,
+Both should have the same profile, and `quorate init`. The newer build generates the load for both, but each runs its own job in Rust,
 and its own generator in the rows with steady uploads or a steady load.
 """
 
@@ -24,12 +24,14 @@ import hdfs_compare
 import hdfs_systems
 import jobs_compare
 import jobs_systems
+import production
 import redis_compare
 import report
 import rows
-import systems
 from cluster import QuorateCluster
+from headline_report import ratio_with_range
 from redis_compare import KEYS, PIPELINES, Results
+from side_by_side import alternate
 
 Options = argparse.Namespace
 # The measurements of a running cluster, by title. Each returns its figures by unit.
@@ -52,22 +54,23 @@ def redis_rows(durability: str, options: Options, binary: str) -> Iterator[Rows]
         redis_compare.measure_chain(servers, seen)
         return select(seen, {"all capacity 0": "reads per CPU second", "all reads 5000": "reads a second beside writes", "zookeeper beside": BESIDE})
 
-    with tempfile.TemporaryDirectory() as folder, redis_compare.quorate(Options(quorate=binary), Path(folder), durability) as servers:
+    with redis_compare.quorate(Options(quorate=binary, old=options.old), durability) as servers:
         servers.options = options
         servers.fill(KEYS)
         verbs = {"SET": 0, "GET": 100} if durability == "always" else {"SET": 0}
         rates: Rows = {f"{verb}, pipeline {depth}": partial(rate, f"--pipeline {depth} --reads {reads}") for verb, reads in verbs.items() for depth in PIPELINES}
         yield rates | ({"whole chain": chain} if durability == "always" else {})
+        redis_compare.check_chain(servers)
 
 
 @contextmanager
 def raft_rows(service: str, options: Options, binary: str) -> Iterator[Rows]:
     def measure(row: Any) -> Results:
         # Each round gets a new cluster, because clusters differ in speed, and etcd's history would fill the quota.
-        with tempfile.TemporaryDirectory() as folder, systems.Quorate(binary, folder, service).running() as running:
+        with tempfile.TemporaryDirectory() as folder, production.Quorate(binary, folder, service).running() as running:
             running.quorate = options.quorate
             figures = (dataclasses.replace(row, seconds_min=3) if isinstance(row, rows.Watchers) else row).measure(running, options.seconds)
-        return {unit: figures[name] for name, unit in UNITS.items() if name in figures} | ({"first write in s": running.start_seconds} if row.alone else {})
+        return {unit: figures[name] for name, unit in UNITS.items() if name in figures}
 
     every = rows.rows(service, options.entries)  # type: ignore[no-untyped-call]
     yield {row.title: partial(measure, row) for row in every}
@@ -96,6 +99,16 @@ def file_rows(options: Options, binary: str) -> Iterator[Rows]:
 
 
 @contextmanager
+def object_rows(options: Options, binary: str) -> Iterator[Rows]:
+    def rate(verb: str) -> Results:
+        return {"keys a second": cluster.load(verb, options.objects, "-seconds", options.seconds)["rate"]}
+
+    with production.started(binary) as cluster:
+        cluster.load("put", options.objects)
+        yield {f"random {verb}": partial(rate, verb) for verb in ("get", "list", "put")}
+
+
+@contextmanager
 def job_rows(options: Options, binary: str) -> Iterator[Rows]:
     def measure(jobs: list[str], units: dict[str, str]) -> Results:
         with contextlib.chdir(folder), jobs_systems.quorate(Options(**vars(options) | {"quorate": binary, "dir": None})) as system:
@@ -103,6 +116,7 @@ def job_rows(options: Options, binary: str) -> Iterator[Rows]:
 
     if binary == options.old and not (Path(binary).parent / "examples/wordcount").exists():
         raise SystemExit(f"builds: there is no examples/wordcount beside {binary}")
+    jobs_systems.build_rust_program(options)
     with tempfile.TemporaryDirectory() as folder:
         with contextlib.chdir(folder):
             jobs_compare.prepare(list(jobs_compare.INPUTS), options.job_mb)
@@ -128,6 +142,7 @@ SERVICES: dict[str, Callable[[Options, str], AbstractContextManager[Rows]]] = {
     "guest-kv": partial(guest_rows, "kv"),
     "guest-meter": partial(guest_rows, "meter"),
     "files": file_rows,
+    "objects": object_rows,
     "jobs": job_rows,
     "kv": partial(raft_rows, "kv"),
     "zk": partial(raft_rows, "zk"),
@@ -135,11 +150,11 @@ SERVICES: dict[str, Callable[[Options, str], AbstractContextManager[Rows]]] = {
 
 
 def compare(title: str, old: Callable[[], Results], new: Callable[[], Results], rounds: int) -> None:
-    pairs = [(old(), new()) if number % 2 else (new(), old())[::-1] for number in range(rounds)]
+    pairs = alternate([old, new], rounds)
     for unit in pairs[0][0]:
         ratios = [after[unit] / before[unit] for before, after in pairs]
         figures = " | ".join(report.figure(statistics.median(it[unit] for it in runs)) for runs in zip(*pairs, strict=True))
-        print(f"| {title}, {unit} | {figures} | {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f}) |", flush=True)
+        print(f"| {title}, {unit} | {figures} | {ratio_with_range(ratios)} |", flush=True)
 
 
 def main() -> None:
@@ -152,6 +167,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--entries", type=int, default=1_000_000)
+    parser.add_argument("--objects", type=int, default=100_000)
     parser.add_argument("--job-mb", type=int, default=500, help="the size of the sort; word counts read half as much")
     options = parser.parse_args()
     if unknown := set(options.services) - set(SERVICES):

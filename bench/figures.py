@@ -3,11 +3,13 @@
 
     bench/figures.py                        builds the `release` profile, installs the rivals, and measures
     bench/figures.py --only etcd redis      measures these steps, even if they are done
-    bench/figures.py --outages              measures only the rows of a killed or stopped leader, and keeps all others
+    bench/figures.py --only headline        measures and publishes the table of README.md; `tls` and `listing` also stand alone
+    bench/figures.py --old BINARY           prints the headline rows and the listing against another build, in five rounds
     bench/figures.py --seconds 10 --files 1000000 --file-mib 1024 --job-mb 1000      a longer run
 
 Finished steps are kept under target/figures, so the same command resumes an interrupted run. Another binary, machine or size starts
-a new run. The pages change only when all steps are done. It needs the tools of `.ci/setup`, and go, mvn, micromamba and valgrind.
+a new run. The other pages change only when all steps are done. The steps that stand alone keep their results in parts/, also with --only:
+delete a file there to measure it again. It needs the tools of `.ci/setup`, and go, mvn, micromamba and valgrind.
 """
 
 import argparse
@@ -15,31 +17,41 @@ import hashlib
 import os
 import platform
 import shlex
-import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 
 import figures_pages
 import report
-from figures_pages import ROOT
+from figures_pages import ALONE, ROOT
+from headline_rows import HEADLINE
 
 SIZES = {"rounds": 3, "seconds": 3, "entries": 1_000_000, "files": 100_000, "file-mib": 256, "job-mb": 500, "job-rounds": 1}
 HDFS_ROWS = ("speed", "small", "metadata", "failover", "coordination", "growth", "namenode", "huge")
+VENV_PYTHON = ROOT / "target/interop-venv/bin/python"
+PYTHON = str(VENV_PYTHON) if VENV_PYTHON.exists() else sys.executable
+
+
+def headline(options: argparse.Namespace, folder: Path) -> list[str]:
+    sizes = f"--seconds {options.seconds} --files {options.files} --file-mib {options.file_mib} --job-mb {options.job_mb}"
+    return [PYTHON, str(ROOT / "bench/headline.py"), "--quorate", str(options.quorate), "--out", str(folder), *sizes.split()]
 
 
 def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
     """The shell command of each step. It writes a page into `folder`, or prints a part of one."""
-    quorate, out, python = (shlex.quote(str(it)) for it in (options.quorate, folder, sys.executable))
+    quorate, out, python = (shlex.quote(str(it)) for it in (options.quorate, folder, PYTHON))
     rounds = f"--quorate {quorate} --rounds {options.rounds}"
     timing = f"{rounds} --seconds {options.seconds}"
     compare = f"{python} bench/compare {timing} --entries {options.entries} --file-mib {options.file_mib} --job-mb {options.job_mb} --out {out}"
     newest = 'rivals=$(bench/newest-rivals target/rivals) && eval "$rivals"'
     restic = "{ [ -d target/rivals/restic ] || micromamba create -qy -p ./target/rivals/restic -c conda-forge restic=0.18 >&2; }"
     servers = "$PWD/target/redis-servers"
+    parts = f"{shlex.join(headline(options, folder / 'parts'))} --rounds {options.rounds}"
     return {
+        "headline": parts,
+        "tls": f"{parts} tls",
+        "listing": f"{parts} listing",
         "limits": f"{python} bench/rate_limits.py",
         "etcd": f"{newest} && {compare} etcd",
         "etcd-debian": f"env -u ETCD_BIN -u ETCDCTL_BIN {compare}/debian etcd --rows put-100,put-1000,kubernetes-update",
@@ -83,17 +95,6 @@ def run_step(name: str, command: str, folder: Path) -> None:
     print(f"failed; see {log}" if ended.returncode else f"{time.monotonic() - began:.0f} s", flush=True)
 
 
-def measure_outages(options: argparse.Namespace) -> None:
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        commands = steps(options, folder)
-        for rival in ("zookeeper", "etcd"):
-            shutil.copy(figures_pages.PAGES / f"{rival}.json", folder)
-            subprocess.run(["bash", "-c", f"{commands[rival]} --rows {','.join(figures_pages.OUTAGES)}"], cwd=ROOT, stdout=subprocess.DEVNULL, check=True)
-        figures_pages.publish_outages(folder)
-    print("the outage rows of README.md and docs/performance are up to date")
-
-
 def build() -> Path:
     for command in (["cargo", "build", "--release"], [".ci/run", "guests"]):
         subprocess.run(command, cwd=ROOT, check=True)
@@ -104,18 +105,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", type=Path, help="measure this binary, which needs quorate-guest beside it")
     parser.add_argument("--only", nargs="+", metavar="STEP", default=[])
-    parser.add_argument("--outages", action="store_true", help="measure only the failovers of ZooKeeper and etcd")
+    parser.add_argument("--old", type=Path, metavar="BINARY", help="compare with this build, and change no page")
     for name, default in SIZES.items():
         parser.add_argument(f"--{name}", type=int, default=default, metavar="N", help=f"default {default}")
     options = parser.parse_args()
     options.quorate = (options.quorate or build()).resolve()
-    if not options.quorate.is_file():
-        parser.error(f"there is no {options.quorate}")
-    if options.outages:
-        return measure_outages(options)
+    for binary in filter(None, (options.quorate, options.old)):
+        if not binary.is_file():
+            parser.error(f"there is no {binary}")
     run = describe(options)
     folder = ROOT / "target/figures" / hashlib.sha256(run.encode()).hexdigest()[:12]
     folder.mkdir(parents=True, exist_ok=True)
+    if options.old:
+        folder /= f"old-{hashlib.sha256(options.old.read_bytes()).hexdigest()[:12]}"
+        sys.exit(subprocess.call([*headline(options, folder), "--old", options.old, *HEADLINE, "listing"]))
     commands = steps(options, folder)
     if unknown := set(options.only) - set(commands):
         parser.error(f"there is no step {min(unknown)}; the steps are {', '.join(commands)}")
@@ -128,8 +131,14 @@ def main() -> None:
         if describe(options) != run:
             (folder / f"{name}.out").unlink(missing_ok=True)
             sys.exit(f"figures: {options.quorate} has changed during the run")
+    for name in options.only or ALONE:
+        if name in ALONE and name not in missing():
+            figures_pages.publish_alone(name, folder, run)
+            print(f"the figures of {name} are published")
+    if options.only and set(options.only) <= set(ALONE):
+        sys.exit(bool(set(options.only) & set(missing())))
     if missing():
-        sys.exit(f"figures: the pages are unchanged, because these steps are not done: {', '.join(missing())}")
+        sys.exit(f"figures: the other pages are unchanged, because these steps are not done: {', '.join(missing())}")
     figures_pages.publish(folder, run)
     print("README.md and docs/performance are up to date")
 

@@ -118,9 +118,7 @@ def replicated(cluster: QuorateCluster, name: str, durability: str) -> Iterator[
         return int(now["log_bytes"])
 
     port = next(port for port in range(9100, 9900, 3) if all(map(is_free, range(port, port + 3))))
-    # The older builds that builds.py measures keep every guest in memory.
-    flags = ["--durability", durability] if "--durability" in guest("run", "--help") else []
-    guest("run", durability, build(name), "--port", port, *flags)
+    guest("run", durability, build(name), "--port", port, "--durability", durability)
     spare, primary = wait_until("a spare", lambda: reports().get("spare")), reports()["primary"]
     yield Target(int(spare["address"].rpartition(":")[2]), primary["pid"], [cluster.pid(i) for i in cluster.ids], log_bytes)
     guest("stop", durability)
@@ -169,13 +167,17 @@ def print_tables(rows: dict[str, list[Cost]]) -> None:
     print(f"\n## Latency\n\nWith one client, mean latency is {alone.seconds * 1e6:.0f} µs without replication and {pair.seconds * 1e6:.0f} µs with it.")
 
 
+def engine_of(binary: Path) -> str:
+    return os.environ.get("QUORATE_GUEST") or str(binary.resolve().with_name("quorate-guest"))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True, type=Path, help="quorate-guest must be beside it, or named by QUORATE_GUEST")
     parser.add_argument("--size", type=float, default=1.0, help="scales the work of each run")
     parser.add_argument("--rounds", type=int, default=5)
     args = parser.parse_args()
-    engine = os.environ.get("QUORATE_GUEST") or str(args.quorate.resolve().with_name("quorate-guest"))
+    engine = engine_of(args.quorate)
     os.sched_setaffinity(0, CORES[:-1] or CORES)
     rows = {}
     with QuorateCluster(args.quorate) as cluster:

@@ -25,7 +25,10 @@ from pathlib import Path
 
 import hdfs_report
 import jvm
-from hdfs_systems import HADOOP_LIB, MIB, WebHdfs, hdfs, install, memory_mib, quorate, run, seaweedfs
+from credentials import USER
+from generators import run
+from hdfs_systems import HADOOP_LIB, MIB, WebHdfs, hdfs, install, memory_mib, quorate, seaweedfs
+from production import HOME
 from redis_compare import Results, finish
 
 Options = argparse.Namespace
@@ -45,7 +48,7 @@ def local_file(options: Options, size: int) -> Iterator[str]:
 
 def put(servers: WebHdfs, source: str, path: str) -> float:
     location = servers.call("PUT", servers.url(path, "CREATE&noredirect=true"))["Location"]
-    return float(run("curl", "-sSf", "-w", "%{time_total}", "-T", source, location))
+    return float(servers.curl("-w", "%{time_total}", "-T", source, location))
 
 
 def bulk(servers: WebHdfs, source: str, path: str) -> Results:
@@ -53,7 +56,7 @@ def bulk(servers: WebHdfs, source: str, path: str) -> Results:
     writing = put(servers, source, path)
     # HDFS leaves its data in the page cache. Writing that back must not slow down the next measurement.
     os.sync()
-    length, reading = run("curl", "-sSfL", "-o", os.devnull, "-w", "%{size_download} %{time_total}", servers.url(path, "OPEN")).split()
+    length, reading = servers.curl("-L", "-o", os.devnull, "-w", "%{size_download} %{time_total}", servers.url(path, "OPEN")).split()
     assert int(length) == size, f"{length} of {size} bytes came back"
     return {"put": size / 1e6 / writing, "get": size / 1e6 / float(reading), "cpu": (sum(servers.cpu_seconds()) - before) * (1 << 30) / size}
 
@@ -111,9 +114,9 @@ def small(options: Options) -> Results:
     with quorate(options) as servers:
         servers.load("create", 16, "1s")
         seen = {"quorate create": servers.load("create", 16, f"{options.seconds}s")["ops/s"]}
-    with local_file(options, 1024) as source, seaweedfs(options) as filer:
+    with local_file(options, 1024) as source, seaweedfs(options) as (filer, flags):
         # A new filer fails its first concurrent requests.
-        upload = ["curl", "-sS", "--parallel", "--parallel-immediate", "--parallel-max", 16, "-H", "Expect:", "-T", source]
+        upload = ["curl", "-sS", *flags, "--parallel", "--parallel-immediate", "--parallel-max", 16, "-H", "Expect:", "-T", source]
         run(*upload, f"{filer}/warm-up/[1-500]")
         began = time.monotonic()
         created = run(*upload, f"{filer}/[1-{options.seconds}]/[1-1000]").count('"size":1024')
@@ -161,17 +164,14 @@ def coordination(options: Options) -> Results:
     time.sleep(options.seconds)
     with quorate(options) as servers, local_file(options, mib * MIB) as source:
 
-        def elections() -> int:
-            return sum(log.read_text().count("became leader") for log in Path(servers.folder).glob("n*/node.log"))
-
         def p99_ms() -> float:
             return float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])
 
-        seen, before = {"alone": p99_ms()}, elections()
+        seen, before = {"alone": p99_ms()}, servers.elections()
         with repeating(lambda i: put(servers, source, f"/{i}")) as uploads:
             seen["beside"] = p99_ms()
         rate = mib / statistics.mean(uploads)
-        seen |= {"elections": elections() - before, "bulk": rate * MIB / 1e6}
+        seen |= {"elections": servers.elections() - before, "bulk": rate * MIB / 1e6}
     with local_file(options, MIB) as name, open(name, "r+b") as log, tempfile.TemporaryDirectory(dir=options.dir) as folder:
 
         def sync(i: int) -> None:
@@ -208,7 +208,7 @@ def growth(options: Options) -> Results:
 def namenode(options: Options) -> Results:
     # The retry cache would hold every create for ten minutes.
     with hdfs(options, "dfs.namenode.enable.retrycache=false") as servers:
-        java = ["java", "-DHADOOP_USER_NAME=root", "-cp", f"{servers.folder}/conf:{HADOOP_LIB}/*"]
+        java = ["java", f"-DHADOOP_USER_NAME={USER}", "-cp", f"{servers.folder}/conf:{HADOOP_LIB}/*"]
         run(*java, Path(__file__).with_name("EmptyFiles.java"), options.entries)
         return {"files": options.entries, "resident": memory_mib(servers.pids[0])}
 
@@ -221,12 +221,12 @@ def huge(options: Options) -> Results:
         return (i.to_bytes(8) + BLOCK[8:] for i in range(mib))
 
     with quorate(options) as servers:
-        fs = [options.quorate, "fs", "--servers", servers.addresses[0]]
-        with subprocess.Popen([*fs, "put", "-", "/huge"], stdin=subprocess.PIPE, stdout=sys.stderr) as writer:
+        fs = [options.quorate, "fs", "--cluster", str(servers.credentials.folder)]
+        with subprocess.Popen([*fs, "put", "-", f"{HOME}/huge"], stdin=subprocess.PIPE, stdout=sys.stderr) as writer:
             assert writer.stdin
             writer.stdin.writelines(blocks())
             client = memory_mib(writer.pid, "VmHWM")
-        with subprocess.Popen([*fs, "cat", "/huge"], stdout=subprocess.PIPE) as reader:
+        with subprocess.Popen([*fs, "cat", f"{HOME}/huge"], stdout=subprocess.PIPE) as reader:
             assert reader.stdout
             assert all(reader.stdout.read(MIB) == block for block in itertools.chain(blocks(), [b""])), "other bytes came back"
         return {"gib": mib / 1024, "client": client, "node": max(memory_mib(pid, "VmHWM") for pid in servers.pids)}
@@ -251,6 +251,8 @@ def compare(options: Options) -> None:
     versions, saved, failed = install(options), Path(options.out, "hdfs.json"), []
     saved.parent.mkdir(parents=True, exist_ok=True)
     rows = json.loads(saved.read_text()) if saved.exists() else {}
+    # Rows that were measured without TLS do not belong on the same page.
+    rows = rows if rows.get("tls") else {"tls": True}
     for name in chosen:
         try:
             rows[name] = ROWS[name](options)

@@ -95,6 +95,7 @@ def page(rows: dict[str, Rounds], versions: str, options: argparse.Namespace) ->
     head = f"""# Compared with HDFS
 
 `bench/compare hdfs --seconds {options.seconds} --file-mib {options.file_mib}` compares Quorate (profile `{Path(options.quorate).parent.name}`) with {versions}.
+Quorate and SeaweedFS have [TLS and authentication](headline.md#set-ups). HDFS has neither.
 Each system keeps three copies. All servers and the load generator share one disk and {os.cpu_count()} cores ({report.cpu()})."""
     sections = (speed, small, metadata, failover, coordination, growth, namenode, huge)
     return "\n\n".join([head, *(section(rows[section.__name__]) for section in sections if section.__name__ in rows)]) + "\n"

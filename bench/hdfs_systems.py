@@ -4,9 +4,6 @@ import argparse
 import contextlib
 import json
 import os
-import re
-import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
@@ -15,10 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/s3"))
+import production
+import s3_systems
 import systems
-from redis_compare import Servers, output, running, wait_for
-from rivals import PROGRAMS, rival
+from credentials import USER
+from generators import CURL, run
+from production import HOME
+from redis_compare import Servers, output, wait_for
 
 TOOLS = Path(__file__).resolve().parent.parent / "target/rivals"
 HADOOP_LIB = Path(os.environ.get("HADOOP_LIB", TOOLS / "hadoop/lib"))
@@ -26,27 +26,24 @@ LOAD = TOOLS / "webhdfs-load"
 MIB = 1 << 20
 
 
-def run(*command: object) -> str:
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=3600, check=False)
-    if done.returncode:
-        raise RuntimeError(f"{command} failed: {done.stdout[-2000:]}{done.stderr[-2000:]}")
-    return done.stdout
-
-
 def build_load(options: argparse.Namespace) -> None:
     TOOLS.mkdir(parents=True, exist_ok=True)
-    if not LOAD.exists():
-        run("rustc", "--edition", "2021", "-O", "-o", LOAD, f"{options.rivals}/webhdfs-load.rs")
+    source = Path(options.rivals, "webhdfs-load.go")
+    if not LOAD.exists() or LOAD.stat().st_mtime < source.stat().st_mtime:
+        run("go", "build", "-o", LOAD, source)
+
+
+def install_hadoop(options: argparse.Namespace) -> str:
+    """Returns its version."""
+    if not HADOOP_LIB.exists():
+        run("bash", f"{options.rivals}/hadoop/setup.sh", HADOOP_LIB.parent)
+    return next(HADOOP_LIB.glob("hadoop-common-*.jar")).stem.removeprefix("hadoop-common-")
 
 
 def install(options: argparse.Namespace) -> str:
     """Fetches or builds what is missing, and returns the rivals' versions."""
     build_load(options)
-    if not HADOOP_LIB.exists():
-        run("bash", f"{options.rivals}/hadoop/setup.sh", HADOOP_LIB.parent)
-    weed = run("env", f"RIVALS_HOME={os.environ.get('RIVALS_HOME', PROGRAMS)}", f"{options.rivals}/s3/seaweedfs.sh", "install", TOOLS).strip()
-    hadoop = next(HADOOP_LIB.glob("hadoop-common-*.jar")).stem.removeprefix("hadoop-common-")
-    return f"Apache HDFS {hadoop} and SeaweedFS {run(weed, 'version').split()[2]}"
+    return f"Apache HDFS {install_hadoop(options)} and {s3_systems.install(options, 'SeaweedFS')}"
 
 
 def memory_mib(pid: int, field: str = "VmRSS") -> float:
@@ -55,21 +52,23 @@ def memory_mib(pid: int, field: str = "VmRSS") -> float:
 
 @dataclass
 class WebHdfs(Servers):
-    """Running servers. The leading master comes first, and gets the load."""
+    """Running servers. The leading master comes first, and gets the load. Paths start at the user's home."""
 
     def url(self, path: str, op: str, node: int = 0) -> str:
-        return f"http://{self.addresses[node]}/webhdfs/v1{path}?op={op}&user.name=root"
+        return f"{self.credentials.url(self.addresses[node])}/webhdfs/v1{HOME}{path}?op={op}&user.name={USER}"
+
+    def curl(self, *words: str) -> str:
+        return run(*CURL, *self.credentials.certificate_flags(), *words)
 
     def call(self, method: str, url: str, body: bytes | None = None) -> Any:
-        with urllib.request.urlopen(urllib.request.Request(url, body, method=method), timeout=60) as reply:
+        with urllib.request.urlopen(urllib.request.Request(url, body, method=method), timeout=60, context=self.credentials.context()) as reply:
             return json.loads(reply.read() or "null")
 
     def load(self, verb: str, clients: int, limit: str | int) -> dict[str, float]:
         """Runs for a number of operations, or for a time such as `10s`. Files have 1 KiB."""
         before = sum(self.cpu_seconds())
-        line = run(LOAD, f"http://{self.addresses[0]}", verb, clients, limit, 1024)
-        seen = {name: float(value) for name, value in re.findall(r"(\S+)=([\d.]+)", line)}
-        return seen | {"cpu_us": 1e6 * (sum(self.cpu_seconds()) - before) / seen["ops"]}
+        seen = json.loads(run(LOAD, f"-user={self.credentials.folder or ''}", self.credentials.url(self.addresses[0]), verb, clients, limit))
+        return {"ops/s": seen["operations"] / seen["seconds"], "cpu_us": 1e6 * (sum(self.cpu_seconds()) - before) / seen["operations"]}
 
     def cpu_seconds(self) -> list[float]:
         """Reads the kernel's CPU clock of each process, which is finer than the ticks in /proc."""
@@ -78,37 +77,30 @@ class WebHdfs(Servers):
 
 @contextlib.contextmanager
 def quorate(options: argparse.Namespace) -> Iterator[WebHdfs]:
-    offset = systems.free([range(base, base + 3) for base in (*systems.PORT_BASES, 9870)], 15_000)
-    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-        log = Path(folder, "up.log")
-        with running([options.quorate, "up", "--dir", folder, "--port-offset", str(offset)], log):
-            wait_for("Quorate", lambda: "nodes serve" in log.read_text())
-            nodes = json.loads(Path(folder, "cluster.json").read_text())["nodes"]
-            fs = [options.quorate, "fs", "--servers", nodes[0]["webhdfs"]]
-            run(*fs, "put", log, "/")
-            wait_for("the masters' leader", lambda: json.loads(output(*fs, "health", "--json"))["leader"])
-            leader = json.loads(output(*fs, "health", "--json"))["leader"]
-            nodes.sort(key=lambda node: node["id"] != leader)
-            yield WebHdfs(options, [it["webhdfs"] for it in nodes], [it["pid"] for it in nodes], zookeeper=nodes[0]["zookeeper"], folder=folder)
+    with production.started(options.quorate) as cluster:
+        yield WebHdfs.of(options, cluster, "files")
 
 
 @contextlib.contextmanager
 def hdfs(options: argparse.Namespace, properties: str = "") -> Iterator[WebHdfs]:
+    """Without TLS or a login, because HDFS' secure mode needs Kerberos."""
     offset = systems.free([[8020], range(9870, 9913)], 15_000)
-    script = ["env", f"HADOOP_LIB={HADOOP_LIB}", f"HDFS_PROPS={properties}", "HADOOP_USER_NAME=root", "bash", f"{options.rivals}/hdfs-cluster.sh"]
+    script = ["env", f"HADOOP_LIB={HADOOP_LIB}", f"HDFS_PROPS={properties}", f"HADOOP_USER_NAME={USER}", "bash", f"{options.rivals}/hdfs-cluster.sh"]
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
         try:
             run(*script, "start", folder, offset)
             pids = [int(Path(folder, f"{name}.pid").read_text()) for name in ("nn", "dn1", "dn2", "dn3")]
-            yield WebHdfs(options, [f"127.0.0.1:{9870 + offset}"], pids, folder=folder)
+            servers = WebHdfs(options, [f"127.0.0.1:{9870 + offset}"], pids, folder=folder)
+            servers.call("PUT", servers.url("", "MKDIRS"))
+            yield servers
         finally:
             run(*script, "stop", folder)
 
 
 @contextlib.contextmanager
-def seaweedfs(options: argparse.Namespace) -> Iterator[str]:
-    """Yields the filer's URL. The S3 gateways stay idle."""
-    with rival(Path(options.rivals, "s3/seaweedfs.sh")) as server:
-        filer = server["FILER_URL"]
-        wait_for("SeaweedFS", lambda: "size" in output("curl", "-sfm", "10", "-T", __file__, f"{filer}/first"))
-        yield filer
+def seaweedfs(options: argparse.Namespace) -> Iterator[tuple[str, list[str]]]:
+    """Yields the filer's URL, and curl's flags for it. The S3 gateways stay idle."""
+    with s3_systems.rival(options, "SeaweedFS") as store:
+        filer, flags = store.variables["FILER_URL"], ["--http1.1", *store.credentials.certificate_flags()]
+        wait_for("SeaweedFS", lambda: "size" in output("curl", "-sfm", "10", *flags, "-T", __file__, f"{filer}/first"))
+        yield filer, flags

@@ -23,8 +23,10 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/jobs"))
 import jobs_report
 import jobs_systems
 import terasort
-from hdfs_systems import WebHdfs, run
+from generators import family, processes, run
+from hdfs_systems import WebHdfs
 from jobs_systems import System
+from production import HOME
 from redis_compare import Results, finish
 
 INPUTS = {"wordcount": "words", "rust": "words", "mawk": "words", "sort": "records", "small": "small", "coordination": "records"}
@@ -73,16 +75,9 @@ def summarize_output(system: System, row: str) -> object:
 
 def memory_mib(servers: list[int]) -> tuple[float, float]:
     """The sums of RSS and of PSS over the servers, the children of this process, and all their descendants."""
-    parents, pages = {}, {}
-    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        with contextlib.suppress(OSError):
-            fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-            parents[pid], pages[pid] = int(fields[1]), int(fields[21])
-    family = {os.getpid(), *servers}
-    while children := {pid for pid, parent in parents.items() if parent in family} - family:
-        family |= children
-    family.remove(os.getpid())
-    return sum(pages[pid] for pid in family) * os.sysconf("SC_PAGE_SIZE") / (1 << 20), sum(map(proportional_kib, family)) / 1024
+    members = family([os.getpid(), *servers])[1:]
+    pages = sum(int(fields[21]) for pid, fields in processes() if pid in members)
+    return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20), sum(map(proportional_kib, members)) / 1024
 
 
 def proportional_kib(pid: int) -> int:
@@ -114,18 +109,15 @@ def coordination(system: System, servers: WebHdfs) -> Results:
             shell(script)
         return float(finish(load)["p99_ms"])
 
-    def elections() -> int:
-        return sum(log.read_text().count("became leader") for log in Path(servers.folder).glob("n*/node.log"))
-
-    before = elections()
-    seen = {"p99 beside job": p99_ms_beside(f"{system.jobs['sort']} && {system.remove_output()}"), "elections": elections() - before}
+    before = servers.elections()
+    seen = {"p99 beside job": p99_ms_beside(f"{system.jobs['sort']} && {system.remove_output()}"), "elections": servers.elections() - before}
     return seen | {"p99 beside plain": p99_ms_beside("LC_ALL=C nice -n 10 sort -S 150M -T . -o plain records && sync plain && rm plain")}
 
 
 def measure(name: str, system: System, rows: list[str], expected: dict[str, object]) -> Results:
     seen: Results = {}
     if system.fs:
-        shell(f"{system.fs} -put {' '.join({INPUTS[row] for row in rows})} /")
+        shell(f"{system.fs} -put {' '.join({INPUTS[row] for row in rows})} {HOME}")
     for row in (row for row in rows if row in system.jobs):
         seen |= run_job(system, row)
         if expected and summarize_output(system, row) != expected[INPUTS[row]]:
@@ -148,7 +140,7 @@ def compare(options: argparse.Namespace) -> None:
         rounds: list[Results] = []
         earlier = jobs_report.saved_rounds(options)
         for _ in range(options.rounds):
-            seen = dict(earlier[len(rounds) % len(earlier)]) if earlier else {}
+            seen = dict(earlier[len(rounds) % len(earlier)]) if earlier else {"tls": 1.0}
             for name in jobs_report.SYSTEMS:
                 with jobs_systems.start(name, options) as system:
                     seen |= measure(name, system, rows, {} if rounds else expected)

@@ -47,9 +47,9 @@ Number of elections during the sorts: {sum(seen["Quorate elections"] for seen in
 
 
 def saved_rounds(options: argparse.Namespace) -> Rounds:
-    """With `--rows`, the other rows keep their saved results."""
+    """With `--rows`, the other rows keep their saved results, unless those were measured without TLS."""
     saved = Path(options.out, "jobs.json")
-    return list(json.loads(saved.read_text())) if options.rows and saved.exists() else []
+    return [it for it in json.loads(saved.read_text()) if "tls" in it] if options.rows and saved.exists() else []
 
 
 def save(rounds: Rounds, options: argparse.Namespace) -> str:
@@ -63,7 +63,8 @@ All processes share {os.cpu_count()} cores ({report.cpu()}). Figures are medians
 Brackets show the [ratio](README.md#ratios) to Quorate.
 
 {table(rounds, options.job_mb)}
-Quorate has three nodes. Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both clusters start before timing begins.
+Quorate has three nodes, with [TLS and authentication](headline.md#set-ups); the others have neither.
+Hadoop runs two tasks at a time in one JVM, without YARN, over HDFS with three DataNodes. Both clusters start before timing begins.
 Spark (`local[2]`, DataFrames, a heap of up to 4 GB) and the remaining tools use local files. Every system writes one copy of the output.
 The word count input is drawn from 100,000 words with a Zipf distribution. The sort input consists of random 100-byte lines.
 {coordination(rounds) if "Quorate elections" in rounds[0] else ""}"""

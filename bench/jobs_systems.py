@@ -2,7 +2,6 @@
 
 import argparse
 import contextlib
-import json
 import os
 import sys
 from collections.abc import Iterator
@@ -10,7 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import hdfs_systems
-from hdfs_systems import HADOOP_LIB, TOOLS, WebHdfs, run
+from credentials import USER
+from generators import run
+from hdfs_systems import HADOOP_LIB, TOOLS, WebHdfs
+from production import HOME
 
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGES = {"Spark": "pyspark==4.3.0", "DuckDB": "duckdb==2.0.1", "Polars": "polars==2.2.0"}
@@ -19,7 +21,7 @@ SCRIPTS = {
     "sum.awk": '($1 "") != word { if (NR > 1) print word "\\t" sum; word = $1 ""; sum = 0 } { sum += $2 } END { if (NR) print word "\\t" sum }',
 }
 STREAMING = (
-    "-D dfs.replication=1 -files map.awk,sum.awk -input /words -output /out"
+    f"-D dfs.replication=1 -files map.awk,sum.awk -input {HOME}/words -output {HOME}/out"
     " -mapper 'mawk -f map.awk' -combiner 'mawk -f sum.awk' -reducer 'mawk -f sum.awk'"
 )
 
@@ -33,32 +35,33 @@ class System:
     servers: WebHdfs | None = None
 
     def read_output(self) -> str:
-        return f"{self.fs} -cat '/out/part*'" if self.fs else "cat out/part*"
+        return f"{self.fs} -cat '{HOME}/out/part*'" if self.fs else "cat out/part*"
 
     def remove_output(self) -> str:
-        return f"{self.fs} -rm -r -f -skipTrash /out" if self.fs else "rm -rf out"
+        return f"{self.fs} -rm -r -f -skipTrash {HOME}/out" if self.fs else "rm -rf out"
 
 
 def rust_program(options: argparse.Namespace) -> Path:
-    folder = Path(options.quorate).parent
-    program = Path(os.environ.get("WORDCOUNT_BIN", folder / "examples/wordcount"))
-    if not program.exists():
-        run("cargo", "build", "--manifest-path", ROOT / "Cargo.toml", "--profile", folder.name, "-p", "quorate-mapreduce", "--example", "wordcount")
-    return program.resolve()
+    return Path(os.environ.get("WORDCOUNT_BIN", Path(options.quorate).parent / "examples/wordcount")).resolve()
+
+
+def build_rust_program(options: argparse.Namespace) -> None:
+    if not rust_program(options).exists():
+        profile = Path(options.quorate).parent.name
+        run("cargo", "build", "--manifest-path", ROOT / "Cargo.toml", "--profile", profile, "-p", "quorate-mapreduce", "--example", "wordcount")
 
 
 @contextlib.contextmanager
 def quorate(options: argparse.Namespace) -> Iterator[System]:
     with hdfs_systems.quorate(options) as servers:
-        admin = ",".join(node["admin"] for node in json.loads(Path(servers.folder, "cluster.json").read_text())["nodes"])
-        variables = f"QUORATE={options.quorate} QUORATE_FILES={','.join(servers.addresses)} QUORATE_JOBS={admin}"
-        command, output = f"{variables} {options.quorate}", "--output /out --replication 1"
+        variables = f"QUORATE={options.quorate} QUORATE_CLUSTER={servers.credentials.folder} HADOOP_USER_NAME={USER}"
+        command, output = f"{variables} {options.quorate}", f"--output {HOME}/out --replication 1"
         jobs = {
-            "wordcount": f"{command} mr run wordcount --input /words {output}",
-            "rust": f"{variables} {rust_program(options)} --input /words {output}",
+            "wordcount": f"{command} mr run wordcount --input {HOME}/words {output}",
+            "rust": f"{variables} {rust_program(options)} --input {HOME}/words {output}",
             "mawk": f"{command} hadoop jar hadoop-streaming.jar {STREAMING}",
-            "sort": f"{command} mr run sort --input /records {output}",
-            "small": f"{command} mr run wordcount --input /small {output}",
+            "sort": f"{command} mr run sort --input {HOME}/records {output}",
+            "small": f"{command} mr run wordcount --input {HOME}/small {output}",
         }
         yield System(jobs, f"{command} hadoop fs", servers)
 
@@ -66,17 +69,16 @@ def quorate(options: argparse.Namespace) -> Iterator[System]:
 @contextlib.contextmanager
 def hadoop(options: argparse.Namespace) -> Iterator[System]:
     """Tasks are threads of one JVM, which spares Hadoop the start of YARN's containers."""
-    if not HADOOP_LIB.exists():
-        run("bash", f"{options.rivals}/hadoop/setup.sh", HADOOP_LIB.parent)
+    hdfs_systems.install_hadoop(options)
     with hdfs_systems.hdfs(options) as servers:
-        command = f"HADOOP_LIB={HADOOP_LIB} HADOOP_USER_NAME=root bash {options.rivals}/hadoop.sh {servers.folder}"
+        command = f"HADOOP_LIB={HADOOP_LIB} HADOOP_USER_NAME={USER} bash {options.rivals}/hadoop.sh {servers.folder}"
         example = f"{command} jar hadoop-mapreduce-examples.jar"
         tuning = "-D mapreduce.local.map.tasks.maximum=2 -D mapreduce.local.reduce.tasks.maximum=2 -D dfs.replication=1"
         jobs = {
-            "wordcount": f"{example} wordcount {tuning} /words /out",
+            "wordcount": f"{example} wordcount {tuning} {HOME}/words {HOME}/out",
             "mawk": f"{command} jar hadoop-streaming.jar {tuning} {STREAMING}",
-            "sort": f"{example} terasort {tuning} -D mapreduce.job.reduces=2 /records /out",
-            "small": f"{example} wordcount {tuning} /small /out",
+            "sort": f"{example} terasort {tuning} -D mapreduce.job.reduces=2 {HOME}/records {HOME}/out",
+            "small": f"{example} wordcount {tuning} {HOME}/small {HOME}/out",
         }
         yield System(jobs, f"{command} fs", servers)
 

@@ -22,15 +22,15 @@ PACKAGES = {
     "javac": "default-jdk-headless",
     "mawk": "mawk",
     "mvn": "maven",
+    "openssl": "openssl",
     "pgrep": "procps",
     "redis-benchmark": "redis-tools",
     "redis-cli": "redis-tools",
     "redis-server": "redis-server",
 }
 OTHER_SOURCES = {
-    "go": "Go 1.21 or later (for etcd's failover rows; --rows can leave them out)",
+    "go": "Go 1.21 or later (for etcd's failover rows, and the load generator for files)",
     "micromamba": "micromamba (to fetch servers from conda-forge)",
-    "rustc": "Rust (to build the load generator for files)",
 }
 
 
@@ -45,11 +45,11 @@ def programs(rival: str, options: argparse.Namespace) -> list[str]:
         "zookeeper": {"java": True, "javac": has_failover(options)},
         "etcd": {"etcd": "ETCD_BIN" not in os.environ, "etcdctl": "ETCDCTL_BIN" not in os.environ, "go": has_failover(options)},
         "redis": dict.fromkeys(("redis-server", "redis-cli", "redis-benchmark", "pgrep"), True),
-        "hdfs": hadoop | {"javac": True, "pgrep": True, "rustc": not hdfs_systems.LOAD.exists(), "micromamba": "WEED_BIN" not in os.environ},
+        "hdfs": hadoop | {"javac": True, "pgrep": True, "go": not hdfs_systems.LOAD.exists(), "micromamba": "WEED_BIN" not in os.environ},
         "s3": {"curl": True, "micromamba": True},
         "jobs": hadoop | {"mawk": True},
     }
-    return [program for program, is_needed in needs[rival].items() if is_needed]
+    return ["openssl", *(program for program, is_needed in needs[rival].items() if is_needed)]
 
 
 def missing(rivals: list[str], options: argparse.Namespace) -> list[str]:
@@ -71,11 +71,11 @@ def check(rivals: list[str], options: argparse.Namespace) -> None:
         sys.exit(f"compare: install {', and '.join(wanted)}")
     if "etcd" in rivals and has_failover(options):
         try:
-            rows.stock_writer("kv")
+            rows.etcd_writer()
         except subprocess.CalledProcessError:
             sys.exit(f"compare: cannot build etcd's Go client; it needs {OTHER_SOURCES['go']}")
     if "jobs" in rivals:
-        jobs_systems.rust_program(options)
+        jobs_systems.build_rust_program(options)
 
 
 def temporary_folder_on_disk() -> str:

@@ -13,12 +13,14 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
+import production
 import redis_report
 import systems
 from busy import busy_cores
+from credentials import PLAIN, USER, Credentials
 
 # Valkey is measured too if it is on the path. `interop/redis/setup-servers` installs it.
 VALKEY = "valkey-server"
@@ -35,14 +37,26 @@ class Servers:
     options: argparse.Namespace
     addresses: list[str]
     pids: list[int]
+    credentials: Credentials = PLAIN
+    cluster: production.Cluster | None = None
     write_flags: str = ""
     zookeeper: str = ""
     folder: str = ""
 
+    @classmethod
+    def of(cls, options: argparse.Namespace, cluster: production.Cluster, service: str) -> Self:
+        hosts = cluster.leader_first(service)
+        addresses, pids = [cluster.address(service, it) for it in hosts], [cluster.processes[it].pid for it in hosts]
+        return cls(options, addresses, pids, cluster.credentials, cluster, zookeeper=cluster.address("zk", hosts[0]))
+
+    def elections(self) -> int:
+        assert self.cluster
+        return self.cluster.elections()
+
     def start_load(self, servers: list[str], flags: str, api: str = "redis") -> subprocess.Popen[bytes]:
         timing = f"--seconds {self.options.seconds} --warmup 0 --json"
         command = [self.options.quorate, "bench", api, "--servers", ",".join(servers), *f"{timing} {flags}".split()]
-        return subprocess.Popen(command, stdout=subprocess.PIPE)
+        return subprocess.Popen([*command, *self.credentials.quorate_flags()], env=self.credentials.environment(), stdout=subprocess.PIPE)
 
     def rate(self, flags: str) -> float:
         load = self.start_load(self.addresses[:1], f"--clients 50 --keys {KEYS} {flags}")
@@ -101,46 +115,48 @@ def running(command: list[str], log: Path) -> Iterator[int]:
             process.send_signal(signal.SIGINT)
 
 
-@contextlib.contextmanager
-def quorate(options: argparse.Namespace, folder: Path, durability: str) -> Iterator[Servers]:
-    offset = systems.free([range(base, base + 3) for base in systems.PORT_BASES], 20_000)
-    (folder / "up.toml").write_text(f'[redis]\ndurability = "{durability}"\n')
-    command = [options.quorate, "up", "--dir", str(folder), "--port-offset", str(offset), "--config", f"{folder}/up.toml"]
-
-    def chain() -> Any:
-        view = json.loads(output(options.quorate, "view", "show", "redis", "--dir", str(folder), "--json"))
-        return view["serving"] if view else []
-
-    with running(command, folder / "up.log"):
-        wait_for("Quorate", lambda: "nodes serve" in (folder / "up.log").read_text())
-        nodes = json.loads((folder / "cluster.json").read_text())["nodes"]
-        output("redis-cli", "-u", "redis://" + nodes[0]["redis"], "ping")
-        wait_for("a chain of three", lambda: len(chain()) == len(nodes))
-        order = chain()
-        nodes = [nodes[i - 1] for i in order]
-        yield Servers(options, [it["redis"] for it in nodes], [it["pid"] for it in nodes], "", nodes[0]["zookeeper"], str(folder))
-        if chain() != order:
-            sys.exit("compare: the chain changed during the measurement")
+def client_flags(address: str, credentials: Credentials) -> list[str]:
+    host, port = address.split(":")
+    return ["-h", host, "-p", port, *credentials.redis_flags()]
 
 
 @contextlib.contextmanager
-def redis(options: argparse.Namespace, folder: Path, durability: str, program: str = "redis-server") -> Iterator[Servers]:
+def quorate(options: argparse.Namespace, durability: str) -> Iterator[Servers]:
+    # Older builds refuse a scoped user the CONFIG GET that redis-benchmark starts with, so two builds are compared without a scope.
+    grants = ("redis", "zookeeper") if vars(options).get("old") else production.GRANTS
+    with production.started(options.quorate, {"redis": f'durability = "{durability}"'}, grants) as cluster:
+        # The chain forms when the first client connects.
+        wait_for("Quorate", lambda: "PONG" in output("redis-cli", *client_flags(cluster.address("redis", 1), cluster.credentials), "ping"))
+        yield Servers.of(options, cluster, "redis")
+
+
+@contextlib.contextmanager
+def redis(options: argparse.Namespace, durability: str, program: str = "redis-server") -> Iterator[Servers]:
     first = systems.free([range(3)], 20_000)
     ports, pids = range(first, first + 3), []
-    with contextlib.ExitStack() as stack:
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder, contextlib.ExitStack() as stack:
+        credentials = Credentials.for_rival(Path(folder, "tls"))
+        file, token = credentials.file, credentials.token()
         for port in ports:
-            home = folder / str(port)
+            home = Path(folder, str(port))
             home.mkdir()
-            flags = f"--bind 127.0.0.1 --port {port} --repl-diskless-sync-delay 0 --shutdown-on-sigint now force"
+            flags = f"--bind 127.0.0.1 --port 0 --tls-port {port} --repl-diskless-sync-delay 0 --shutdown-on-sigint now force"
+            flags += f" --tls-cert-file {file('server.pem')} --tls-key-file {file('server.key')} --tls-ca-cert-file {file('ca.pem')}"
+            flags += f" --tls-replication yes --tls-auth-clients no --requirepass {token} --masterauth {token} --user {USER} on >{token} ~quorate-bench/* +@all"
             flags += " --appendonly yes --appendfsync always" if durability == "always" else ""
             flags += f" --replicaof 127.0.0.1 {first}" if port != first else ""
             pids.append(stack.enter_context(running([program, "--save", "", "--dir", str(home), *flags.split()], home / "log")))
-        wait_for("Redis' replicas", lambda: output("redis-cli", "-p", str(first), "info").count("state=online") == len(ports) - 1)
-        yield Servers(options, [f"127.0.0.1:{port}" for port in ports], pids, "--wait 2")
+        addresses = [f"127.0.0.1:{port}" for port in ports]
+        wait_for("Redis' replicas", lambda: output("redis-cli", *client_flags(addresses[0], credentials), "info").count("state=online") == len(ports) - 1)
+        yield Servers(options, addresses, pids, credentials, write_flags="--wait 2")
 
 
-def valkey(options: argparse.Namespace, folder: Path, durability: str) -> contextlib.AbstractContextManager[Servers]:
-    return redis(options, folder, durability, VALKEY)
+def valkey(options: argparse.Namespace, durability: str) -> contextlib.AbstractContextManager[Servers]:
+    return redis(options, durability, VALKEY)
+
+
+def version(program: str) -> str:
+    return output(program, "--version").split("v=")[1].split()[0]
 
 
 def read_capacity(servers: Servers, readers: list[str], write_rate: int) -> tuple[float, float]:
@@ -162,16 +178,18 @@ def measure_chain(servers: Servers, seen: Results) -> None:
     def p99_ms() -> float:
         return float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])
 
-    def elections() -> int:
-        return sum(log.read_text().count("became leader") for log in Path(servers.folder).glob("n*/node.log"))
-
-    seen["zookeeper alone"], before = p99_ms(), elections()
+    seen["zookeeper alone"], before = p99_ms(), servers.elections()
     with busy_cores():
         seen["zookeeper busy"] = p99_ms()
-    benchmark = ["redis-benchmark", "-u", "redis://" + servers.addresses[0], "-t", "set,get", "-d", "100", "-n", "20000", "-l", "-q"]
+    benchmark = ["redis-benchmark", *client_flags(servers.addresses[0], servers.credentials), "-t", "set,get", "-d", "100", "-n", "20000", "-l", "-q"]
     with running(["timeout", str(servers.options.seconds + 5), *benchmark], Path(os.devnull)):
         seen["zookeeper beside"] = p99_ms()
-    seen["elections"] = elections() - before
+    seen["elections"] = servers.elections() - before
+
+
+def check_chain(servers: Servers) -> None:
+    if servers.cluster and [servers.cluster.address("redis", it) for it in servers.cluster.chain()] != servers.addresses:
+        sys.exit("compare: the chain changed during the measurement")
 
 
 def measure_round(options: argparse.Namespace) -> Results:
@@ -179,10 +197,11 @@ def measure_round(options: argparse.Namespace) -> Results:
     rivals: list[tuple[str, Callable[..., contextlib.AbstractContextManager[Servers]]]] = [("redis", redis), *([("valkey", valkey)] if shutil.which(VALKEY) else [])]
     for durability in ("always", "memory"):
         for name, start in (("quorate", quorate), *rivals):
-            with tempfile.TemporaryDirectory(dir=options.dir) as folder, start(options, Path(folder), durability) as servers:
+            with start(options, durability) as servers:
                 servers.fill(KEYS)
                 for depth in PIPELINES:
                     seen[f"{name} {durability} {depth}"] = servers.rate(f"--pipeline {depth} {servers.write_flags}")
+                check_chain(servers)
                 if durability == "memory":
                     continue
                 for depth in PIPELINES:
@@ -191,13 +210,14 @@ def measure_round(options: argparse.Namespace) -> Results:
                     measure_chain(servers, seen)
                 servers.fill(options.entries)
                 seen[f"{name} resident"] = servers.resident_mib()
+                check_chain(servers)
     print({name: round(value, 1) for name, value in seen.items()}, file=sys.stderr)
     return seen
 
 
 def compare(options: argparse.Namespace) -> None:
     rounds = [measure_round(options) for _ in range(options.rounds)]
-    versions = [output(it, "--version").split("v=")[1].split()[0] for it in ("redis-server", VALKEY) if shutil.which(it)]
+    versions = [version(it) for it in ("redis-server", VALKEY) if shutil.which(it)]
     page = redis_report.page(rounds, versions, options)
     Path(options.out).mkdir(parents=True, exist_ok=True)
     Path(options.out, "redis.md").write_text(page)

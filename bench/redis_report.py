@@ -34,7 +34,8 @@ def page(rounds: Rounds, versions: list[str], options: argparse.Namespace) -> st
 `bench/compare redis --seconds {options.seconds}` compares Quorate (profile `{Path(options.quorate).parent.name}`) \
 with a Redis {versions[0]} primary and two replicas. \
 All servers and the load generator share {os.cpu_count()} cores ({report.cpu()}).
-The load uses 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. Brackets show the range of each [ratio](README.md#ratios).
+Both have [TLS and authentication](headline.md#set-ups). The load comes from `quorate bench redis`.
+It uses 50 connections and 100-byte values. Figures are medians of {len(rounds)} alternating runs. Brackets show the range of each [ratio](README.md#ratios).
 
 In the `always` rows, Redis runs with `appendfsync always`. In all SET rows, its clients send `WAIT 2` after each pipeline.
 `WAIT` confirms that the replicas have received a write.

@@ -66,7 +66,7 @@ STATE_FIGURES = [
     ("seconds", "startup to first write, s", False),
     ("resident_mib", "resident MiB, largest server", False),
 ]
-AROUND = [("start", "three processes, empty"), ("idle", "idle"), ("loaded", "after these loads")]
+AROUND = [("start", "restart of three empty servers"), ("idle", "idle"), ("loaded", "after these loads")]
 
 
 def page(facts, chosen, command):
@@ -80,6 +80,8 @@ def page(facts, chosen, command):
         "A ratio above 1 favours Quorate." % rival_name,
         "",
         "- Versions: %s, %s" % (facts["versions"][OURS], facts["versions"][facts["rival"]]),
+        "- Both have [TLS and authentication](headline.md#set-ups). The load comes from `quorate bench`, which leaves the servers "
+        "[more CPU than a stock client does](headline.md#why-the-generator-matters).",
     ]
     for name in facts["rounds"][0]["limits"]:
         value = figure(statistics.median(r["limits"][name] for r in facts["rounds"]))

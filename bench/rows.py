@@ -55,13 +55,17 @@ class Watchers:
         return seen
 
 
-def figures(running, words):
+def bench(running, words):
     pids = ",".join(map(str, running.pids()))
-    command = [running.quorate, "bench", *words, "--servers", running.hosts, "--pids", pids, "--json"]
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=300)
+    command = [running.quorate, "bench", *words, "--servers", running.hosts, "--pids", pids, "--json", *running.credentials.quorate_flags()]
+    ended = subprocess.run(command, env=running.credentials.environment(), capture_output=True, text=True, timeout=900)
     if not ended.stdout:
         raise RuntimeError("no figures for %s: %s" % (" ".join(words), ended.stderr.strip()))
-    seen = json.loads(ended.stdout)
+    return json.loads(ended.stdout)
+
+
+def figures(running, words):
+    seen = bench(running, words)
     return {
         "ops": seen["operations_per_second"],
         "p50_ms": seen["p50_ms"],
@@ -85,8 +89,9 @@ class Failover:
     alone = False
 
     def measure(self, running: Running, _: int) -> dict[str, float]:
-        command = [*stock_writer(running.service), running.follower_hosts()]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as writer:
+        command = [*stock_writer(running), running.follower_hosts()]
+        variables = running.credentials.environment()
+        with subprocess.Popen(command, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as writer:
             try:
                 if writer.stdout.readline() != "ready\n":
                     raise RuntimeError(f"{' '.join(command)} could not write")
@@ -106,13 +111,19 @@ class Failover:
         return seen
 
 
-@functools.cache
-def stock_writer(service: str) -> list[str]:
+def stock_writer(running: Running) -> list[str]:
     """The command of a writer in bench/outage."""
-    if service == "zk":
-        return ["java", "-cp", os.environ.get("ZK_CLASSPATH", DEBIAN_ZOOKEEPER), f"{ROOT}/bench/outage/Outage.java"]
-    clients = subprocess.check_output([ROOT / ".ci/setup-clients", "etcd-go"], text=True).strip()
-    return [f"{clients}/etcd-go/outage"]
+    if running.service == "kv":
+        return [etcd_writer()]
+    # The manifest of Debian's jar omits parts of Netty.
+    debian = ":".join([DEBIAN_ZOOKEEPER, *(f"/usr/share/java/netty-{it}.jar" for it in ("codec", "resolver", "transport-native-unix-common"))])
+    return ["java", *running.credentials.zookeeper_flags(), "-cp", os.environ.get("ZK_CLASSPATH", debian), f"{ROOT}/bench/outage/Outage.java"]
+
+
+@functools.cache
+def etcd_writer() -> str:
+    """Builds the program, unless ETCD_WRITER names it."""
+    return os.environ.get("ETCD_WRITER") or subprocess.check_output([ROOT / ".ci/setup-clients", "etcd-go"], text=True).strip() + "/etcd-go/outage"
 
 
 @dataclass
@@ -126,12 +137,7 @@ class Entries:
     alone = True
 
     def measure(self, running, _):
-        pids = ",".join(map(str, running.pids()))
-        command = [running.quorate, "bench", "create", running.service, "--servers", running.hosts, "--count", str(self.count), "--pids", pids, "--json"]
-        ended = subprocess.run(command, capture_output=True, text=True, timeout=900)
-        if not ended.stdout:
-            raise RuntimeError("no figures for %s: %s" % (self.name, ended.stderr.strip()))
-        seen = json.loads(ended.stdout)
+        seen = bench(running, ["create", running.service, "--count", str(self.count)])
         return {
             "ops": seen["per_second"],
             "resident_mib": seen["resident_after"] / 2**20,
@@ -149,11 +155,11 @@ class Overwrites:
     alone = True
 
     def measure(self, running: Running, _: int) -> dict[str, float]:
-        flags = f"bench kv --servers {running.hosts} --clients 24 --in-flight 32 --keys 1000 --seconds 1 --warmup 0 --json"
+        flags = "kv --clients 24 --in-flight 32 --keys 1000 --seconds 1 --warmup 0"
         puts = 0
         while puts < self.count:
             # Each run first writes every key once.
-            puts += 1000 + json.loads(subprocess.check_output([running.quorate, *flags.split()]))["operations"]
+            puts += 1000 + bench(running, flags.split())["operations"]
         return {"puts": puts, "resident_mib": running.resident_mib()}
 
 

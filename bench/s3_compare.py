@@ -1,79 +1,51 @@
 """`bench/compare s3`: PUT and GET against MinIO, Garage and SeaweedFS, and the cost of many objects."""
 
 import argparse
-import json
 import os
 import statistics
-import subprocess
 import sys
-import time
-import urllib.request
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
-sys.path += [str(Path(__file__).resolve().parents[1] / "interop" / folder) for folder in ("harness", "s3")]
+import production
 import report
-from cluster import QuorateCluster, wait_until
-from rivals import exported, rival
+import s3_systems
+from hdfs_systems import MIB, memory_mib
+from headline_rows import FEW_OBJECTS
+from s3_systems import LARGE_MB
 
 RIVALS = ["MinIO", "Garage", "SeaweedFS"]
-LARGE_MB = 64
-SMALL, LARGE = "--clients 16 --keys 300", f"--size {LARGE_MB}000000 --keys 1"
-# The generator's options, and the unit of one operation.
 ROWS = {
-    "PUT of 1 KiB, 16 clients, a second": (SMALL, 1),
-    "GET of them": (f"{SMALL} --reads 100 --fill", 1),
-    f"PUT of {LARGE_MB} MB, one client, MB/s": (LARGE, LARGE_MB),
-    "GET of it": (f"{LARGE} --reads 100", LARGE_MB),
+    "PUT of 1 KiB, 16 clients, a second": "put",
+    "GET of them": "get",
+    f"PUT of {LARGE_MB} MB, one client, MB/s": "put-large",
+    "GET of it": "get-large",
 }
-Server = dict[str, str]
-
-
-@contextmanager
-def ours(binary: str) -> Iterator[Server]:
-    with QuorateCluster(binary) as cluster:
-        endpoints = " ".join(f"http://{node['s3']}" for node in cluster.members().values())
-        yield exported(Path(cluster.data, "s3.env")) | {"S3_ENDPOINTS": endpoints, "NODE_PID": str(cluster.pid(1))}
-
-
-def rate(binary: str, server: Server, options: str) -> float:
-    command = [binary, "bench", "s3", "--json", "--warmup", "1", "--servers", server["S3_ENDPOINTS"].replace(" ", ","), *options.split()]
-    # A rival may fail some requests, which are printed and not counted. Quorate must fail none.
-    done = subprocess.run(command, env=server, stdout=subprocess.PIPE, timeout=1800, check="NODE_PID" in server)
-    return float(json.loads(done.stdout)["operations_per_second"]) if done.stdout else 0
 
 
 def measure(options: argparse.Namespace, name: str) -> dict[str, float]:
-    os.sync()
-    with rival(Path(options.rivals, "s3", f"{name.lower()}.sh")) if name in RIVALS else ours(options.quorate) as server:
-        # SeaweedFS fails requests until it has created its volumes.
-        wait_until(f"{name}'s first objects", lambda: rate(options.quorate, server, f"{SMALL} --seconds 1"), 120)
-        rates = {row: unit * rate(options.quorate, server, f"{load} --seconds {options.seconds}") for row, (load, unit) in ROWS.items()}
+    rates = {}
+    with ExitStack() as stack:
+        enter = stack.enter_context
+        store = enter(s3_systems.rival(options, name)) if name in RIVALS else s3_systems.of(enter(production.started(options.quorate)))
+        loads = enter(store.loads(options.quorate))
+        for row, load in ROWS.items():
+            os.sync()
+            loads[load](1)
+            sample = loads[load](options.seconds)
+            assert name in RIVALS or not sample["errors"], "Quorate has failed requests"
+            rates[row] = sample["count"] / sample["seconds"]
     print(name, rates, file=sys.stderr, flush=True)
     return rates
 
 
-def page_ms(url: str) -> float:
-    began = time.monotonic()
-    with urllib.request.urlopen(url, timeout=60) as reply:
-        assert reply.read().count(b"<Key>") == 1000
-    return 1000 * (time.monotonic() - began)
-
-
-def many_objects(binary: str, most: int) -> str:
-    with ours(binary) as server:
-        pages, resident = [], []
-        for count in (10_000, most):
-            bucket = f"{server['AWS_ENDPOINT_URL']}/objects-{count}"
-            key = f"{server['AWS_ACCESS_KEY_ID']}:{server['AWS_SECRET_ACCESS_KEY']}"
-            headers = ["-H", "x-amz-acl: public-read", "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
-            subprocess.run(["curl", "-fsSXPUT", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", key, *headers, bucket], check=True)
-            rate(binary, server, f"--bucket objects-{count} --keys {count} --size 16 --fill --clients 200 --reads 100 --seconds 1")
-            resident.append(int(Path(f"/proc/{server['NODE_PID']}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE"))
-            pages.append(statistics.median(page_ms(f"{bucket}?list-type=2&start-after=quorate-bench/{count // 2:08}") for _ in range(200)))
-    return (f"A page of 1,000 keys takes {pages[0]:.1f} ms with 10,000 objects, and {pages[1]:.1f} ms with {most:,} (medians of 200). "
-            f"Each small object adds {(resident[1] - resident[0]) / most:.0f} bytes to a voter's resident memory.")
+def many_objects(binary: str, more: int) -> str:
+    with production.started(binary) as cluster:
+        store, resident = s3_systems.of(cluster), []
+        for count in (FEW_OBJECTS, FEW_OBJECTS + more):
+            store.fill(binary, count)
+            resident.append(memory_mib(store.pids[0]) * MIB)
+    return f"Each of {more:,} small objects adds {(resident[1] - resident[0]) / more:.0f} bytes to a voter's resident memory."
 
 
 def compare(options: argparse.Namespace) -> None:
@@ -82,9 +54,9 @@ def compare(options: argparse.Namespace) -> None:
     lines = [
         "# Compared with MinIO, Garage and SeaweedFS\n",
         f"`bench/compare s3 --seconds {options.seconds} --rounds {options.rounds}` on {os.cpu_count()} cores of an {report.cpu()}.",
-        f"Quorate has the profile `{Path(options.quorate).parent.name}`, and the load comes from `quorate bench s3`.",
+        f"Quorate has the profile `{Path(options.quorate).parent.name}`. All have [TLS and authentication](headline.md#set-ups), but Garage has no TLS.",
         "Quorate, Garage and SeaweedFS keep three copies on three servers. MinIO is one process with six drives, and writes two thirds as many bytes.",
-        f"A round completes only a few large PUTs, so that row has steps of {LARGE_MB / options.seconds:.0f} MB/s. Failed requests are not counted.",
+        "Small requests come from `quorate bench s3`, and failed ones are not counted. Large ones come from curl, and count bytes by elapsed time.",
         "After each rival's figure comes Quorate's [ratio](README.md#ratios) to it, with the range over the rounds.\n",
         f"| work | {' | '.join(names)} |",
         "| --- |" + " --: |" * len(names),

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import sys
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -11,6 +12,12 @@ import rows
 
 # Figures by system, row and name.
 Round = dict[str, dict[str, dict[str, float]]]
+
+
+def alternate(turns: Sequence[Callable[[], dict[str, float]]], rounds: int) -> list[list[dict[str, float]]]:
+    """Every second round runs in reverse. The results are always in the order of `turns`."""
+    steps = itertools.islice(itertools.cycle((1, -1)), rounds)
+    return [[turn() for turn in turns[::step]][::step] for step in steps]
 
 
 def record(seen: Round, running: Any, row: Any, seconds: int) -> None:
@@ -40,7 +47,7 @@ def measure(pair: list[Any], chosen: list[Any], count: int, seconds: int) -> lis
         loads(pair, shared, rounds, seconds)
     for seen, system in itertools.product(rounds, pair):
         with system.running() as running:
-            seen[system.name] |= {"start": {"seconds": running.start_seconds}, "idle": {"resident_mib": running.resident_mib()}}
+            seen[system.name] |= {"start": {"seconds": running.restart()}, "idle": {"resident_mib": running.resident_mib()}}
             for row in failovers:
                 record(seen, running, row, seconds)
     for row, system in itertools.product([row for row in chosen if row.alone], pair):

@@ -1,7 +1,7 @@
 """Starts, inspects and stops the systems under test. Only processes started here are ended.
 
 A system is compared as one of two services: `zk` (ZooKeeper's protocol) or `kv` (etcd's API). The scripts in bench/rivals start
-the rivals. ETCD_BIN and ZK_CLASSPATH choose other versions than Debian's.
+the rivals, with TLS and authentication; production.py starts their counterpart. ETCD_BIN and ZK_CLASSPATH choose other versions than Debian's.
 """
 
 import contextlib
@@ -14,8 +14,10 @@ import socket
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import jvm
+from credentials import PLAIN, Credentials
 
 PORT_BASES = (2181, 2379, 8080, 7400)
 
@@ -40,8 +42,8 @@ def free(spans, start):
 class Running:
     """A running cluster."""
 
-    def __init__(self, system, hosts, start_seconds):
-        self.system, self.hosts, self.start_seconds = system, hosts, start_seconds
+    def __init__(self, system, hosts):
+        self.system, self.hosts, self.credentials = system, hosts, system.credentials
         self.quorate, self.service, self.pids = system.binary, system.service, system.pids
         self.stopped = None
 
@@ -69,7 +71,7 @@ class Running:
         self.system.halt()
         began = time.monotonic()
         self.system.start()
-        first_write(self.system, self.hosts)
+        first_write(self.system, self.hosts, self.credentials)
         return time.monotonic() - began
 
     def cpu_seconds(self):
@@ -89,35 +91,34 @@ class Running:
         return max(pages) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
-def first_write(system, hosts):
+def first_write(system, hosts, credentials=PLAIN):
     """Waits for the first acknowledged write."""
     end = time.monotonic() + 90
     while time.monotonic() < end:
-        if system.service == "zk":
-            command = [system.binary, "zk", "--servers", hosts, "create", "/started-%d" % time.monotonic_ns(), "x"]
-        else:
-            # Not `quorate kv put`: that numbers its calls, which only we understand.
-            command = [system.binary, "bench", "create", "kv", "--servers", hosts, "--count", "1"]
+        # Not `quorate kv put`: that numbers its calls, which only we understand.
+        command = [system.binary, "bench", "create", system.service, "--servers", hosts, "--count", "1", *credentials.quorate_flags()]
         # Without a pipe to wait on, Python would notice the exit up to 50 ms late.
-        if subprocess.run(command, capture_output=True, timeout=60).returncode == 0:
+        ended = subprocess.run(command, env=credentials.environment(), capture_output=True, text=True, timeout=60)
+        if ended.returncode == 0:
             return
         time.sleep(0.01)
-    raise RuntimeError("no write was acknowledged by %s within 90 s" % hosts)
+    raise RuntimeError("no write was acknowledged by %s within 90 s: %s" % (hosts, ended.stderr))
 
 
 class System:
     """Started in a folder of its own, which is removed afterwards."""
 
+    credentials = PLAIN
+
     @contextlib.contextmanager
     def running(self):
         shutil.rmtree(self.folder, ignore_errors=True)
         self.choose_ports()
-        began = time.monotonic()
         try:
             self.start()
             hosts = self.hosts()
-            first_write(self, hosts)
-            yield Running(self, hosts, time.monotonic() - began)
+            first_write(self, hosts, self.credentials)
+            yield Running(self, hosts)
         finally:
             self.halt()
             shutil.rmtree(self.folder, ignore_errors=True)
@@ -127,6 +128,8 @@ class System:
 
 
 class Quorate(System):
+    """`quorate up`, without TLS or users."""
+
     name = "quorate"
     FIRST_PORTS = {"zk": 2181, "kv": 2379}
 
@@ -159,27 +162,6 @@ class Quorate(System):
     def pids(self):
         return [node["pid"] for node in self.nodes()]
 
-    def leader(self):
-        """The leader of the service's own group."""
-        status = subprocess.run([self.binary, "status", "--dir", self.folder, "--json"], capture_output=True, text=True)
-        group = {"zk": "coordination", "kv": "kv"}[self.service]
-        for node in json.loads(status.stdout)["nodes"]:
-            if any(g["name"] == group and g["role"] == "leader" for g in node.get("groups", [])):
-                return node
-        raise RuntimeError("no leader of the group %s: %s" % (group, status.stdout))
-
-    def leader_pid(self):
-        return self.leader()["pid"]
-
-    def kill_leader(self):
-        leader = self.leader()
-        self.killed = leader["id"]
-        os.kill(leader["pid"], signal.SIGKILL)
-
-    def revive(self):
-        command = [self.binary, "node", "start", "--dir", self.folder, "--id", str(self.killed)]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-
 
 class Scripted(System):
     """Started by a script of --rivals."""
@@ -189,6 +171,7 @@ class Scripted(System):
         self.script = os.path.realpath(os.path.join(rivals, self.SCRIPT))
         if not os.path.exists(self.script):
             raise SystemExit("compare: no %s; --rivals names its folder" % self.script)
+        self.credentials = Credentials.for_rival(Path(folder, self.name + "-tls"))
 
     def choose_ports(self):
         self.base = free([range(0, 40)], 25000)
@@ -196,10 +179,10 @@ class Scripted(System):
     def ask(self, verb, *words):
         return subprocess.run([self.script, verb, self.folder, *words], capture_output=True, text=True, timeout=120).stdout.strip()
 
-    def create(self, **variables):
+    def create(self):
         """Starts a new cluster. If the script fails, its message ends the run."""
         command = [self.script, "start", self.folder, str(self.base)]
-        ended = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, timeout=120)
+        ended = subprocess.run(command, env=os.environ | {"TLS_DIR": str(self.credentials.folder)}, capture_output=True, text=True, timeout=120)
         if ended.returncode:
             raise SystemExit("compare: %s does not start: %s" % (self.name, ended.stderr.strip()))
 
@@ -232,7 +215,7 @@ class ZooKeeper(Scripted):
             self.create()
 
     def hosts(self):
-        return self.ask("hosts")
+        return ",".join("127.0.0.1:%d" % (self.base + 30 + int(server)) for server in self.servers())
 
     def servers(self):
         return sorted(name for name in os.listdir(self.folder) if name.isdigit())
@@ -269,11 +252,10 @@ class Etcd(Scripted):
         if os.path.isdir(self.folder):
             self.ask("restart-dead")
         else:
-            # Without START_WAIT=0 it would wait for a leader, and tenths of a second too long.
-            self.create(START_WAIT="0")
+            self.create()
 
     def hosts(self):
-        return self.ask("endpoints").replace("http://", "")
+        return self.ask("endpoints").replace("https://", "")
 
     def pids(self):
         return [int(pid) for pid in self.ask("pids").split()]
@@ -288,6 +270,7 @@ class Etcd(Scripted):
 
     def revive(self):
         self.ask("restart-dead")
+        first_write(self, self.hosts(), self.credentials)
 
 
 RIVALS = {system.name: system for system in (ZooKeeper, Etcd)}

@@ -16,7 +16,7 @@ public class Outage {
         input.setDaemon(true);
         input.start();
         try (ZooKeeper client = new ZooKeeper(arguments[0], SESSION_TIMEOUT_MS, event -> {})) {
-            String parent = client.create("/outage-", null, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT_SEQUENTIAL);
+            String parent = client.create("/quorate-bench/outage-", null, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT_SEQUENTIAL);
             System.out.println("ready");
             Set<String> acknowledged = new HashSet<>();
             long last = System.nanoTime();

@@ -1,4 +1,5 @@
 // One writer on etcd's own client at its defaults. See Failover in rows.py for its input and output.
+// It takes its certificates from the variables of etcdctl.
 package main
 
 import (
@@ -11,11 +12,17 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 func main() {
-	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ",")})
+	files := transport.TLSInfo{TrustedCAFile: os.Getenv("ETCDCTL_CACERT"), CertFile: os.Getenv("ETCDCTL_CERT"), KeyFile: os.Getenv("ETCDCTL_KEY")}
+	config, err := files.ClientConfig()
+	if err != nil {
+		log.Fatal(err)
+	}
+	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ","), TLS: config})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -24,7 +31,7 @@ func main() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		stop.Store(true)
 	}()
-	prefix := fmt.Sprintf("outage-%d/", time.Now().UnixNano())
+	prefix := fmt.Sprintf("quorate-bench/outage-%d/", time.Now().UnixNano())
 	acknowledged := map[string]bool{}
 	var last time.Time
 	var gap time.Duration

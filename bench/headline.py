@@ -1,0 +1,163 @@
+"""Measures every service against its rival, or against another build. docs/performance/headline.md has the method.
+
+    headline.py --quorate target/release/quorate --out FOLDER [--old BINARY] [PART...]
+
+It prints a table and changes no page; `bench/figures.py --only headline` does. Each part is saved as FOLDER/PART.json, so the same command
+resumes a run. To measure a part again, delete its file. It needs the Python of target/interop-venv, which `.ci/setup` makes.
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import headline_report
+import headline_sides
+import prerequisites
+import report
+from generators import Sample
+from headline_rows import HEADLINE, PARTS, Row
+from headline_sides import Options, Side
+from side_by_side import alternate
+
+# The modules above have put this on the path.
+# isort: split
+import namespaces
+
+# In a row with snapshots, a rival's turn has this many runs of the generator.
+RIVAL_RUNS = 3
+PART_SECONDS_MAX = 3600
+
+
+def turn(side: Side, row: Row, options: Options) -> Sample:
+    """One system's share of a round. In a row with snapshots, Quorate's goes on until it has finished one."""
+    os.sync()
+    total: dict[str, float] = {}
+
+    def add(sample: Sample) -> None:
+        total.update({name: total.get(name, 0) + value for name, value in sample.items()})
+
+    load = partial(side.loads[row.name], options.seconds)
+    if row.snapshot and side.cluster:
+        before = side.cluster.snapshots(row.snapshot)
+        while not total or not (total["snapshots"] or total["seconds"] >= options.snapshot_seconds):
+            add(load() | {"snapshots": len(side.cluster.snapshots(row.snapshot) - before)})
+    else:
+        for _ in range(RIVAL_RUNS if row.snapshot and options.snapshot_seconds else 1):
+            add(load())
+    print(f"  {row.title}, {side.version}: {report.brief(total)}", file=sys.stderr)
+    assert total["count"], "no request has succeeded"
+    assert not (side.cluster and total["errors"]), "Quorate has failed requests"
+    return total
+
+
+def rates(sides: list[Side], part: str, options: Options) -> dict[str, list[list[Sample]]]:
+    for side in sides:
+        if side.warm_up and not options.cold:
+            side.warm_up()
+    found = {}
+    for row in PARTS[part].rows:
+        for side in sides:
+            # A first run is slow, so the second sets the number of requests. The sort has a fixed size.
+            for _ in range(1 if options.cold or part == "sort" else 2):
+                side.loads[row.name](1)
+        found[row.name] = alternate([partial(turn, side, row, options) for side in sides], options.rounds)
+    return found
+
+
+def saved(part: str, options: Options) -> Any:
+    file = options.out / f"{part}.json"
+    return json.loads(file.read_text()) if file.exists() else {}
+
+
+def measure(part: str, options: Options) -> None:
+    """Saves the rates before it kills anything. In each round, Quorate's sample is listed first."""
+
+    def save(**more: object) -> None:
+        unfinished = options.out / f"{part}.unfinished"
+        unfinished.write_text(json.dumps(saved(part, options) | more, indent=1) + "\n")
+        unfinished.rename(options.out / f"{part}.json")
+
+    binaries = [options.quorate] if part == "listing" and not options.old else [options.quorate, options.old]
+    with contextlib.ExitStack() as stack:
+        sides = [stack.enter_context(headline_sides.SIDES[part](options, binary)) for binary in binaries]
+        if "rows" not in saved(part, options):
+            sizes = {name: getattr(options, name) for name in ("seconds", "snapshot_seconds", "cold", "files", "file_mib", "job_mb")}
+            save(versions=[side.version for side in sides], options=sizes, rows=rates(sides, part, options))
+        os.sync()
+        pauses = [side.pause for side in sides if side.pause and not options.old]
+        save(pauses=alternate(pauses, options.rounds) if pauses else [])
+
+
+def isolate(folder: str) -> None:
+    """Enters namespaces, so that every server ends with this process. Their first process only reaps the rivals' daemons."""
+    namespaces.enter()
+    if child := os.fork():
+        while (ended := os.wait())[0] != child:
+            pass
+        sys.exit(os.waitstatus_to_exitcode(ended[1]))
+    os.environ["TMPDIR"] = tempfile.tempdir = folder
+    os.chdir(folder)
+
+
+def run_part(part: str, options: Options) -> None:
+    began = time.monotonic()
+    try:
+        headline_sides.install(part, options)
+        with tempfile.TemporaryDirectory(dir=options.dir, ignore_cleanup_errors=True) as folder:
+            subprocess.run([sys.executable, *sys.argv, "--inside", part, "--dir", folder], stdout=sys.stderr, timeout=PART_SECONDS_MAX, check=True)
+    except (RuntimeError, OSError, subprocess.SubprocessError) as error:
+        print(f"headline: {part} failed: {error}", file=sys.stderr)
+    print(f"{part}: {time.monotonic() - began:.0f} s", file=sys.stderr)
+
+
+def arguments() -> Options:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=list(HEADLINE), help=f"{', '.join(PARTS)} (default: all but the last two)")
+    parser.add_argument("--quorate", type=os.path.abspath, required=True)
+    parser.add_argument("--out", type=lambda it: Path(it).resolve(), required=True, help="the folder of the results; use a new one for another build")
+    parser.add_argument("--old", type=os.path.abspath, help="this build takes the rivals' place, and nothing is killed")
+    parser.add_argument("--rounds", type=int, help="default 3, or 5 with --old")
+    parser.add_argument("--seconds", type=int, default=3, help="one run of a generator (default 3)")
+    parser.add_argument("--snapshot-seconds", type=int, default=90, help="a turn of small writes ends after this long even without a snapshot (default 90)")
+    parser.add_argument("--cold", action="store_true", help="skip the long warm-ups, to try the harness")
+    parser.add_argument("--files", type=int, default=100_000, help="the objects in the listing's large bucket")
+    parser.add_argument("--file-mib", type=int, default=256)
+    parser.add_argument("--job-mb", type=int, default=500)
+    parser.add_argument("--dir", type=os.path.abspath, default=prerequisites.temporary_folder_on_disk(), help="where the servers keep their data")
+    parser.add_argument("--inside", help=argparse.SUPPRESS)
+    parser.set_defaults(rivals=Path(__file__).resolve().with_name("rivals"))
+    options = parser.parse_args()
+    options.rounds = options.rounds or (5 if options.old else 3)
+    if unknown := set(options.parts) - set(PARTS):
+        parser.error(f"there is no part {min(unknown)}")
+    return options
+
+
+def main() -> None:
+    options = arguments()
+    if options.inside:
+        isolate(options.dir)
+        return measure(options.inside, options)
+
+    def missing() -> list[str]:
+        return [part for part in options.parts if "pauses" not in saved(part, options)]
+
+    options.out.mkdir(parents=True, exist_ok=True)
+    for part in missing():
+        run_part(part, options)
+    results = {part: it for part in options.parts if (it := saved(part, options))}
+    print(headline_report.ranges(results, ("new", "old") if options.old else ("Quorate", "rival")))
+    if missing():
+        sys.exit(f"headline: these parts are not done: {', '.join(missing())}")
+
+
+if __name__ == "__main__":
+    main()

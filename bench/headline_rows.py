@@ -1,0 +1,53 @@
+"""What `bench/headline.py` measures. A part is a pair of systems that run side by side, and its results are one file."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Row:
+    # The load's name in headline_sides.py.
+    name: str
+    title: str
+    unit: str = "/s"
+    # The service whose snapshot Quorate's turn waits for.
+    snapshot: str = ""
+    is_headline: bool = True
+
+
+@dataclass(frozen=True)
+class Part:
+    rows: tuple[Row, ...]
+    # What the rival is spared.
+    caveat: str = ""
+
+
+MB_S = " MB/s"
+HEADLINE = {
+    "zookeeper": Part((Row("write", "ZooKeeper writes", snapshot="zk"), Row("read", "ZooKeeper reads"))),
+    "etcd": Part((
+        Row("put", "etcd puts", snapshot="kv"),
+        Row("get", "etcd linearizable gets"),
+        Row("own-put", "etcd puts from `quorate bench`", is_headline=False),
+    )),
+    "redis": Part((Row("set", "Redis SET", snapshot="redis"), Row("get", "Redis GET")), "does not wait for replicas"),
+    "s3-put": Part((Row("put", "S3 PUT of 1 KiB", snapshot="s3"),), "one copy of metadata"),
+    "s3-get": Part((Row("get", "S3 GET of 1 KiB"),), "no TLS"),
+    "s3-large": Part((Row("put-large", "S3 PUT of 64 MB", MB_S), Row("get-large", "S3 GET of 64 MB", MB_S)), "one process"),
+    "files": Part((Row("put", "writing a large file", MB_S), Row("get", "reading a large file", MB_S)), "no TLS, login or sync"),
+    "sort": Part((Row("sort", "a sort job", MB_S),), "local files, no TLS or login"),
+    "guests": Part((Row("set", "SET in a guest"),), "no TLS or disk"),
+}
+TLS = Part((
+    Row("redis-set", "Redis SET, 50 clients"),
+    Row("redis-pipeline", "Redis SET, pipelines of 32"),
+    Row("redis-get", "Redis GET, 50 clients"),
+    Row("kv", "etcd puts, 100 clients"),
+    Row("zk", "ZooKeeper writes, 24 clients x 32"),
+    Row("put", "S3 PUT of 1 KiB, 16 clients"),
+    Row("get", "S3 GET of 1 KiB, 16 clients"),
+    Row("put-large", "S3 PUT of 64 MB, one client", MB_S),
+    Row("get-large", "S3 GET of 64 MB, one client", MB_S),
+))
+PARTS = HEADLINE | {"tls": TLS, "listing": Part((Row("few", "pages of 1,000 keys, small bucket"), Row("many", "pages of 1,000 keys, large bucket")))}
+# The objects in the small bucket. The large one has --files.
+FEW_OBJECTS = 10_000

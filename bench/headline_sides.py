@@ -1,0 +1,299 @@
+"""Starts one side of each part of headline_rows.py: the given build of Quorate, or without one the rival."""
+
+import argparse
+import contextlib
+import functools
+import itertools
+import os
+import shlex
+import signal
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import guests
+import hdfs_compare
+import hdfs_systems
+import jobs_compare
+import jobs_systems
+import jvm
+import pauses
+import production
+import redis_compare
+import rows
+import s3_systems
+import systems
+from credentials import PLAIN, Credentials
+from generators import CURL, Load, Sample, Target, accounted, run
+from headline_rows import FEW_OBJECTS
+from production import HOME, Cluster
+
+# The modules above have put these on the path.
+# isort: split
+from cluster import QuorateCluster, wait_until
+from solo_guest import build, solo
+
+Options = argparse.Namespace
+ZOOKEEPER_LOAD = "zk --clients 24 --in-flight 32"
+REDIS_LOAD = ("-c", "50", "-r", str(redis_compare.KEYS))
+# redis-benchmark puts a number in place of the last word.
+REDIS_KEY = "quorate-bench/__rand_int__"
+SET = ("SET", REDIS_KEY, "x" * 100)
+GUEST_PORT = 4000
+
+
+@dataclass
+class Side:
+    version: str
+    loads: dict[str, Load]
+    cluster: Cluster | None = None
+    pause: Callable[[], Sample] | None = None
+    # The long warm-up of a JVM.
+    warm_up: Callable[[], object] | None = None
+
+
+def with_binary(options: Options, binary: str) -> Options:
+    return Options(**vars(options) | {"quorate": binary})
+
+
+@contextmanager
+def raft_side(options: Options, binary: str | None, rival: Any, grant: str) -> Iterator[tuple[Side, Target]]:
+    with tempfile.TemporaryDirectory() as folder:
+        system: Any = production.Quorate(binary, folder, rival.service, (grant,)) if binary else rival(options.quorate, options.rivals, folder)
+        with system.running() as running:
+            side = Side(system.version(), {}, system.cluster if binary else None, partial(rows.Failover("", "").measure, running, 0))
+            yield side, Target(running.hosts.split(","), running.pids(), system.credentials)
+
+
+@contextmanager
+def zookeeper(options: Options, binary: str | None) -> Iterator[Side]:
+    with raft_side(options, binary, systems.ZooKeeper, "zookeeper:/quorate-bench") as (side, target):
+        write, read = (target.quorate_bench(options.quorate, f"{ZOOKEEPER_LOAD} --reads {percent}") for percent in (0, 100))
+        side.loads = {"write": write, "read": read}
+        if not binary:
+            side.warm_up = partial(jvm.warm_up, target.pids, lambda: (write(6), read(3)))
+        yield side
+
+
+@contextmanager
+def etcd(options: Options, binary: str | None) -> Iterator[Side]:
+    # The keys of etcd's generator have no common prefix.
+    with raft_side(options, binary, systems.Etcd, "etcd") as (side, target):
+        clients = "--clients 100 --conns 10"
+        side.loads = {
+            "put": target.etcd_benchmark(f"put {clients} --key-size 22 --val-size 256 --key-space-size 1000"),
+            "get": target.etcd_benchmark(f"range quorate-bench/00000000 {clients}"),
+            "own-put": target.quorate_bench(options.quorate, "kv --clients 100"),
+        }
+        yield side
+
+
+@contextmanager
+def redis(options: Options, binary: str | None) -> Iterator[Side]:
+    def checked(load: Load, seconds: int) -> Sample:
+        """A chain that has lost a replica would be faster."""
+        sample = load(seconds)
+        redis_compare.check_chain(servers)
+        return sample
+
+    with redis_compare.quorate(with_binary(options, binary), "always") if binary else redis_compare.redis(options, "always") as servers:
+        load = partial(Target(servers.addresses, servers.pids, servers.credentials).redis_benchmark, *servers.credentials.redis_flags(), *REDIS_LOAD)
+        loads: dict[str, Load] = {"set": partial(checked, load(*SET)), "get": partial(checked, load("GET", REDIS_KEY))}
+        if cluster := servers.cluster:
+            yield Side(cluster.version(), loads, cluster, partial(pauses.without_leader, cluster, "redis", pauses.redis_writer))
+        else:
+            yield Side(f"Redis {redis_compare.version('redis-server')}", loads)
+
+
+def garage_pause(options: Options) -> Sample:
+    """Garage has no leader, so any other node is killed."""
+    with s3_systems.rival(options, "Garage") as store:
+        store.small(options.quorate)
+        return pauses.longest(pauses.s3_writer(store.addresses[0], store.credentials), partial(os.kill, store.pids[1], signal.SIGKILL))
+
+
+@contextmanager
+def s3(rival: str, options: Options, binary: str | None) -> Iterator[Side]:
+    # Small PUTs would need minutes to fill the default of 64 MiB.
+    settings = {"": f"snapshot_log_bytes = {8 << 20}"} if rival == S3_RIVALS["s3-put"] else {}
+    with ExitStack() as stack:
+        cluster = stack.enter_context(production.started(binary, settings)) if binary else None
+        store = s3_systems.of(cluster) if cluster else stack.enter_context(s3_systems.rival(options, rival))
+        side = Side(store.version, stack.enter_context(store.loads(options.quorate)), cluster)
+        # Of the three rivals, only Garage is set up to survive the loss of any process.
+        if rival == "Garage":
+            side.pause = partial(pauses.without_leader, cluster, "s3", pauses.s3_writer) if cluster else partial(garage_pause, options)
+        yield side
+
+
+@contextmanager
+def files(options: Options, binary: str | None) -> Iterator[Side]:
+    def writer(address: str, credentials: Credentials) -> pauses.Write:
+        url = f"{credentials.url(address)}/webhdfs/v1{HOME}/pause?op=CREATE&overwrite=true"
+        return partial(run, *CURL, *credentials.certificate_flags(), "-L", "-T", small, url)
+
+    def location() -> str:
+        """Each upload has a new name, because freeing the previous file would delay the syncs."""
+        return str(servers.call("PUT", servers.url(f"/large-{next(numbers)}", "CREATE&noredirect=true"))["Location"])
+
+    numbers = itertools.count()
+    with (
+        hdfs_compare.local_file(options, options.file_mib << 20) as source,
+        hdfs_compare.local_file(options, 1024) as small,
+        hdfs_systems.quorate(with_binary(options, binary)) if binary else hdfs_systems.hdfs(options) as servers,
+    ):
+        transfers = partial(Target(servers.addresses, servers.pids, servers.credentials).transfers, servers.credentials.certificate_flags())
+        loads = {"put": transfers(location, source, True), "get": transfers(partial(servers.url, "/large-0", "OPEN"), source, False)}
+        if cluster := servers.cluster:
+            yield Side(cluster.version(), loads, cluster, partial(pauses.without_leader, cluster, "files", writer))
+        else:
+            yield Side(f"HDFS {hdfs_systems.install_hadoop(options)}", loads, warm_up=lambda: [load(2) for _ in range(4) for load in loads.values()])
+
+
+@functools.cache
+def sort_input(megabytes: int) -> object:
+    """Both sides share the working directory."""
+    return jobs_compare.prepare(["sort"], megabytes)["records"]
+
+
+@contextmanager
+def sort(options: Options, binary: str | None) -> Iterator[Side]:
+    def job() -> Sample:
+        began = time.monotonic()
+        jobs_compare.shell(system.jobs["sort"])
+        return {"count": options.job_mb, "seconds": time.monotonic() - began}
+
+    def load(_: int) -> Sample:
+        sample = accounted(cluster.pids() if cluster else [], job)
+        if not next(numbers):
+            assert jobs_compare.summarize_output(system, "sort") == expected, "the sort's output is wrong"
+        jobs_compare.shell(system.remove_output())
+        return sample
+
+    def writer(_: str, credentials: Credentials) -> pauses.Write:
+        command = ["env", f"QUORATE_CLUSTER={credentials.folder}", binary, "mr", "run", "wordcount", "--input", f"{HOME}/map.awk"]
+        return lambda: run(*command, "--output", f"{HOME}/pause-{time.monotonic_ns()}")
+
+    expected, numbers = sort_input(options.job_mb), itertools.count()
+    with jobs_systems.quorate(with_binary(options, binary)) if binary else contextlib.nullcontext(jobs_systems.engine("DuckDB")) as system:
+        if cluster := system.servers.cluster if system.servers else None:
+            jobs_compare.shell(f"{system.fs} -put records map.awk {HOME}")
+            # The group of jobs starts with the first job.
+            writer("", cluster.credentials)()
+            yield Side(cluster.version(), {"sort": load}, cluster, partial(pauses.without_leader, cluster, "jobs", writer))
+        else:
+            yield Side(jobs_systems.PACKAGES["DuckDB"].replace("duckdb==", "DuckDB "), {"sort": load})
+
+
+def guest_places(cluster: Cluster) -> tuple[int, str]:
+    """Waits for a primary and a backup. Returns the primary's host, and the guest's address on the third host."""
+
+    def places() -> tuple[int, str] | None:
+        reports = {host: it for host in cluster.hosts for it in cluster.status(host)["guests"]["all"] if it["address"]}
+        hosts = {it["role"]: host for host, it in reports.items() if it["role"] == "spare" or it.get(it["role"]) == cluster.node_id(host)}
+        if set(hosts) != {"primary", "backup", "spare"} or len({it["epoch"] for it in reports.values()}) > 1:
+            return None
+        return hosts["primary"], f"127.0.0.1:{reports[hosts['spare']]['address'].rpartition(':')[2]}"
+
+    primary, address = wait_until("a primary, a backup and a spare", places, cluster.patience, 0.2)
+    return primary, address
+
+
+@contextmanager
+def guest(options: Options, binary: str | None) -> Iterator[Side]:
+    def pause() -> Sample:
+        primary, address = guest_places(cluster)
+        seen = pauses.longest(pauses.guest_writer(address, cluster.credentials), lambda: cluster.kill(primary))
+        cluster.revive()
+        return seen
+
+    if binary:
+        with production.started(binary) as cluster:
+            cluster.quorate("guest", "run", "kv", build("kv"), "--port", GUEST_PORT, "--tls")
+            target = Target([guest_places(cluster)[1]], cluster.pids(), cluster.credentials)
+            load = target.redis_benchmark("--tls", "--cacert", cluster.credentials.file("ca.pem"), *REDIS_LOAD, *SET)
+            yield Side(cluster.version(), {"set": load}, cluster, pause)
+    else:
+        with solo(guests.engine_of(Path(options.quorate)), build("kv"), "--plain") as alone:
+            yield Side("the program alone", {"set": Target([f"127.0.0.1:{alone.port}"], [alone.process.pid], PLAIN).redis_benchmark(*REDIS_LOAD, *SET)})
+
+
+@contextmanager
+def tls(options: Options, binary: str | None) -> Iterator[Side]:
+    """The rival is the same build under `quorate up`."""
+    words = {
+        "redis-set": "redis --clients 50",
+        "redis-pipeline": "redis --clients 50 --pipeline 32",
+        "redis-get": "redis --clients 50 --reads 100",
+        "kv": "kv --clients 100",
+        "zk": ZOOKEEPER_LOAD,
+    }
+    fields = {"redis": "redis", "kv": "etcd", "zk": "zookeeper", "s3": "s3"}
+    with ExitStack() as stack:
+        if cluster := stack.enter_context(production.started(binary)) if binary else None:
+            addresses, pids, credentials = {it: cluster.addresses(it) for it in fields}, cluster.pids(), cluster.credentials
+        else:
+            up = stack.enter_context(QuorateCluster(options.quorate, directory=tempfile.gettempdir()))
+            addresses = {service: [node[field] for node in up.members().values()] for service, field in fields.items()}
+            pids, credentials = [up.pid(it) for it in up.ids], Credentials(None, production.s3_key(Path(up.data, "s3.env")))
+        loads = {name: Target(addresses[it.split()[0]], pids, credentials).quorate_bench(options.quorate, it) for name, it in words.items()}
+        store = s3_systems.Store(addresses["s3"], pids, credentials, "`init`" if binary else "`up`")
+        yield Side(store.version, loads | stack.enter_context(store.loads(options.quorate)), cluster)
+
+
+@contextmanager
+def listing(options: Options, binary: str | None) -> Iterator[Side]:
+    """It has no rival. The bucket grows when a row first runs."""
+
+    @functools.cache
+    def pages(objects: int) -> Load:
+        store.fill(options.quorate, objects)
+        return store.pages(objects)
+
+    assert binary
+    with production.started(binary) as cluster:
+        store = s3_systems.of(cluster)
+        yield Side(store.version, {"few": lambda seconds: pages(FEW_OBJECTS)(seconds), "many": lambda seconds: pages(options.files)(seconds)}, cluster)
+
+
+S3_RIVALS = {"s3-put": "SeaweedFS", "s3-get": "Garage", "s3-large": "MinIO"}
+SIDES: dict[str, Callable[[Options, str | None], AbstractContextManager[Side]]] = {
+    "zookeeper": zookeeper,
+    "etcd": etcd,
+    "redis": redis,
+    **{part: partial(s3, rival) for part, rival in S3_RIVALS.items()},
+    "files": files,
+    "sort": sort,
+    "guests": guest,
+    "tls": tls,
+    "listing": listing,
+}
+
+
+def install(part: str, options: Options) -> None:
+    """Fetches and builds what a part needs, and selects it in the environment. The part itself runs without a network."""
+    if part in ("zookeeper", "etcd"):
+        exports = run(rows.ROOT / "bench/newest-rivals", hdfs_systems.TOOLS)
+        os.environ.update(word.partition("=")[::2] for word in shlex.split(exports)[1:])
+    if part == "etcd":
+        os.environ["ETCD_WRITER"] = rows.etcd_writer()
+    if part in ("redis", "guests"):
+        os.environ["PATH"] = f"{run(rows.ROOT / 'interop/redis/setup-servers').strip()}/redis-8.8/bin:{os.environ['PATH']}"
+    if part == "guests":
+        build("kv")
+        for engine in (guests.engine_of(Path(it)) for it in (options.quorate, options.old) if it):
+            if not Path(engine).is_file():
+                raise RuntimeError(f"there is no {engine}")
+    if options.old:
+        return
+    if part in S3_RIVALS:
+        s3_systems.install(options, S3_RIVALS[part])
+    if part == "files":
+        hdfs_systems.install_hadoop(options)
+    if part == "sort":
+        jobs_systems.engine("DuckDB")
