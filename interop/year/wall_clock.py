@@ -27,7 +27,7 @@ def install() -> NoReturn:
 
 
 def is_ahead() -> bool:
-    return any(FILE.read_bytes())
+    return FILE.exists() and any(FILE.read_bytes())
 
 
 def set_day(day: int) -> None:

@@ -71,8 +71,7 @@ class YearCluster:
 
     def add_voter(self, number: int, flags: str = "") -> None:
         host = self.join(number, self.new, f"{token_in(self.admin('invite'))} {flags}".strip())
-        node, = re.findall(r"^node = (\d+)$", host.path("/var/lib/quorate/quorate.toml").read_text(), re.MULTILINE)
-        self.voters[int(node)] = host
+        self.voters[host.node_id()] = host
 
     @property
     def seat(self) -> Host:

@@ -1,6 +1,7 @@
 """Hosts with their own network, /etc, /usr/bin and /var/lib, on which an operator types commands."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -40,12 +41,16 @@ class Network(namespaces.Network):
         return f"10.0.0.{i}"
 
 
+def install_stand_in(name: str, script: str) -> None:
+    Path(deploy.BIN, name).write_text(script)
+    Path(deploy.BIN, name).chmod(0o755)
+
+
 def install_stand_ins() -> None:
     """Replaces sudo and systemctl."""
     os.makedirs(deploy.BIN)
-    for name, text in (("sudo", "#!/bin/sh" + deploy.STAND_INS["sudo"]), ("systemctl", SYSTEMCTL)):
-        Path(deploy.BIN, name).write_text(text)
-        Path(deploy.BIN, name).chmod(0o755)
+    install_stand_in("sudo", "#!/bin/sh" + deploy.STAND_INS["sudo"])
+    install_stand_in("systemctl", SYSTEMCTL)
     os.environ["PATH"] = f"{deploy.BIN}:/usr/bin:{os.environ['PATH']}:/usr/sbin"
 
 
@@ -105,6 +110,10 @@ class Host:
             f"install {binary} /usr/bin/quorate",
         ):
             subprocess.run(self.shell(line), check=True)
+
+    def node_id(self) -> int:
+        node, = re.findall(r"^node = (\d+)$", self.path("/var/lib/quorate/quorate.toml").read_text(), re.MULTILINE)
+        return int(node)
 
     def node_process(self) -> Path:
         return Path("/proc", self.path(PID_FILE).read_text().strip())
