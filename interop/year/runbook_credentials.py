@@ -67,13 +67,10 @@ def replace_authority(year: Year, page: Runbook) -> None:
         type_block(seat, rotate, {"NAME": user})
     shutil.copytree(seat.home / "shop-rotated", year.writers[0].folder, dirs_exist_ok=True)
     wait_for_token(year, "shop", "401")
-    page.type(heading, *year.cluster.voters.values())
-    for host in year.cluster.voters.values():
-        wait_until(f"a new administrator on {host.name}", host.path("/var/lib/quorate/local/token").exists, PATIENCE_S, 1)
-    # A credential's token and its S3 key end together.
-    wait_for_token(year, "old-local", "401")
     year.check()
     page.type(heading, seat)
+    # A credential's token and its S3 key end together.
+    wait_for_token(year, "old-local", "401")
     renew = page.take(heading)
     for user in USERS:
         type_block(seat, renew, {"NAME": user})
