@@ -11,7 +11,7 @@ use quorate_namespace::objects::{
     Lock, LockSettings, ObjectAnswer, ObjectAsk, POLICY_SETTING, Settings, Span, Tags, VersionId,
 };
 
-use crate::access::{Action, Block, BucketRules, Client, Denial, Policy, Question, Rules};
+use crate::access::{AccessRequest, Action, Block, BucketRules, Client, Denial, Policy, Rules};
 use crate::acl::{self, Access};
 use crate::call::Call;
 use crate::error::{Code, Error, Result, ensure, error};
@@ -27,7 +27,7 @@ fn denied() -> Error {
     error!(AccessDenied, "Access Denied")
 }
 
-impl<'a> Question<'a> {
+impl<'a> AccessRequest<'a> {
     pub(crate) fn on(self, key: &'a str, version: Option<VersionId>) -> Self {
         let action = if version.is_some() { self.action.on_version() } else { self.action };
         Self { action, key, version, ..self }
@@ -36,7 +36,7 @@ impl<'a> Question<'a> {
 
 impl<E: Exchange> Call<'_, E> {
     /// Whether the client may take an action on what the request names, apart from its version.
-    pub(crate) fn question(&self, action: Action) -> Question<'_> {
+    pub(crate) fn question(&self, action: Action) -> AccessRequest<'_> {
         let request = &self.request;
         let client = Client {
             key: self.identity.key.as_ref(),
@@ -45,7 +45,7 @@ impl<E: Exchange> Call<'_, E> {
             unix_ms: self.exchange.unix_ms(),
             request,
         };
-        Question {
+        AccessRequest {
             client,
             action,
             bucket: &request.bucket,
@@ -68,7 +68,7 @@ impl<E: Exchange> Call<'_, E> {
             (GetObject | HeadObject | PostObject, _) => {}
             (_, None) => _ = self.identity.key.as_ref().ok_or_else(denied)?,
             (_, Some(action)) if self.assume(operation, action)? => {}
-            (_, Some(action)) => Box::pin(self.authorize_anew(operation, action)).await?,
+            (_, Some(action)) => Box::pin(self.authorize_again(operation, action)).await?,
         }
         if let Some(owner) = self.request.header("x-amz-expected-bucket-owner") {
             ensure!(
@@ -102,7 +102,7 @@ impl<E: Exchange> Call<'_, E> {
             return Ok(false);
         }
         let tags = attributes::tags_of_request(&self.request)?;
-        let question = Question { new_tags: Some(&tags), ..self.question(action) };
+        let question = AccessRequest { new_tags: Some(&tags), ..self.question(action) };
         let rules = Rules { settings: &Settings::new(), policy: policy.as_deref() };
         let is_allowed = question.is_granted() && rules.decide(&question).is_ok();
         let digest = || policy.map(|it| it.digest.clone()).unwrap_or_default();
@@ -110,7 +110,7 @@ impl<E: Exchange> Call<'_, E> {
         Ok(is_allowed)
     }
 
-    async fn authorize_anew(&mut self, operation: Operation, action: Action) -> Result<()> {
+    async fn authorize_again(&mut self, operation: Operation, action: Action) -> Result<()> {
         self.rules = self.read_rules(action).await?;
         self.version = self.rules.get().version(self.version);
         if matches!(
@@ -170,7 +170,7 @@ impl<E: Exchange> Call<'_, E> {
     ) -> Result<()> {
         let new_lock = locks::of_request(headers, self.exchange.unix_ms())?;
         let question =
-            Question { headers, new_tags: Some(tags), new_lock, ..self.question(action) };
+            AccessRequest { headers, new_tags: Some(tags), new_lock, ..self.question(action) };
         let access = acl::of_header(headers)?.unwrap_or(Access::Private);
         let actions = [
             Some(action),
@@ -179,7 +179,7 @@ impl<E: Exchange> Call<'_, E> {
             new_lock.legal_hold.map(|_| Action::PutObjectLegalHold),
         ];
         for action in actions.into_iter().flatten() {
-            self.permit(rules, Question { action, ..question }).await?;
+            self.permit(rules, AccessRequest { action, ..question }).await?;
         }
         check_unblocked(&rules.settings, access)
     }
@@ -188,12 +188,13 @@ impl<E: Exchange> Call<'_, E> {
     pub(crate) async fn permit_bypass(
         &self,
         rules: &BucketRules,
-        question: Question<'_>,
+        question: AccessRequest<'_>,
     ) -> Result<()> {
         if !self.bypasses_governance()? {
             return Ok(());
         }
-        self.permit(rules, Question { action: Action::BypassGovernanceRetention, ..question }).await
+        self.permit(rules, AccessRequest { action: Action::BypassGovernanceRetention, ..question })
+            .await
     }
 
     /// Whether the request bypasses governance mode. Some clients always ask for that, so it counts
@@ -204,7 +205,11 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     /// Like [`Self::judge`], but first reads the object if the policy asks for its tags.
-    pub(crate) async fn permit(&self, rules: &BucketRules, question: Question<'_>) -> Result<()> {
+    pub(crate) async fn permit(
+        &self,
+        rules: &BucketRules,
+        question: AccessRequest<'_>,
+    ) -> Result<()> {
         if !(question.action.is_on_object()
             && rules.policy.as_ref().is_some_and(|it| it.reads_tags()))
         {
@@ -213,17 +218,17 @@ impl<E: Exchange> Call<'_, E> {
         let found =
             Box::pin(self.look_up(question.bucket, question.key, question.version, Span::NOTHING))
                 .await?;
-        self.judge(rules.get(), &Question { existing: found.object(), ..question })
+        self.judge(rules.get(), &AccessRequest { existing: found.object(), ..question })
     }
 
-    pub(crate) fn judge(&self, rules: Rules<'_>, question: &Question<'_>) -> Result<()> {
+    pub(crate) fn judge(&self, rules: Rules<'_>, question: &AccessRequest<'_>) -> Result<()> {
         rules.decide(question).map_err(|denial| self.refuse(question, &denial))
     }
 
     /// Notes a refusal for the key's user, and returns its error.
-    fn refuse(&self, question: &Question<'_>, denial: &Denial) -> Error {
+    fn refuse(&self, question: &AccessRequest<'_>, denial: &Denial) -> Error {
         let Some(key) = &self.identity.key else { return denied() };
-        let Question { bucket, action, .. } = question;
+        let AccessRequest { bucket, action, .. } = question;
         let is_insider = key.reaches(bucket);
         let cause = match denial {
             Denial::Ungranted => None,
@@ -297,7 +302,7 @@ impl<E: Exchange> Call<'_, E> {
         version: Option<VersionId>,
         span: Span,
     ) -> Result<(Lookup, Option<Rc<Policy>>)> {
-        let question = Question { bucket, key, ..self.question(Action::GetObject) };
+        let question = AccessRequest { bucket, key, ..self.question(Action::GetObject) };
         let is_told =
             question.is_granted() || (self.identity.key.is_none() && bucket == self.request.bucket);
         let found = match self.look_up(bucket, key, version, span).await {
@@ -309,8 +314,10 @@ impl<E: Exchange> Call<'_, E> {
         let policy = self.policy_of(bucket, found.settings()).await?;
         let rules = Rules { settings: found.settings(), policy: policy.as_deref() };
         let question = match found.object() {
-            existing @ Some(_) => Question { existing, ..question.on(key, rules.version(version)) },
-            None => Question { action: Action::ListBucket, ..question },
+            existing @ Some(_) => {
+                AccessRequest { existing, ..question.on(key, rules.version(version)) }
+            }
+            None => AccessRequest { action: Action::ListBucket, ..question },
         };
         self.judge(rules, &question)?;
         Ok((found, policy))

@@ -95,14 +95,14 @@ impl Xml {
     }
 }
 
-enum Summer {
+enum ChecksumState {
     Crc32(crc32fast::Hasher),
     Crc32c(u32),
     Crc64(crc::Digest<'static, u64, Table<16>>),
     Sha(Box<Context>),
 }
 
-impl Summer {
+impl ChecksumState {
     fn new(algorithm: Algorithm) -> Self {
         match algorithm {
             Algorithm::Crc32 => Self::Crc32(crc32fast::Hasher::new()),
@@ -137,21 +137,21 @@ impl Summer {
 pub struct Digests {
     md5: Md5,
     /// The hash that the signature covers.
-    sha256: Option<Summer>,
-    checksum: Option<(Algorithm, Summer)>,
+    sha256: Option<ChecksumState>,
+    checksum: Option<(Algorithm, ChecksumState)>,
 }
 
 impl Digests {
     pub(crate) fn new(is_signed: bool, algorithm: Option<Algorithm>) -> Self {
-        let sha256 = is_signed.then(|| Summer::new(Algorithm::Sha256));
-        Self { md5: Md5::new(), sha256, checksum: algorithm.map(|it| (it, Summer::new(it))) }
+        let sha256 = is_signed.then(|| ChecksumState::new(Algorithm::Sha256));
+        Self { md5: Md5::new(), sha256, checksum: algorithm.map(|it| (it, ChecksumState::new(it))) }
     }
 
     /// Adds the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
         let summers = self.sha256.iter_mut().chain(self.checksum.iter_mut().map(|(_, it)| it));
-        summers.for_each(|summer| summer.update(bytes));
+        summers.for_each(|checksum_state| checksum_state.update(bytes));
     }
 
     /// Returns what describes an object, and the signed hash.
@@ -162,14 +162,14 @@ impl Digests {
             value: it.finish(),
         });
         let etag = Etag { hash: self.md5.finalize().into(), parts: 0 };
-        (Digest { etag, checksum, parts: None }, self.sha256.map(Summer::finish))
+        (Digest { etag, checksum, parts: None }, self.sha256.map(ChecksumState::finish))
     }
 }
 
 pub(crate) fn sum(algorithm: Algorithm, bytes: &[u8]) -> Bytes {
-    let mut summer = Summer::new(algorithm);
-    summer.update(bytes);
-    summer.finish()
+    let mut checksum_state = ChecksumState::new(algorithm);
+    checksum_state.update(bytes);
+    checksum_state.finish()
 }
 
 /// Arithmetic on polynomials modulo that of a CRC. The highest bit is the constant term.

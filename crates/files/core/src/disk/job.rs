@@ -223,7 +223,7 @@ fn publish(volume: &mut dyn Volume, chunk: ChunkId, staged: &str) -> io::Result<
 
 fn read(volume: &mut dyn Volume, range: Extent, purpose: Purpose) -> io::Result<Done> {
     let header = Header::read(volume, range.chunk)?;
-    if matches!(purpose, Purpose::Scrub { size } if !header.is_flawless(range.chunk, size)) {
+    if matches!(purpose, Purpose::Scrub { size } if !header.is_fully_valid(range.chunk, size)) {
         return Err(io::Error::other("damaged header"));
     }
     header.fetch(volume, range).map(Done::Read)

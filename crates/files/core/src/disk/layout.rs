@@ -129,7 +129,7 @@ impl Header {
 
     /// Checks the parts of the header that ordinary reads do not verify. `size` is the length of
     /// the chunk.
-    pub(super) fn is_flawless(&self, chunk: ChunkId, size: u32) -> bool {
+    pub(super) fn is_fully_valid(&self, chunk: ChunkId, size: u32) -> bool {
         let expected = bare_header(chunk, SLOTS.map(|at| self.slot(at)));
         let unused = sum_position(size);
         self.0[..SUMS] == expected[..SUMS] && self.0[unused..] == expected[unused..]
@@ -180,7 +180,7 @@ mod tests {
         let content = b"quorate".repeat(10_000);
         let (full, rest) = content.split_at(BLOCK_BYTES as usize);
         let header = Header(Bytes::from_static(FORMAT_1));
-        assert!(header.is_flawless(ChunkId(42), 70_000));
+        assert!(header.is_fully_valid(ChunkId(42), 70_000));
         assert_eq!(header.verify(0, full) + header.verify(BLOCK_BYTES, rest), 70_000);
         assert_eq!(header.verify(0, &full[..5_000]), 100, "the second append is torn");
         assert_eq!(header.verify(0, &full[1..]), 0);

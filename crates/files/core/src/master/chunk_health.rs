@@ -82,7 +82,7 @@ impl<'a> ChunkHealth<'a> {
             match (server.is_complete(id, chunk, replica), server.draining) {
                 (true, false) => good.push(server),
                 (true, true) => leaving.push(server),
-                _ if server.doomed.contains_key(&id) => {}
+                _ if server.pending_deletions.contains_key(&id) => {}
                 (false, _) => short.push(server),
             }
         }
@@ -139,7 +139,8 @@ impl<'a> ChunkHealth<'a> {
 
     /// Whether the chunk would benefit from a new replica on this server.
     pub(super) fn benefits_from(&self, server: &Server, chunk_bytes: u32) -> bool {
-        let is_free = !includes(&self.good, server.node) && !server.doomed.contains_key(&self.id);
+        let is_free =
+            !includes(&self.good, server.node) && !server.pending_deletions.contains_key(&self.id);
         let is_able = server.takes_chunks() && !server.is_stalled();
         if !is_free || !is_able || !self.holders().any(Server::is_live) {
             return false;

@@ -192,8 +192,9 @@ impl ChunkManager {
         let Heartbeat { boot, sequence, .. } = heartbeat;
         self.sweep.renew(now, &heartbeat.leases);
         // A deletion that the server has not obeyed leaves no change.
-        let doomed = self.servers.by_id.get(&from).into_iter().flat_map(|it| it.doomed.keys());
-        let changed = heartbeat.changes.iter().map(|(chunk, _)| chunk).chain(doomed);
+        let pending_deletions =
+            self.servers.by_id.get(&from).into_iter().flat_map(|it| it.pending_deletions.keys());
+        let changed = heartbeat.changes.iter().map(|(chunk, _)| chunk).chain(pending_deletions);
         self.sweep.blocks.note_changes(changed.copied(), self.config.sweep_block_ids);
         if self.is_passive() || !self.servers.receive(now, from, heartbeat) {
             return None;
@@ -211,20 +212,20 @@ impl ChunkManager {
         let listed = self.sweep.found.to_delete.get_mut(&node);
         let listed = listed.map(|ids| ids.split_off(ids.len().saturating_sub(EXAMINED_MAX)));
         let mut delete = listed.unwrap_or_default();
-        delete.retain(|id| self.doom(now, state, (*id, node), fence).is_some());
+        delete.retain(|id| self.mark_for_deletion(now, state, (*id, node), fence).is_some());
         let copy = std::iter::from_fn(|| self.order_copy(now, state, node, fence)).collect();
         let (summary, server) = (&self.servers.summary, self.servers.by_id.get_mut(&node)?);
-        let is_news = std::mem::replace(&mut server.primaries_sent, summary.primaries_version)
+        let is_new = std::mem::replace(&mut server.primaries_sent, summary.primaries_version)
             != summary.primaries_version;
         let is_due =
-            !server.is_worker || is_news || server.last.sequence.is_multiple_of(PRIMARIES_EVERY);
+            !server.is_worker || is_new || server.last.sequence.is_multiple_of(PRIMARIES_EVERY);
         let live = if is_due { summary.primaries.clone() } else { Vec::new() };
         Some(Orders { fence, delete, copy, live, ..Orders::default() })
     }
 
     /// Marks a replica for deletion if that is safe. The server counts as emptier at once, so that
     /// it does not lose every surplus replica that it shares with others.
-    fn doom(
+    fn mark_for_deletion(
         &mut self,
         now: Time,
         state: &State,
@@ -238,7 +239,7 @@ impl ChunkManager {
         repair::check_deletion(&cluster, id, node, fence.term);
         let server = self.servers.by_id.get_mut(&node)?;
         server.used = server.used.saturating_sub(replica.length.into());
-        server.doomed.insert(id, fence);
+        server.pending_deletions.insert(id, fence);
         Some(())
     }
 

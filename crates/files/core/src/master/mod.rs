@@ -37,7 +37,7 @@ use proposals::{Proposals, Waiter};
 use queries::Queries;
 use remotes::{Remote, Remotes};
 pub use room::DISK_BYTES_PER_BYTE;
-use room::Room;
+use room::GrowthLimits;
 
 /// Serves metadata, and directs the chunkservers.
 pub struct Master {
@@ -54,7 +54,7 @@ pub struct Master {
     has_garbage: bool,
     /// The limit on the namespace's size, if the disks have room.
     limit: Option<u64>,
-    room: Room,
+    room: GrowthLimits,
 }
 
 impl Master {
@@ -72,7 +72,7 @@ impl Master {
             collect_at: Time::ZERO,
             has_garbage: false,
             limit: None,
-            room: Room::default(),
+            room: GrowthLimits::default(),
         }
     }
 

@@ -28,8 +28,8 @@ impl Request {
     /// Refuses the request with `error`. If the whole group is `parked`, workers are given that
     /// explanation. Pass it only once all members can read it.
     pub fn turn_away(self, error: Error, parked: Option<&str>) -> TurnedAway {
-        if let Some(asker) = Asker::of(&self) {
-            return TurnedAway::Refused(asker.fail(error));
+        if let Some(requester) = Requester::of(&self) {
+            return TurnedAway::Refused(requester.fail(error));
         }
         let answer = |from: Remote, ToVoter(message)| match message {
             // The node asks another voter.
@@ -57,14 +57,14 @@ impl Request {
 
 /// A part of this node that waits for a reply.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Asker {
+enum Requester {
     Client(Ticket),
     Upload(Job),
     Stream(u64),
     Reader(ChunkId),
 }
 
-impl Asker {
+impl Requester {
     fn of(request: &Request) -> Option<Self> {
         Some(match request {
             Request::Change(ticket, _)
@@ -103,22 +103,22 @@ impl Asker {
 
 /// This node's requests that its master has yet to answer. The list outlives the master.
 #[derive(Default, Debug)]
-pub struct Unanswered(BTreeSet<Asker>);
+pub struct Unanswered(BTreeSet<Requester>);
 
 impl Unanswered {
     /// Notes a request on its way to the master.
     pub fn add(&mut self, request: &Request) {
-        self.0.extend(Asker::of(request));
+        self.0.extend(Requester::of(request));
     }
 
     /// Notes a reply. Returns false if its request has been failed, and the reply must be dropped.
     pub fn complete(&mut self, reply: &Reply) -> bool {
-        Asker::answered_by(reply).is_none_or(|asker| self.0.remove(&asker))
+        Requester::answered_by(reply).is_none_or(|requester| self.0.remove(&requester))
     }
 
     /// Fails all requests. Their outcome is unknown.
     pub fn fail_all(&mut self) -> impl Iterator<Item = Reply> + use<> {
-        std::mem::take(&mut self.0).into_iter().map(|asker| asker.fail(Error::Unknown))
+        std::mem::take(&mut self.0).into_iter().map(|requester| requester.fail(Error::Unknown))
     }
 }
 

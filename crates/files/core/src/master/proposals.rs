@@ -55,7 +55,7 @@ impl Waiter {
     }
 }
 
-struct Flight {
+struct InFlight {
     batch: Batch,
     waiters: Vec<Waiter>,
     expires: Time,
@@ -64,7 +64,7 @@ struct Flight {
     is_slow: bool,
 }
 
-impl Flight {
+impl InFlight {
     /// Returns the request id. Proposals use odd offsets from `boot`, and read barriers use even
     /// offsets.
     fn id(&self) -> RequestId {
@@ -94,7 +94,7 @@ pub(super) struct Proposals {
     slow_bytes: usize,
     /// The number of commands that were refused because the namespace was full.
     pub(super) refusals: u64,
-    flights: ProposalQueue<Flight>,
+    flights: ProposalQueue<InFlight>,
     /// Until when deletions get batches of their own, because the log has refused one for lack of room.
     full_until: Time,
     next_number: u64,
@@ -219,7 +219,7 @@ impl Proposals {
         let batch =
             Batch { proposer: self.proposer, number: self.next_number, oldest: false, items };
         self.next_number += 1;
-        self.flights.push(Flight {
+        self.flights.push(InFlight {
             batch,
             waiters,
             expires: now + self.timeout,
@@ -229,7 +229,7 @@ impl Proposals {
     }
 
     /// Fails batches from the front of the queue for as long as `condition` holds.
-    fn abandon(&mut self, error: Error, condition: impl Fn(&Flight) -> bool) {
+    fn abandon(&mut self, error: Error, condition: impl Fn(&InFlight) -> bool) {
         while let Some(flight) = self.flights.abandon_if(&condition) {
             flight.waiters.into_iter().for_each(|waiter| self.fail(waiter, error));
         }
@@ -237,8 +237,9 @@ impl Proposals {
 
     pub(super) fn applied(&mut self, now: Time, applied: Applied) {
         let Applied { proposer, number, outcomes } = applied;
-        let is_it =
-            |Flight { batch, .. }: &Flight| (batch.proposer, batch.number) == (proposer, number);
+        let is_it = |InFlight { batch, .. }: &InFlight| {
+            (batch.proposer, batch.number) == (proposer, number)
+        };
         if let Some(flight) = self.flights.complete(now, is_it) {
             let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
             self.refusals += errors.filter(|it| it.kind == ErrorKind::MemoryFull).count() as u64;

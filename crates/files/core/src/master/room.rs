@@ -12,7 +12,7 @@ pub const DISK_BYTES_PER_BYTE: u64 = 3;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Room {
+pub(super) struct GrowthLimits {
     /// The last report of each other voter, or `u64::MAX` before the first.
     of_others: BTreeMap<NodeId, u64>,
     /// The leader, if it is another node.
@@ -27,7 +27,7 @@ pub(super) fn own_room(names: &Namespace) -> Option<u64> {
     Some(spare / DISK_BYTES_PER_BYTE)
 }
 
-impl Room {
+impl GrowthLimits {
     pub(super) fn set_other_voters(&mut self, voters: impl Iterator<Item = NodeId>) {
         let known = |node| (node, self.of_others.get(&node).copied().unwrap_or(u64::MAX));
         self.of_others = voters.map(known).collect();
@@ -87,7 +87,10 @@ mod tests {
             (&[0, 9, 9, 9], false),
         ] {
             let of_others = (1..).map(NodeId).zip(others.iter().copied()).collect();
-            assert_eq!(Room { of_others, ..Room::default() }.could_grow_under(NodeId(1)), expected);
+            assert_eq!(
+                GrowthLimits { of_others, ..GrowthLimits::default() }.could_grow_under(NodeId(1)),
+                expected
+            );
         }
     }
 
@@ -103,7 +106,10 @@ mod tests {
             (9, &[4, 3, 2, 1], 3),
         ] {
             let of_others = (1..).map(NodeId).zip(others.iter().copied()).collect();
-            assert_eq!(Room { of_others, ..Room::default() }.of_majority(own), expected);
+            assert_eq!(
+                GrowthLimits { of_others, ..GrowthLimits::default() }.of_majority(own),
+                expected
+            );
         }
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct Server {
     pub(super) capacity: u64,
     /// The deletions and copies that the server has been told to perform. Each is tracked until a
     /// heartbeat reflects it.
-    pub(super) doomed: BTreeMap<ChunkId, Fence>,
+    pub(super) pending_deletions: BTreeMap<ChunkId, Fence>,
     pub(super) expected: BTreeMap<ChunkId, Fence>,
     /// The replicas that are being written, each with the time at which it last grew.
     pub(super) growing: BTreeMap<ChunkId, Time>,
@@ -71,7 +71,7 @@ impl Server {
             chunks: 0,
             used: 0,
             capacity: 0,
-            doomed: BTreeMap::new(),
+            pending_deletions: BTreeMap::new(),
             expected: BTreeMap::new(),
             growing: BTreeMap::new(),
             placed: 0,
@@ -96,7 +96,7 @@ impl Server {
     /// Whether the server's replica of a chunk is complete and is not being deleted.
     pub(super) fn is_complete(&self, id: ChunkId, chunk: Chunk, replica: Holding) -> bool {
         let has_all = replica.length >= chunk.length || (replica.growing && !chunk.sealed);
-        has_all && !self.doomed.contains_key(&id)
+        has_all && !self.pending_deletions.contains_key(&id)
     }
 
     fn working_disks(&self) -> impl Iterator<Item = &DiskHealth> {
@@ -181,7 +181,7 @@ impl Server {
         }
         if heartbeat.complete {
             self.loaded = true;
-            self.doomed.retain(|_, fence| *fence > heartbeat.obeyed);
+            self.pending_deletions.retain(|_, fence| *fence > heartbeat.obeyed);
             self.expected.retain(|_, fence| *fence > heartbeat.obeyed);
         }
         (self.last, self.placed) = (Heartbeat { leases: Vec::new(), ..heartbeat }, 0);

@@ -181,9 +181,9 @@ impl Servers {
         let copies: Vec<ChunkId> = server.copies().copied().collect();
         server.absorb(now, heartbeat, &mut self.locations);
         self.summary.copies.update(from, &copies, server.copies());
-        let is_news = before != status(server);
-        self.changed |= is_news;
-        self.is_outdated |= is_news;
+        let is_new = before != status(server);
+        self.changed |= is_new;
+        self.is_outdated |= is_new;
         true
     }
 

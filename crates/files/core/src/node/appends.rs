@@ -53,7 +53,7 @@ impl Appends {
             self.create(cx, store, &route);
         }
         let Some(open) = self.open.get_mut(&chunk) else {
-            return cx.tell(route.primary, Head::Broken { chunk, at: cx.node });
+            return cx.send_head(route.primary, Head::Broken { chunk, at: cx.node });
         };
         if piece.offset < open.tail.length {
             return;
@@ -85,7 +85,7 @@ impl Appends {
         }
         self.close(store, route.chunk);
         store.set(route.chunk, Some(Replica { growing: true, ..Replica::new(cx, disk, 0) }));
-        store.has_news = true;
+        store.has_changes = true;
         let open = Open { route: route.clone(), tail: Tail::default(), queue: Vec::new(), slot: 0 };
         self.open.insert(route.chunk, open);
     }
@@ -134,7 +134,7 @@ impl Appends {
         let intact = if replica.intact == replica.size { length } else { replica.intact };
         store.set(chunk, Some(Replica { size: length, intact, ..replica }));
         match self.open.get(&chunk).filter(|_| replica.growing) {
-            Some(open) => cx.tell(open.route.primary, Head::Synced { chunk, length }),
+            Some(open) => cx.send_head(open.route.primary, Head::Synced { chunk, length }),
             None => self.fail(cx, store, chunk),
         }
     }
@@ -148,7 +148,7 @@ impl Appends {
 
     fn fail(&mut self, cx: &mut Context, store: &mut Store, chunk: ChunkId) {
         if let Some(open) = self.open.get(&chunk) {
-            cx.tell(open.route.primary, Head::Broken { chunk, at: cx.node });
+            cx.send_head(open.route.primary, Head::Broken { chunk, at: cx.node });
         }
         self.close(store, chunk);
     }
@@ -172,7 +172,7 @@ impl Appends {
     pub(super) fn lost(&mut self, cx: &mut Context, store: &mut Store, at: NodeId) {
         let cut = self.open.values().filter(|open| open.route.rest.first() == Some(&at));
         for Route { chunk, primary, .. } in cut.map(|open| open.route.clone()).collect::<Vec<_>>() {
-            cx.tell(primary, Head::Broken { chunk, at });
+            cx.send_head(primary, Head::Broken { chunk, at });
             self.close(store, chunk);
         }
     }

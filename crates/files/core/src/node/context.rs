@@ -51,7 +51,7 @@ impl Context {
         }
     }
 
-    pub(super) fn tell(&mut self, to: NodeId, head: Head) {
+    pub(super) fn send_head(&mut self, to: NodeId, head: Head) {
         self.send(to, head, Bytes::new());
     }
 

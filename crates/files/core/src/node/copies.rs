@@ -99,7 +99,7 @@ impl Copies {
         let Some(copy) = self.all.remove(&chunk) else { return };
         let old_disk = store.replicas.get(&chunk).map(|old| old.disk);
         store.set(chunk, Some(Replica::new(cx, copy.disk, copy.length)));
-        store.has_news = true;
+        store.has_changes = true;
         match old_disk.filter(|disk| *disk != copy.disk) {
             Some(disk) => store.submit(cx, disk, Work::Remove { chunk, name: file_name(chunk) }),
             None => drop(store.locked.remove(&chunk)),

@@ -19,7 +19,7 @@ use crate::disk::{DiskDone, DiskJob, Done, Work, file_name};
 use crate::health::DiskHealth;
 
 /// A disk that hangs again within this many heartbeats must pass twice as many tests as before.
-const RELAPSE_HEARTBEATS: u32 = 60;
+const RECURRENCE_HEARTBEATS: u32 = 60;
 const TESTS_MAX: u32 = 32;
 
 #[derive(Default)]
@@ -147,7 +147,7 @@ impl Disk {
             self.writes.restart_timers(cx.now);
         }
         if self.hangs_at(&cx.config).is_some_and(|due| due <= cx.now) {
-            let window = cx.config.heartbeat * RELAPSE_HEARTBEATS;
+            let window = cx.config.heartbeat * RECURRENCE_HEARTBEATS;
             let is_relapse = self.recovered.is_some_and(|at| cx.now.since(at) < window);
             self.tests_needed = if is_relapse { TESTS_MAX.min(2 * self.tests_needed) } else { 1 };
             (self.health.hangs, self.tests_passed) = (true, 0);

@@ -193,7 +193,7 @@ impl Fetch {
     fn ask(&mut self, cx: &mut Context, id: u64, node: NodeId) {
         self.tried.push(node);
         self.step = Step::Asking(node, cx.now + cx.config.slow_after);
-        cx.tell(node, Head::Fetch { id, range: self.range });
+        cx.send_head(node, Head::Fetch { id, range: self.range });
     }
 
     fn is_asking(&self, node: NodeId) -> bool {

@@ -50,8 +50,8 @@ impl Inventory {
     ) {
         self.running.remove(&disk);
         shrunken.retain(|(chunk, serial, size)| {
-            let is_news = |it: &&Replica| it.serial == *serial && *size < it.intact;
-            let replica = store.replicas.get(chunk).filter(is_news).copied();
+            let is_new = |it: &&Replica| it.serial == *serial && *size < it.intact;
+            let replica = store.replicas.get(chunk).filter(is_new).copied();
             let Some(replica) = replica.filter(|_| !store.locked.contains(chunk)) else {
                 return false;
             };
@@ -64,7 +64,7 @@ impl Inventory {
                 "chunk files are missing or cut short, and will be repaired if needed: {count}, such as {name}"
             ));
             cx.counters.damaged_replicas += count as u64;
-            store.has_news = true;
+            store.has_changes = true;
         }
     }
 }

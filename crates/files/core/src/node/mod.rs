@@ -255,7 +255,7 @@ impl DataNode {
         let Self { cx, store, gateway, uploads, .. } = self;
         // Send a heartbeat early when a node reconnects, because a restarted master cannot place
         // chunks until it has a report.
-        store.has_news |= cx.lost.remove(&from).is_some() && self.reports.is_master(from);
+        store.has_changes |= cx.lost.remove(&from).is_some() && self.reports.is_master(from);
         match head {
             Head::Append { route, offset, sums, tail } => {
                 let piece = Piece { offset, sums, tail, bytes: payload };
@@ -278,7 +278,7 @@ impl DataNode {
                 gateway.answered(cx, uploads, id, (appended, in_doubt));
             }
             Head::Heartbeat { heartbeat } => {
-                store.has_news |= heartbeat.sequence == 1;
+                store.has_changes |= heartbeat.sequence == 1;
                 cx.call(Call::Heartbeat(from, Box::new(heartbeat)));
             }
             Head::Orders { orders } => self.handle_orders(from, orders),
@@ -317,9 +317,9 @@ impl DataNode {
     fn notice(&mut self, notice: Notice) {
         let Self { cx, uploads, .. } = self;
         match notice {
-            Notice::Orders(to, orders) => cx.tell(to, Head::Orders { orders: *orders }),
+            Notice::Orders(to, orders) => cx.send_head(to, Head::Orders { orders: *orders }),
             Notice::Learner(to, message) => {
-                cx.tell(to, Head::FromVoter { message: Box::new(message) })
+                cx.send_head(to, Head::FromVoter { message: Box::new(message) })
             }
             Notice::Allocated(id, Ok((chunk, chain))) => {
                 uploads.streams.allocated(cx, id, chunk, chain)
@@ -390,7 +390,7 @@ impl DataNode {
     fn uploaded(&mut self, job: Job, result: Result<Outcome, Error>) {
         match job {
             Job::Client(id) => self.gateway.ended(&mut self.cx, Transfer(id), result),
-            Job::Record(from, id) => self.cx.tell(from, gateway::recorded(id, &result)),
+            Job::Record(from, id) => self.cx.send_head(from, gateway::recorded(id, &result)),
             Job::Compaction(_) => self.compaction.written(matches!(result, Ok(Ok(_)))),
         }
     }

@@ -47,7 +47,7 @@ impl Session {
 
     fn acknowledge(&mut self, orders: &Orders, store: &mut Store) {
         self.acknowledged = orders.sequence;
-        store.has_news |= self.id != orders.session || self.pending.len() > CHANGES_MAX;
+        store.has_changes |= self.id != orders.session || self.pending.len() > CHANGES_MAX;
         if std::mem::replace(&mut self.id, orders.session) != orders.session {
             self.pending = store.replicas.keys().map(|chunk| (*chunk, None)).collect();
         }
@@ -88,7 +88,7 @@ impl Reports {
     }
 
     pub(super) fn deadline(&self, cx: &Context, store: &Store) -> Option<Time> {
-        let interval = cx.config.heartbeat / if store.has_news { 50 } else { 1 };
+        let interval = cx.config.heartbeat / if store.has_changes { 50 } else { 1 };
         store.is_ready().then(|| self.sent.map_or(Time::ZERO, |sent| sent + interval))
     }
 
@@ -100,7 +100,7 @@ impl Reports {
         copying: Vec<ChunkId>,
     ) {
         self.take_changes(store);
-        (self.sequence, self.sent, store.has_news) = (self.sequence + 1, Some(cx.now), false);
+        (self.sequence, self.sent, store.has_changes) = (self.sequence + 1, Some(cx.now), false);
         let Self { boot, sequence, obeyed, .. } = *self;
         let (rack, mut disks) = (cx.config.rack.clone(), store.health());
         disks.iter_mut().for_each(|disk| disk.hangs &= self.mentions_hangs);
@@ -115,7 +115,7 @@ impl Reports {
             ..Heartbeat::default()
         };
         for (master, session) in &mut self.masters {
-            cx.tell(*master, Head::Heartbeat { heartbeat: session.heartbeat(&common, store) });
+            cx.send_head(*master, Head::Heartbeat { heartbeat: session.heartbeat(&common, store) });
         }
     }
 

@@ -46,7 +46,7 @@ pub(super) struct Store {
     /// The changed replicas that must be reported to the masters.
     pub(super) changed: Vec<ChunkId>,
     /// Whether the next heartbeat should be sent early.
-    pub(super) has_news: bool,
+    pub(super) has_changes: bool,
     /// The jobs that count as failed without an answer from their disk.
     pub(super) abandoned: VecDeque<DiskJob>,
     last_job: u64,
@@ -173,7 +173,7 @@ impl Store {
     pub(super) fn stop_growth(&mut self, chunk: ChunkId) {
         if let Some(replica) = self.replicas.get(&chunk).filter(|replica| replica.growing) {
             self.set(chunk, Some(Replica { growing: false, ..*replica }));
-            self.has_news = true;
+            self.has_changes = true;
         }
     }
 
@@ -183,7 +183,7 @@ impl Store {
         let Some(replica) = self.replicas.get(&chunk).copied() else { return };
         if self.locked.insert(chunk) {
             self.set(chunk, None);
-            self.has_news = true;
+            self.has_changes = true;
             self.submit(cx, replica.disk, Work::Remove { chunk, name: file_name(chunk) });
         }
     }
@@ -193,7 +193,7 @@ impl Store {
         let Some(&Replica { disk, serial, size, .. }) =
             self.replicas.get(&range.chunk).filter(can_serve)
         else {
-            return cx.tell(to, Head::Fetched { id });
+            return cx.send_head(to, Head::Fetched { id });
         };
         if self.disks[disk].jobs() >= JOBS_MAX {
             return decline(cx, to, id);
@@ -220,10 +220,10 @@ impl Store {
     ) -> Verified {
         let cause = result.as_ref().err().map(io::Error::to_string);
         let read = if let Ok(Done::Read(read)) = result { read } else { Verified::default() };
-        let is_news = |it: &&Replica| it.serial == serial && read.end < range.end().min(it.intact);
-        if let Some(&replica) = self.replicas.get(&range.chunk).filter(is_news) {
+        let is_new = |it: &&Replica| it.serial == serial && read.end < range.end().min(it.intact);
+        if let Some(&replica) = self.replicas.get(&range.chunk).filter(is_new) {
             self.set(range.chunk, Some(Replica { intact: read.end, growing: false, ..replica }));
-            self.has_news = true;
+            self.has_changes = true;
             if !read.at_tail {
                 let cause =
                     cause.unwrap_or_else(|| format!("wrong checksum after byte {}", read.end));
@@ -327,13 +327,13 @@ impl Store {
     /// Tells the masters and the operator if the state of a disk has changed.
     fn report_disk(&mut self, cx: &mut Context, index: usize, before: DiskHealth) {
         let DiskHealth { full, failed, hangs, .. } = self.disks[index].health;
-        self.has_news |= full != before.full;
+        self.has_changes |= full != before.full;
         if failed != before.failed {
             self.changed.extend(self.chunks_on(index));
         } else if hangs == before.hangs || failed {
             return;
         }
-        self.has_news = true;
+        self.has_changes = true;
         let (name, failure) = (cx.disk_name(index), &self.disks[index].failure);
         cx.warn(match (failed, hangs) {
             (true, _) => {
@@ -358,14 +358,14 @@ impl Store {
                 .into_iter()
                 .for_each(|disk| self.disks[disk].strays.push((chunk, file_name(chunk))));
         }
-        self.has_news = true;
+        self.has_changes = true;
     }
 }
 
 /// Answers a fetch that cannot be served at the moment, although the replica may be intact.
 pub(super) fn decline(cx: &mut Context, to: NodeId, id: u64) {
-    cx.tell(to, Head::Fetched { id: !id });
-    cx.tell(to, Head::Fetched { id });
+    cx.send_head(to, Head::Fetched { id: !id });
+    cx.send_head(to, Head::Fetched { id });
 }
 
 #[cfg(test)]

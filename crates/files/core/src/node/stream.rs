@@ -208,7 +208,7 @@ impl Stream {
     pub(super) fn close(&mut self, cx: &mut Context, leases: &mut Leases) {
         let Some(Chain { route, sent, .. }) = self.chain.take() else { return };
         sent.into_iter().rev().for_each(|(bytes, _)| self.waiting.push_front(bytes));
-        route.rest.iter().for_each(|node| cx.tell(*node, Head::Finish { chunk: route.chunk }));
+        route.rest.iter().for_each(|node| cx.send_head(*node, Head::Finish { chunk: route.chunk }));
         leases.release(cx, route.chunk);
     }
 
@@ -240,7 +240,7 @@ impl Stream {
         chain.laggard().filter(|_| cx.now.since(chain.progressed) < cx.config.timeout * 6)
     }
 
-    pub(super) fn is_hopeless(&self, cx: &Context) -> bool {
+    pub(super) fn should_give_up(&self, cx: &Context) -> bool {
         let is_between_attempts = self.chain.is_none() && !self.allocating && self.strikes > 1;
         is_between_attempts && cx.now.since(self.active) >= cx.config.timeout
     }

@@ -87,7 +87,7 @@ impl Streams {
     pub(super) fn flush(&mut self, cx: &mut Context) {
         while let Some(id) = self.due.pop_first() {
             let Some(stream) = self.all.get_mut(&id) else { continue };
-            if !stream.is_idle() && stream.is_hopeless(cx) {
+            if !stream.is_idle() && stream.should_give_up(cx) {
                 self.fail(cx, id, Error::Interrupted);
             } else {
                 stream.close_if_full(cx, &mut self.leases);

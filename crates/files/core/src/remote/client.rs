@@ -26,15 +26,15 @@ const LONG_ANSWER_BYTES: usize = 256 << 10;
 const QUEUED_MAX: usize = 16_384;
 
 /// The receiver of an answer.
-enum Asker {
+enum Requester {
     Client(Ticket),
     Upload(Job),
     Stream(u64),
     Reader(ChunkId),
 }
 
-struct Flight {
-    asker: Asker,
+struct InFlight {
+    requester: Requester,
     question: Question,
     expires: Time,
     bytes: usize,
@@ -58,8 +58,8 @@ pub(crate) struct RemoteMaster {
     pub(crate) leader: Option<NodeId>,
     /// Why no master serves, and until when that holds unless a voter repeats it.
     pub(crate) parked: Option<(String, Time)>,
-    queue: VecDeque<Flight>,
-    flights: BTreeMap<u64, Flight>,
+    queue: VecDeque<InFlight>,
+    flights: BTreeMap<u64, InFlight>,
     bytes: usize,
     last_id: u64,
     /// The ids that no edit in flight uses, each with its last sequence number.
@@ -147,32 +147,36 @@ impl RemoteMaster {
     }
 
     pub(crate) fn request(&mut self, now: Time, request: Request) {
-        let (asker, question) = match request {
+        let (requester, question) = match request {
             Request::Change(id, command) => {
-                (Asker::Client(id), Question::Change(Versioned(command)))
+                (Requester::Client(id), Question::Change(Versioned(command)))
             }
             Request::Query(id, query) => {
-                (Asker::Client(id), Question::Query(Box::new(Versioned(query))))
+                (Requester::Client(id), Question::Query(Box::new(Versioned(query))))
             }
-            Request::Locate(id, chunks) => (Asker::Client(id), Question::Locate(chunks)),
-            Request::Health(id) => (Asker::Client(id), Question::Health),
+            Request::Locate(id, chunks) => (Requester::Client(id), Question::Locate(chunks)),
+            Request::Health(id) => (Requester::Client(id), Question::Health),
             Request::Drain(id, node, draining) => {
-                (Asker::Client(id), Question::Drain(node, draining))
+                (Requester::Client(id), Question::Drain(node, draining))
             }
             Request::WouldLoseData(id, nodes) => {
-                (Asker::Client(id), Question::WouldLoseData(nodes))
+                (Requester::Client(id), Question::WouldLoseData(nodes))
             }
             Request::Data(ToMaster(call)) => match call {
                 Call::Commit(job, command) => {
-                    (Asker::Upload(job), Question::Change(Versioned(command)))
+                    (Requester::Upload(job), Question::Change(Versioned(command)))
                 }
                 Call::Allocate { stream, replication, avoid } => {
-                    (Asker::Stream(stream), Question::Allocate { replication, avoid })
+                    (Requester::Stream(stream), Question::Allocate { replication, avoid })
                 }
-                Call::Locate(chunk) => (Asker::Reader(chunk), Question::Sources(chunk)),
+                Call::Locate(chunk) => (Requester::Reader(chunk), Question::Sources(chunk)),
                 // If this message is lost, the leader seals the chunk when its lease expires.
-                Call::Seal(chunk) => return self.tell(self.choose(now, true), Up::Seal(chunk)),
-                Call::Compacted { moved } => return self.tell(self.leader, Up::Compacted(moved)),
+                Call::Seal(chunk) => {
+                    return self.send_to_voter(self.choose(now, true), Up::Seal(chunk));
+                }
+                Call::Compacted { moved } => {
+                    return self.send_to_voter(self.leader, Up::Compacted(moved));
+                }
                 Call::Heartbeat(..) | Call::Learner(..) => return,
             },
             Request::Limit(_)
@@ -182,8 +186,8 @@ impl RemoteMaster {
             | Request::Worker(..)
             | Request::WorkerLost(_) => return,
         };
-        let flight = Flight {
-            asker,
+        let flight = InFlight {
+            requester,
             expires: now + self.config.timeout,
             bytes: estimate(&question),
             question,
@@ -202,12 +206,12 @@ impl RemoteMaster {
         }
     }
 
-    fn tell(&mut self, voter: Option<NodeId>, message: Up) {
+    fn send_to_voter(&mut self, voter: Option<NodeId>, message: Up) {
         self.messages.extend(voter.map(|voter| (voter, ToVoter(message))));
     }
 
     fn can_launch(&self) -> bool {
-        let fits = |next: &Flight| self.bytes + next.bytes <= BYTES_MAX;
+        let fits = |next: &InFlight| self.bytes + next.bytes <= BYTES_MAX;
         self.flights.len() < FLIGHTS_MAX && self.queue.front().is_some_and(fits)
     }
 
@@ -251,7 +255,7 @@ impl RemoteMaster {
     }
 
     fn attempt(&mut self, now: Time, id: u64) {
-        let Flight { voter: silent, expires, ref question, .. } = self.flights[&id];
+        let InFlight { voter: silent, expires, ref question, .. } = self.flights[&id];
         let is_change = matches!(question, Question::Change(_) | Question::Allocate { .. });
         silent.into_iter().for_each(|voter| self.suspect(now, voter));
         let voter = self.choose(now, is_change);
@@ -263,7 +267,7 @@ impl RemoteMaster {
         (flight.voter, flight.retry_at) = (voter, now + self.config.slow_after);
         if voter != silent || !self.is_lossless {
             let message = Up::Ask(id, flight.question.clone());
-            self.tell(voter, message);
+            self.send_to_voter(voter, message);
         }
     }
 
@@ -307,7 +311,7 @@ impl RemoteMaster {
     }
 }
 
-impl Flight {
+impl InFlight {
     /// Whether a failure must be reported as an unknown outcome.
     fn is_unknown(&self) -> bool {
         self.in_doubt && matches!(self.question, Question::Change(_) | Question::Drain(..))
@@ -316,38 +320,40 @@ impl Flight {
     fn reply(self, result: Result<Response, Error>) -> Reply {
         let notice = |notice| Reply::Data(FromMaster(notice));
         let error = result.as_ref().err().copied().unwrap_or(Error::Unknown);
-        match (self.asker, self.question, result.ok()) {
-            (Asker::Client(id), Question::Change(_), Some(Response::Changed(outcome))) => {
+        match (self.requester, self.question, result.ok()) {
+            (Requester::Client(id), Question::Change(_), Some(Response::Changed(outcome))) => {
                 Reply::Changed(id, outcome.map(|it| it.0).map_err(|it| it.0))
             }
-            (Asker::Client(id), Question::Query(_), Some(Response::Answered(answer))) => {
+            (Requester::Client(id), Question::Query(_), Some(Response::Answered(answer))) => {
                 Reply::Answered(id, answer.map(|it| it.0).map_err(|it| it.0))
             }
-            (Asker::Client(id), Question::Locate(_), Some(Response::Located(all))) => {
+            (Requester::Client(id), Question::Locate(_), Some(Response::Located(all))) => {
                 Reply::Located(id, all)
             }
-            (Asker::Client(id), Question::Health, Some(Response::Health(it))) => {
+            (Requester::Client(id), Question::Health, Some(Response::Health(it))) => {
                 Reply::Health(id, *it)
             }
-            (Asker::Client(id), Question::Drain(..), Some(Response::Draining(it))) => {
+            (Requester::Client(id), Question::Drain(..), Some(Response::Draining(it))) => {
                 Reply::Draining(id, it)
             }
-            (Asker::Client(id), Question::WouldLoseData(_), Some(Response::WouldLoseData(it))) => {
-                Reply::WouldLoseData(id, it)
-            }
-            (Asker::Client(id), ..) => Reply::Failed(id, error),
-            (Asker::Upload(job), _, Some(Response::Changed(outcome))) => {
+            (
+                Requester::Client(id),
+                Question::WouldLoseData(_),
+                Some(Response::WouldLoseData(it)),
+            ) => Reply::WouldLoseData(id, it),
+            (Requester::Client(id), ..) => Reply::Failed(id, error),
+            (Requester::Upload(job), _, Some(Response::Changed(outcome))) => {
                 notice(Notice::Committed(job, Ok(outcome.map(|it| it.0).map_err(|it| it.0))))
             }
-            (Asker::Upload(job), ..) => notice(Notice::Committed(job, Err(error))),
-            (Asker::Stream(id), _, Some(Response::Allocated(chunk, chain))) => {
+            (Requester::Upload(job), ..) => notice(Notice::Committed(job, Err(error))),
+            (Requester::Stream(id), _, Some(Response::Allocated(chunk, chain))) => {
                 notice(Notice::Allocated(id, Ok((chunk, chain))))
             }
-            (Asker::Stream(id), ..) => notice(Notice::Allocated(id, Err(error))),
-            (Asker::Reader(chunk), _, Some(Response::Sources(all))) => {
+            (Requester::Stream(id), ..) => notice(Notice::Allocated(id, Err(error))),
+            (Requester::Reader(chunk), _, Some(Response::Sources(all))) => {
                 notice(Notice::Located(chunk, all))
             }
-            (Asker::Reader(chunk), ..) => notice(Notice::Located(chunk, Vec::new())),
+            (Requester::Reader(chunk), ..) => notice(Notice::Located(chunk, Vec::new())),
         }
     }
 }

@@ -127,7 +127,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether a page must end, because it has read many rows.
-    pub(super) fn is_tired(&self) -> bool {
+    pub(super) fn has_read_enough(&self) -> bool {
         self.rows.get() > PAGE_ROWS
     }
 
@@ -245,8 +245,8 @@ impl Namespace {
             else {
                 break false;
             };
-            let is_tired = search.is_tired() && !entries.is_empty();
-            if entries.len() == selection.limit() || is_tired {
+            let has_read_enough = search.has_read_enough() && !entries.is_empty();
+            if entries.len() == selection.limit() || has_read_enough {
                 break true;
             }
             if let Some(group) = selection.group(&key) {

@@ -105,7 +105,7 @@ impl Namespace {
                 let length = wanted.map_or(0, |(_, file)| file.length);
                 steps.push(RewindStep { key, version: wanted.map(|(id, _)| id), length });
             }
-            if steps.len() == PAGE_STEPS || visited >= PAGE_VERSIONS || keys.is_tired() {
+            if steps.len() == PAGE_STEPS || visited >= PAGE_VERSIONS || keys.has_read_enough() {
                 break Some(Position { key: bound, below: None });
             }
         };

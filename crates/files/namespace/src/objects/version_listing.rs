@@ -26,8 +26,8 @@ impl<'a> Keys<'a> {
     }
 
     /// Whether a page must end, because it has read many rows.
-    pub(super) fn is_tired(&self) -> bool {
-        self.search.is_tired()
+    pub(super) fn has_read_enough(&self) -> bool {
+        self.search.has_read_enough()
     }
 
     /// The least key at or after `bound`, and its file. The bounds of one walk must not decrease.
@@ -75,7 +75,8 @@ impl Namespace {
             else {
                 break false;
             };
-            let limit = if keys.is_tired() { entries.len().max(1) } else { selection.limit() };
+            let limit =
+                if keys.has_read_enough() { entries.len().max(1) } else { selection.limit() };
             bound = selection.bound_after(&key);
             if let Some(group) = selection.group(&key) {
                 if entries.len() >= limit {

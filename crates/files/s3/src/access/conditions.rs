@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
-use super::Question;
+use super::AccessRequest;
 use super::json::Json;
 use crate::dates::{self, DAY_MS};
 use crate::error::{Result, ensure, error};
@@ -89,8 +89,8 @@ impl Fact {
         }
     }
 
-    fn of(&self, question: &Question<'_>) -> Option<String> {
-        let Question { client, headers, new_lock, .. } = question;
+    fn of(&self, question: &AccessRequest<'_>) -> Option<String> {
+        let AccessRequest { client, headers, new_lock, .. } = question;
         Some(match self {
             Self::Address => client.address.to_canonical().to_string(),
             Self::HasTls => client.has_tls.to_string(),
@@ -266,7 +266,7 @@ impl Condition {
         })
     }
 
-    pub(super) fn holds(&self, question: &Question<'_>) -> bool {
+    pub(super) fn holds(&self, question: &AccessRequest<'_>) -> bool {
         let found = self.fact.of(question);
         (found.is_none() && self.holds_if_absent)
             || self.tests.iter().any(|test| test.passes(found.as_deref())) != self.is_negated

@@ -46,7 +46,7 @@ pub(crate) struct Client<'a> {
 
 /// Whether a client may take one action.
 #[derive(Clone, Copy)]
-pub(crate) struct Question<'a> {
+pub(crate) struct AccessRequest<'a> {
     pub(crate) client: Client<'a>,
     pub(crate) action: Action,
     pub(crate) bucket: &'a str,
@@ -61,7 +61,7 @@ pub(crate) struct Question<'a> {
     pub(crate) new_lock: Lock,
 }
 
-impl Question<'_> {
+impl AccessRequest<'_> {
     pub(crate) fn is_granted(&self) -> bool {
         let mut grants = self.client.key.iter().flat_map(|key| &key.grants);
         grants.any(|grant| grant.allows(self.action, self.bucket, self.key))
@@ -100,7 +100,7 @@ impl BucketRules {
 }
 
 impl Rules<'_> {
-    pub(crate) fn decide(self, question: &Question<'_>) -> Result<(), Denial> {
+    pub(crate) fn decide(self, question: &AccessRequest<'_>) -> Result<(), Denial> {
         let repairs = question.action.manages_policy()
             && question.client.key.is_some_and(AccessKey::is_administrator);
         if let Some(name) = self.policy.filter(|_| !repairs).and_then(|it| it.denial(question)) {
@@ -120,7 +120,7 @@ impl Rules<'_> {
         Err(if by_policy.is_some() || by_acl { Denial::Blocked } else { Denial::Ungranted })
     }
 
-    fn acl_allows(self, question: &Question<'_>) -> bool {
+    fn acl_allows(self, question: &AccessRequest<'_>) -> bool {
         let access = BucketAcl::of(self.settings).access;
         let least_to_read =
             if question.client.key.is_some() { Access::ReadWithKey } else { Access::Read };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::conditions::{Condition, matches};
 use super::json::Json;
-use super::{Action, Question};
+use super::{AccessRequest, Action};
 use crate::error::{Result, ensure, error};
 
 /// As in Amazon S3.
@@ -232,16 +232,16 @@ impl Policy {
     }
 
     /// The name of the first statement that denies a request.
-    pub(super) fn denial(&self, question: &Question<'_>) -> Option<&str> {
+    pub(super) fn denial(&self, question: &AccessRequest<'_>) -> Option<&str> {
         self.find(false, question).map(|statement| &*statement.name)
     }
 
-    pub(super) fn allows(&self, question: &Question<'_>) -> bool {
+    pub(super) fn allows(&self, question: &AccessRequest<'_>) -> bool {
         self.find(true, question).is_some()
     }
 
-    fn find(&self, allows: bool, question: &Question<'_>) -> Option<&Statement> {
-        let Question { action, bucket, key, client, .. } = question;
+    fn find(&self, allows: bool, question: &AccessRequest<'_>) -> Option<&Statement> {
+        let AccessRequest { action, bucket, key, client, .. } = question;
         let user = client.key.map(|key| key.user.as_str());
         let resource =
             if action.is_on_object() { [bucket, "/", key].concat() } else { (*bucket).into() };

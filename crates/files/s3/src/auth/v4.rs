@@ -191,11 +191,11 @@ impl Verifier<'_> {
 
     pub(super) fn v4_url(self, request: &mut Request) -> Result<Identity> {
         let field = |name: &str| request.parameter(&format!("X-Amz-{name}"));
-        let life = field("Date")
+        let lifetime = field("Date")
             .and_then(dates::parse_iso)
             .zip(field("Expires").and_then(|it| it.parse::<i64>().ok()));
         let Some((claim, (signed_ms, seconds))) =
-            Claim::of(field).zip(life).filter(|_| field("Algorithm") == Some(ALGORITHM))
+            Claim::of(field).zip(lifetime).filter(|_| field("Algorithm") == Some(ALGORITHM))
         else {
             return Err(error!(
                 AuthorizationQueryParametersError,

@@ -9,7 +9,7 @@ use quorate_namespace::objects::{
     VersionId,
 };
 
-use crate::access::{Action, Question, Rules};
+use crate::access::{AccessRequest, Action, Rules};
 use crate::acl::{self, BucketAcl};
 use crate::call::Call;
 use crate::checksums::{self, Digests};
@@ -165,7 +165,7 @@ impl<E: Exchange> Call<'_, E> {
         let version = rules.version(version);
         let question = self.question(Action::GetObjectTagging).on(&key, version);
         let shows_tags = rules
-            .decide(&Question { bucket: &bucket, existing: Some(&opened.object), ..question })
+            .decide(&AccessRequest { bucket: &bucket, existing: Some(&opened.object), ..question })
             .is_ok();
         let holds = is_modified(&self.request, "x-amz-copy-source-", &opened.object)?;
         ensure!(holds, PreconditionFailed, "At least one of the preconditions did not hold");

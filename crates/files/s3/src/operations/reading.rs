@@ -5,7 +5,7 @@ use http::Method;
 use quorate_namespace::objects::{Digest, Lock, Opened, Parts, Span, Versioning};
 
 use super::uploads::part_number;
-use crate::access::{Action, Question, Rules};
+use crate::access::{AccessRequest, Action, Rules};
 use crate::attributes::{METADATA, STORED, tags_document};
 use crate::call::Call;
 use crate::conditions::{allows_range, is_modified, parse_range};
@@ -107,7 +107,7 @@ impl<E: Exchange> Call<'_, E> {
         let rules = Rules { settings: &opened.settings, policy: policy.as_deref() };
         let may = |action| {
             rules
-                .decide(&Question { existing: Some(&opened.object), ..self.question(action) })
+                .decide(&AccessRequest { existing: Some(&opened.object), ..self.question(action) })
                 .is_ok()
         };
         let lock = Lock {

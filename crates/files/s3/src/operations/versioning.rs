@@ -2,7 +2,7 @@
 
 use quorate_namespace::objects::{Lock, LockSettings, ObjectChange, Span, Terms, Versioning};
 
-use crate::access::{Action, Question};
+use crate::access::{AccessRequest, Action};
 use crate::call::{Call, SMALL_BODY_BYTES};
 use crate::error::{Result, ensure, error};
 use crate::host::Exchange;
@@ -102,7 +102,7 @@ impl<E: Exchange> Call<'_, E> {
             locks::parse_retention(&self.body(SMALL_BODY_BYTES).await?, self.exchange.unix_ms())?;
         let question =
             self.question(Action::PutObjectRetention).on(&self.request.key, self.version);
-        let question = Question { new_lock: Lock { retention, legal_hold: None }, ..question };
+        let question = AccessRequest { new_lock: Lock { retention, legal_hold: None }, ..question };
         self.permit(&self.rules, question).await?;
         self.permit_bypass(&self.rules, question).await?;
         self.require_locks().await?;
@@ -115,7 +115,7 @@ impl<E: Exchange> Call<'_, E> {
         let question =
             self.question(Action::PutObjectLegalHold).on(&self.request.key, self.version);
         let new_lock = Lock { retention: None, legal_hold: Some(is_on) };
-        self.permit(&self.rules, Question { new_lock, ..question }).await?;
+        self.permit(&self.rules, AccessRequest { new_lock, ..question }).await?;
         self.require_locks().await?;
         let terms = Terms { version: self.version, ..Terms::default() };
         self.change_with(ObjectChange::SetLegalHold { key: self.key(), is_on }, terms)

@@ -4,7 +4,7 @@ use quorate_namespace::objects::{
     Content, Digest, ObjectAsk, ObjectChange, Tags, Target, Terms, Write,
 };
 
-use crate::access::{Action, Question};
+use crate::access::{AccessRequest, Action};
 use crate::attributes::{self, OBJECT_TAGS_MAX, parse_tags};
 use crate::call::{Call, SMALL_BODY_BYTES};
 use crate::error::{Result, ensure};
@@ -110,7 +110,7 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn put_object_tags(&mut self) -> Result<Response> {
         let tags = parse_tags(&self.body(SMALL_BODY_BYTES).await?, OBJECT_TAGS_MAX)?;
         let question = self.question(Action::PutObjectTagging).on(&self.request.key, self.version);
-        self.permit(&self.rules, Question { new_tags: Some(&tags), ..question }).await?;
+        self.permit(&self.rules, AccessRequest { new_tags: Some(&tags), ..question }).await?;
         self.set_tags(tags).await.map(|()| empty(200))
     }
 

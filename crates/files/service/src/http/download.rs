@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::api::{Api, HandlerResult, error_response};
 use super::content::{Content, Reply, buffered_until_read, until_read};
-use super::pace::{Pace, Room};
+use super::pace::{Pace, PieceAllowance};
 use crate::data_path::Download;
 
 /// Pieces up to this size are copied, and sent together.
@@ -84,7 +84,8 @@ impl Reader {
 
     pub(super) async fn next(&mut self) -> HandlerResult<Option<Bytes>> {
         let left = self.unread.end - self.unread.start;
-        let Room { bytes, mut memory } = self.pace.reserve(&self.api.budget.buffers, left);
+        let PieceAllowance { bytes, mut memory } =
+            self.pace.reserve(&self.api.budget.buffers, left);
         // A limit would also split the last piece where it crosses a multiple of that limit.
         let bytes_max = if bytes as u64 == left { PIECE_BYTES_MAX } else { bytes as u32 };
         while !self.unread.is_empty() {
@@ -124,11 +125,11 @@ impl Reader {
 /// client holds one piece, and its speed is known.
 struct Sender {
     reader: Reader,
-    last: Option<Handed>,
+    last: Option<SentPiece>,
 }
 
 /// A piece that the connection has been given.
-struct Handed {
+struct SentPiece {
     bytes: usize,
     at: Instant,
     dropped: oneshot::Receiver<()>,
@@ -151,13 +152,13 @@ impl Sender {
         if self.reader.unread.is_empty() {
             return Ok(None);
         }
-        if let Some(Handed { bytes, at, dropped }) = self.last.take() {
+        if let Some(SentPiece { bytes, at, dropped }) = self.last.take() {
             _ = dropped.await;
             self.reader.pace.record(bytes, at.elapsed());
         }
         let Some(bytes) = self.reader.next().await? else { return Ok(None) };
         let (alive, dropped) = oneshot::channel();
-        self.last = Some(Handed { bytes: bytes.len(), at: Instant::now(), dropped });
+        self.last = Some(SentPiece { bytes: bytes.len(), at: Instant::now(), dropped });
         if bytes.len() <= TINY_BYTES {
             return Ok(Some(Bytes::copy_from_slice(&bytes)));
         }

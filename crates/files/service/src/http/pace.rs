@@ -23,7 +23,7 @@ pub(super) struct Pace {
 }
 
 /// The size of a piece, and its memory.
-pub(super) struct Room {
+pub(super) struct PieceAllowance {
     pub(super) bytes: usize,
     pub(super) memory: Option<Reserved>,
 }
@@ -47,21 +47,21 @@ impl Pace {
     ///
     /// Clients of unknown speed share half of the budget. The last quarter is for listings and
     /// documents, which cannot be split.
-    pub(super) fn reserve(&mut self, budget: &ClientMemory, left: u64) -> Room {
+    pub(super) fn reserve(&mut self, budget: &ClientMemory, left: u64) -> PieceAllowance {
         let bytes = left.min(self.bytes as u64) as usize;
         if bytes <= SMALL_BYTES {
-            return Room { bytes, memory: None };
+            return PieceAllowance { bytes, memory: None };
         }
         let used_max = budget.limit() / 4 * if self.is_measured { 3 } else { 2 };
         let memory = budget.try_reserve_below(Buffers::memory_for(bytes), used_max);
         if memory.is_some() {
-            return Room { bytes, memory };
+            return PieceAllowance { bytes, memory };
         }
         if self.is_measured {
             budget.count_refusal();
         }
         self.bytes = SMALL_BYTES;
-        Room { bytes: SMALL_BYTES, memory }
+        PieceAllowance { bytes: SMALL_BYTES, memory }
     }
 }
 

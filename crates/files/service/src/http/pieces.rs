@@ -8,7 +8,7 @@ use quorate_runtime::net::Reserved;
 use tokio::time::{Instant, timeout_at};
 
 use super::api::Api;
-use super::pace::{Pace, Room};
+use super::pace::{Pace, PieceAllowance};
 use crate::buffers::Buffer;
 
 const FILL_TIME_MAX: Duration = Duration::from_secs(1);
@@ -17,10 +17,10 @@ pub(super) struct Pieces {
     /// The most bytes that have yet to arrive.
     expected: u64,
     pace: Pace,
-    filling: Option<Filling>,
+    filling: Option<PartialPiece>,
 }
 
-struct Filling {
+struct PartialPiece {
     buffer: Buffer,
     filled: usize,
     memory: Option<Reserved>,
@@ -52,11 +52,11 @@ impl Pieces {
         if bytes.is_empty() {
             return None;
         }
-        let Filling { buffer, filled, .. } = self.filling.get_or_insert_with(|| {
+        let PartialPiece { buffer, filled, .. } = self.filling.get_or_insert_with(|| {
             let left = self.expected.max(bytes.len() as u64);
-            let Room { bytes, memory } = self.pace.reserve(&api.budget.buffers, left);
+            let PieceAllowance { bytes, memory } = self.pace.reserve(&api.budget.buffers, left);
             let buffer = api.data_path.buffers.take(bytes);
-            Filling { buffer, filled: 0, memory, began: Instant::now() }
+            PartialPiece { buffer, filled: 0, memory, began: Instant::now() }
         });
         let room = &mut buffer.as_mut()[*filled..];
         let count = bytes.len().min(room.len());
@@ -85,7 +85,7 @@ impl Pieces {
 
     /// Takes the bytes that have been gathered, if any.
     pub(super) fn finish(&mut self) -> Piece {
-        let Some(Filling { buffer, filled, memory, began }) = self.filling.take() else {
+        let Some(PartialPiece { buffer, filled, memory, began }) = self.filling.take() else {
             return Piece::default();
         };
         self.pace.record(filled, began.elapsed());
