@@ -52,7 +52,8 @@ pub(super) struct MasterAdapter {
 impl MasterAdapter {
     pub(super) fn start(
         node: &mut StartContext<'_>,
-        (config, address): (&crate::Config, String),
+        config: &crate::Config,
+        address: String,
         (shared, queue): (Arc<Shared>, Arc<MasterQueue>),
         from_data_thread: FromDataThread,
         file_system: FileSystem,

@@ -206,7 +206,8 @@ fn start(
         let namespace = NamespaceBudget::open(node, page_files, budget.namespace.clone())?;
         let adapter = MasterAdapter::start(
             node,
-            (config, address),
+            config,
+            address,
             (shared.clone(), queue),
             requests,
             file_system,

@@ -112,7 +112,7 @@ async fn supervise(parts: Parts, ports: Ports, seed: u64, mut first_call: Option
         let [port, s3_port] =
             ports.each_ref().map(|it| it.as_ref().map(Port::try_clone).transpose());
         let (own, first_call) = (parts.clone(), first_call.take());
-        let main = async move || run(own, [port?, s3_port?], (seed, restarts), first_call).await;
+        let main = async move || run(own, [port?, s3_port?], seed, restarts, first_call).await;
         let Err(failure) = thread.run(main).await else { return };
         parts.shared.set_down(true);
         wait_for_restart(failure, &parts, &ports).await;
@@ -140,7 +140,8 @@ async fn wait_for_restart(failure: FailedRun, parts: &Parts, ports: &Ports) {
 async fn run(
     parts: Parts,
     [port, s3_port]: Ports,
-    (seed, restarts): (u64, u64),
+    seed: u64,
+    restarts: u64,
     first_call: Option<FileCommand>,
 ) -> io::Result<()> {
     let Parts { config, disks, connector, level, scrub_file, .. } = parts;

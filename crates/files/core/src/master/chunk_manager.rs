@@ -212,7 +212,7 @@ impl ChunkManager {
         let listed = self.sweep.found.to_delete.get_mut(&node);
         let listed = listed.map(|ids| ids.split_off(ids.len().saturating_sub(EXAMINED_MAX)));
         let mut delete = listed.unwrap_or_default();
-        delete.retain(|id| self.mark_for_deletion(now, state, (*id, node), fence).is_some());
+        delete.retain(|id| self.mark_for_deletion(now, state, *id, node, fence).is_some());
         let copy = std::iter::from_fn(|| self.order_copy(now, state, node, fence)).collect();
         let (summary, server) = (&self.servers.summary, self.servers.by_id.get_mut(&node)?);
         let is_new = std::mem::replace(&mut server.primaries_sent, summary.primaries_version)
@@ -229,7 +229,8 @@ impl ChunkManager {
         &mut self,
         now: Time,
         state: &State,
-        (id, node): (ChunkId, NodeId),
+        id: ChunkId,
+        node: NodeId,
         fence: Fence,
     ) -> Option<()> {
         let (servers, config) = (&self.servers, &self.config);

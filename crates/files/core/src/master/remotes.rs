@@ -112,7 +112,7 @@ impl Master {
     ) -> Option<Reply> {
         let node = from.node();
         let call = match message {
-            Up::Ask(id, question) => return self.answer(now, (from, id), question, state),
+            Up::Ask(id, question) => return self.answer(now, from, id, question, state),
             Up::Heartbeat(heartbeat) => Call::Heartbeat(node, heartbeat),
             Up::Seal(chunk) => Call::Seal(chunk),
             Up::Compacted(moved) => Call::Compacted { moved },
@@ -128,7 +128,8 @@ impl Master {
     fn answer(
         &mut self,
         now: Time,
-        (from, id): (Remote, u64),
+        from: Remote,
+        id: u64,
         question: Question,
         state: &State,
     ) -> Option<Reply> {

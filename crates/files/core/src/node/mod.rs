@@ -370,7 +370,7 @@ impl DataNode {
                 }
             }
             Work::Read { range, serial, purpose } => {
-                let bytes = store.check_read(cx, (range, serial), result).bytes;
+                let bytes = store.check_read(cx, range, serial, result).bytes;
                 if let Purpose::Serve { to, id } = purpose {
                     cx.counters.read_bytes += bytes.len() as u64;
                     cx.send(to, Head::Fetched { id }, bytes);

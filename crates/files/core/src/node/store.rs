@@ -215,7 +215,8 @@ impl Store {
     pub(super) fn check_read(
         &mut self,
         cx: &mut Context,
-        (range, serial): (Extent, u64),
+        range: Extent,
+        serial: u64,
         result: io::Result<Done>,
     ) -> Verified {
         let cause = result.as_ref().err().map(io::Error::to_string);

@@ -118,7 +118,7 @@ impl Namespace {
         inode: Inode,
         mode: Mode,
     ) -> Outcome {
-        self.attach_marking(edit, trail, inode, (mode, &Xattrs::new()))
+        self.attach_marking(edit, trail, inode, mode, &Xattrs::new())
     }
 
     /// Like `attach`, but the missing parents also get extended attributes.
@@ -127,7 +127,8 @@ impl Namespace {
         edit: &Edit,
         trail: ResolvedPath<'_>,
         mut inode: Inode,
-        (mode, xattrs): (Mode, &Xattrs),
+        mode: Mode,
+        xattrs: &Xattrs,
     ) -> Outcome {
         let [masked, unmasked] = [mode.masked, mode.unmasked].map(|bits| bits & 0o777 | 0o300);
         for step in trail.steps[trail.level() + 1..].iter().rev() {

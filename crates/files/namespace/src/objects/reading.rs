@@ -67,7 +67,7 @@ impl Namespace {
                 Ok(self.uploads(&self.bucket(path)?, selection, after_upload.as_deref()))
             }
             ObjectAsk::Parts { key, upload, after, count } => {
-                self.parts(path, (key, upload), *after, *count)
+                self.parts(path, key, upload, *after, *count)
             }
             ObjectAsk::Admit { key, target, length, replication } => {
                 let to = self.destination(path, key, target)?;

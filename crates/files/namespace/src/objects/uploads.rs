@@ -121,7 +121,8 @@ impl Namespace {
     pub(super) fn check_parts(
         &self,
         bucket: &str,
-        (key, id): (&str, &str),
+        key: &str,
+        id: &str,
         parts: &[(u16, Version)],
     ) -> Result<()> {
         let upload = self.deletable_upload(bucket, key, id)?;
@@ -134,7 +135,8 @@ impl Namespace {
     pub(super) fn parts(
         &self,
         bucket: &str,
-        (key, id): (&str, &str),
+        key: &str,
+        id: &str,
         after: u16,
         count: u16,
     ) -> Result<ObjectAnswer> {

@@ -344,10 +344,10 @@ impl Namespace {
             Content::Copied { path, key, version, offset, length } => {
                 let source = self.locate_object(path, key, terms.version);
                 check_version(source.ok().map(|found| found.inode), *version)?;
-                self.copy_range(edit, as_file(*version), (*offset, *length), is_step)
+                self.copy_range(edit, as_file(*version), *offset, *length, is_step)
             }
             Content::Parts { upload, parts } => {
-                self.check_parts(&edit.path, (&write.key, upload), parts)?;
+                self.check_parts(&edit.path, &write.key, upload, parts)?;
                 self.copy_of(edit, &Vec::from_iter(parts.iter().map(|it| as_file(it.1))), is_step)
             }
         }
@@ -357,7 +357,8 @@ impl Namespace {
         &mut self,
         edit: &Edit,
         file: File,
-        (offset, length): (u64, u64),
+        offset: u64,
+        length: u64,
         is_step: bool,
     ) -> Result<File> {
         let end = offset.checked_add(length).filter(|end| *end <= file.length);
@@ -399,7 +400,7 @@ impl Namespace {
         inode: Inode,
     ) -> Outcome {
         let implied = (trail.missing_parents() > 0).then(|| (IMPLIED.to_owned(), Bytes::new()));
-        self.attach_marking(edit, trail, inode, (0o755.into(), &Xattrs::from_iter(implied)))
+        self.attach_marking(edit, trail, inode, 0o755.into(), &Xattrs::from_iter(implied))
     }
 
     fn move_file(&mut self, edit: &Edit, from: &str, to: &str) -> Result<()> {

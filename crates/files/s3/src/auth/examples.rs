@@ -121,7 +121,8 @@ fn version_2() {
 fn upload(
     more: &[(&str, &str)],
     signatures: [&str; 4],
-    (data, trailer): (&str, &str),
+    data: &str,
+    trailer: &str,
 ) -> Result<Option<String>> {
     let common = [
         ("host", "s3.amazonaws.com"),
@@ -158,7 +159,7 @@ fn signed_chunks() {
         "b6c6ea8a5354eaf15b3cb7646744f4275b71ea724fed81ceb9323e279d449df9",
     ];
     assert_eq!(
-        ["a", "b"].map(|data| code(upload(&headers, signatures, (data, "")))),
+        ["a", "b"].map(|data| code(upload(&headers, signatures, data, ""))),
         [None, Some(Code::SignatureDoesNotMatch)]
     );
 }
@@ -177,9 +178,9 @@ fn signed_chunks_with_a_trailer() {
     ];
     let trailer = "x-amz-checksum-crc32c:sOO8/Q==\r\n\
                    x-amz-trailer-signature:d81f82fc3505edab99d459891051a732e8730629a2e4a59689829ca17fe2e435\r\n";
-    assert_eq!(upload(&headers, signatures, ("a", trailer)), Ok(Some("sOO8/Q==".into())));
+    assert_eq!(upload(&headers, signatures, "a", trailer), Ok(Some("sOO8/Q==".into())));
     assert_eq!(
-        code(upload(&headers, signatures, ("a", &trailer.replace("sOO8", "tOO8")))),
+        code(upload(&headers, signatures, "a", &trailer.replace("sOO8", "tOO8"))),
         Some(Code::SignatureDoesNotMatch)
     );
 }

@@ -124,10 +124,13 @@ pub fn sign(
 
 /// Returns the query of a URL with which anyone can download an object for some seconds.
 pub fn presign(
-    (host, path): (&str, &str),
-    (id, secret): (&str, &str),
+    host: &str,
+    path: &str,
+    id: &str,
+    secret: &str,
     region: &str,
-    (unix_ms, seconds): (i64, u32),
+    unix_ms: i64,
+    seconds: u32,
 ) -> String {
     let time = dates::compact(unix_ms);
     let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);

@@ -182,10 +182,13 @@ async fn link(client: Client, Path((target, seconds)): Path<(String, u32)>) -> A
     };
     let (key, path) = (login.credential(), path_of(&target));
     let query = presign(
-        (&port.address, &path),
-        (&key.access_key, &key.secret_key),
+        &port.address,
+        &path,
+        &key.access_key,
+        &key.secret_key,
         &client.files.s3_region(),
-        (unix_ms().cast_signed(), seconds),
+        unix_ms().cast_signed(),
+        seconds,
     );
     let scheme = if port.tls { "https" } else { "http" };
     let link = json!({ "url": format!("{scheme}://{}{path}?{query}", port.address) });

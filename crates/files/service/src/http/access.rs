@@ -102,7 +102,9 @@ impl Access {
     pub(super) fn identify_user(
         &self,
         users: &UserWatch,
-        (peer, head, request): (&Peer, &Parts, &Request),
+        peer: &Peer,
+        head: &Parts,
+        request: &Request,
     ) -> Result<(Caller, Arc<User>), &'static str> {
         cross_origin_error(&head.headers, &self.host_names).map_or(Ok(()), Err)?;
         let token = request.token().map(str::to_owned).or_else(|| token_of(&head.headers));

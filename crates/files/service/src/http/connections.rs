@@ -204,7 +204,7 @@ impl Connection {
         let access = &self.api.access;
         let operation = match &access.users {
             Some(users) => {
-                access.identify_user(users, (&self.peer, head, &request)).map(|(caller, user)| {
+                access.identify_user(users, &self.peer, head, &request).map(|(caller, user)| {
                     super::scope::confine(as_caller(caller), &user, users.refusals())
                 })
             }

@@ -29,7 +29,8 @@ impl Requests {
         &mut self,
         served: &Served,
         status: StatusCode,
-        (received, sent): (u64, u64),
+        received: u64,
+        sent: u64,
         took: Duration,
     ) {
         let [of_client, of_server] =

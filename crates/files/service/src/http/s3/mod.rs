@@ -122,7 +122,8 @@ impl Gateway {
         api.data_path.shared.activity().s3.count(
             &served,
             reply.status(),
-            (received, sent),
+            received,
+            sent,
             began.elapsed(),
         );
         (reply, served)
