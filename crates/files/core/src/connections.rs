@@ -41,7 +41,8 @@ pub(crate) struct Connections<I: DataIo> {
 impl<I: DataIo> Connections<I> {
     pub(crate) fn new(config: &Config) -> Self {
         let (topology, readers, writers, pauses) = Default::default();
-        let (idle_after, tick) = (config.idle_after, config.heartbeat / 10);
+        let idle_after = config.idle_after;
+        let tick = config.heartbeat / 10;
         Self { topology, idle_after, tick, readers, writers, pauses, scanned: Time::ZERO }
     }
 

@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn headers_keep_their_encoding() {
-        let (chunk, nodes) = (ChunkId(7), || vec![NodeId(2)]);
+        let chunk = ChunkId(7);
+        let nodes = || vec![NodeId(2)];
         let route = Route { chunk, primary: NodeId(1), rest: nodes() };
         let changes = vec![(chunk, Some(Holding { length: 5, growing: true }))];
         let heartbeat =

@@ -29,7 +29,9 @@ impl Piece {
     /// Creates the piece that follows `tail`. The checksum of the last block is extended without
     /// reading the block again.
     pub(crate) fn after(mut tail: Tail, bytes: Bytes) -> Self {
-        let (offset, mut sums, mut rest) = (tail.length, Vec::new(), &bytes[..]);
+        let offset = tail.length;
+        let mut sums = Vec::new();
+        let mut rest = &bytes[..];
         while !rest.is_empty() {
             let room = (BLOCK_BYTES - tail.length % BLOCK_BYTES) as usize;
             let (part, later) = rest.split_at(room.min(rest.len()));

@@ -351,7 +351,8 @@ mod tests {
 
     #[test]
     fn recovery_skips_chunk_ids() {
-        let (mut state, entry) = (State::default(), Proposal::from_data(recovery_entry(NodeId(1))));
+        let mut state = State::default();
+        let entry = Proposal::from_data(recovery_entry(NodeId(1)));
         state.apply(LogIndex(1), entry.unwrap().command(), &mut Vec::new());
         assert!(state.namespace().next_chunk_id().0 > 1 << 32);
     }

@@ -104,7 +104,8 @@ fn upload(namespace: &mut Namespace, number: u64, length: u32) -> Vec<Extent> {
 }
 
 fn microseconds_each(numbers: Range<u64>, work: impl FnMut(u64)) -> f64 {
-    let (start, count) = (Instant::now(), numbers.end - numbers.start);
+    let start = Instant::now();
+    let count = numbers.end - numbers.start;
     numbers.for_each(work);
     start.elapsed().as_secs_f64() * 1e6 / count as f64
 }
@@ -128,7 +129,8 @@ fn main() -> io::Result<()> {
         });
         checkpoint(&mut namespace)?;
         let status = microseconds_each(0..100_000, |_| {
-            let (caller, path) = (Caller::superuser("alice"), path(random.below(size)));
+            let caller = Caller::superuser("alice");
+            let path = path(random.below(size));
             namespace.query(&Query { caller, path, ask: Ask::Status }).expect("the file exists");
         });
         let before = pool.statistics();

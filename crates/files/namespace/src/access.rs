@@ -42,7 +42,8 @@ impl Caller {
     }
 
     pub(crate) fn check_owner(&self, inode: &Inode, path: &str) -> Result<()> {
-        let (owns, user) = (self.acts_for(&inode.owner), &self.user);
+        let owns = self.acts_for(&inode.owner);
+        let user = &self.user;
         ensure!(owns, Denied, "Permission denied. user={user} is not the owner of inode={path}");
         Ok(())
     }

@@ -73,7 +73,8 @@ impl AclEntry {
     pub fn parse(text: &str, needs_bits: bool) -> Option<Self> {
         let default = text.strip_prefix("default:");
         let mut parts = default.unwrap_or(text).splitn(3, ':');
-        let (word, name) = (parts.next()?, parts.next()?.to_owned());
+        let word = parts.next()?;
+        let name = parts.next()?.to_owned();
         let tag = TAGS.iter().find(|(_, known)| *known == word)?.0;
         let bits = match parts.next().unwrap_or_default() {
             "" if !needs_bits => 0,
@@ -118,7 +119,8 @@ impl AclChange {
 
     /// Applies the change, and returns the new permission bits and ACL entries.
     pub(crate) fn apply(&self, permission: u16, list: &[AclEntry]) -> Result<(u16, Vec<AclEntry>)> {
-        let (mut access, mut default) = (Scope::access(permission, list), Scope::of(list, true));
+        let mut access = Scope::access(permission, list);
+        let mut default = Scope::of(list, true);
         match self {
             Self::RemoveDefault => default.0.clear(),
             Self::RemoveAll => {

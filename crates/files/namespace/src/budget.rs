@@ -97,7 +97,8 @@ impl Namespace {
     pub fn is_slow(&self, command: &Command) -> bool {
         let (Command::Edit(edit) | Command::Step(edit)) = command else { return false };
         let target = || {
-            let (caller, path) = (edit.caller.clone(), edit.path.clone());
+            let caller = edit.caller.clone();
+            let path = edit.path.clone();
             self.find(&Query { caller, path, ask: Ask::Status }).ok().map(|(inode, _)| inode.kind)
         };
         let has_many_extents = || {

@@ -117,7 +117,8 @@ impl Namespace {
             "Live chunks: the index must list {extent:?} of content {content}, and has {indexed:?}"
         );
         self.update_chunk(extent.chunk, |chunk| {
-            let (live, freed) = (chunk.live_bytes, u64::from(extent.length));
+            let live = chunk.live_bytes;
+            let freed = u64::from(extent.length);
             assert!(live >= freed, "Live chunks: the {live} live bytes must include {extent:?}");
             chunk.live_bytes = live - freed;
         });

@@ -36,7 +36,8 @@ impl Encoding for Ordered {
             return out.u8(number as u8);
         }
         // Copying a fixed number of bytes is faster than calling `memcpy`.
-        let ((buffer, length), start) = (encode_number(number), out.len());
+        let (buffer, length) = encode_number(number);
+        let start = out.len();
         out.raw(&buffer);
         out.truncate(start + length);
     }

@@ -22,9 +22,11 @@ impl Namespace {
     pub fn extents(&self, file: File, range: Range<u64>) -> impl Iterator<Item = Extent> {
         let rows = self.store.scan(schema::extents(file.content), &encoded(&(range.start + 1)));
         rows.map_while(move |row| {
-            let (end, extent) = (row.key::<u64>(), row.value());
+            let end = row.key::<u64>();
+            let extent = row.value();
             let start = end - u64::from(extent.length);
-            let (from, to) = (start.max(range.start), end.min(range.end));
+            let from = start.max(range.start);
+            let to = end.min(range.end);
             let offset = extent.offset + (from - start) as u32;
             (from < to).then(|| Extent { offset, length: (to - from) as u32, ..extent })
         })

@@ -107,9 +107,11 @@ impl Namespace {
 
     /// Returns as many further extents as one command may handle, and counts them as done.
     fn next_extents(&self, draft: &mut Draft, files: &[File]) -> Vec<Extent> {
-        let (mut extents, mut done) = (Vec::new(), draft.sources.pop().map_or(0, |(_, done)| done));
+        let mut extents = Vec::new();
+        let mut done = draft.sources.pop().map_or(0, |(_, done)| done);
         for &file in &files[draft.sources.len()..] {
-            let (first, start) = (extents.len(), std::mem::take(&mut done));
+            let first = extents.len();
+            let start = std::mem::take(&mut done);
             extents.extend(self.extents(file, start..file.length).take(COPIED_EXTENTS_MAX - first));
             draft.sources.push((file.content, start + Extent::total(&extents[first..])));
             if extents.len() == COPIED_EXTENTS_MAX {

@@ -97,9 +97,10 @@ impl Namespace {
 
     fn sweep_old_entry(&mut self, directory: u64, start: &[u8]) -> Option<()> {
         let row = self.store.scan(schema::old_entries(directory), start).next()?;
-        let (inode, replaced) = (row.value(), row.number_after_name());
-        let (key, start) =
-            (schema::old_entries(directory).bytes(row.suffix()), after(row.suffix()));
+        let inode = row.value();
+        let replaced = row.number_after_name();
+        let key = schema::old_entries(directory).bytes(row.suffix());
+        let start = after(row.suffix());
         drop(row);
         self.discard(&Garbage::OldEntries { directory, start });
         if !self.is_pinned(directory, inode.born..replaced) {
@@ -114,7 +115,8 @@ impl Namespace {
 
     fn sweep_trash(&mut self, expunge: Expunge) -> Option<()> {
         let row = self.store.scan(schema::trash_below(&expunge.path), &expunge.start).next()?;
-        let (id, start) = (!row.number_after_name(), after(row.suffix()));
+        let id = !row.number_after_name();
+        let start = after(row.suffix());
         let selected = id <= expunge.id_max && expunge.user.iter().all(|user| *user == row.value());
         drop(row);
         self.discard(&Garbage::Trash(Expunge { start, ..expunge }));

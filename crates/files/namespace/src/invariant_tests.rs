@@ -108,7 +108,8 @@ fn freeing_content_that_a_snapshot_shares_panics() {
 #[should_panic(expected = "is saved only once")]
 fn overwriting_the_entry_of_a_snapshot_panics() {
     let mut names = Namespace::example();
-    let (directory, inode) = (names.inode("/d").id, names.inode("/d/a"));
+    let directory = names.inode("/d").id;
+    let inode = names.inode("/d/a");
     (0..2).for_each(|_| names.preserve(directory, "a", &inode));
 }
 

@@ -126,7 +126,8 @@ wire_format!(Ordered: struct Slice { file_id, file_length, block_size, offset, l
 impl Slice {
     fn rest(&self) -> Option<Ask> {
         let covered = Extent::total(&self.extents);
-        let (offset, length) = (self.offset + covered, self.length - covered);
+        let offset = self.offset + covered;
+        let length = self.length - covered;
         (length > 0).then_some(Ask::Read { offset, length, file_id: Some(self.file_id) })
     }
 }

@@ -107,7 +107,8 @@ impl Namespace {
         }
         let all = self.entries(&query.caller, &version, &query.path, after)?;
         let mut all = all.filter(|(name, _)| !is_hidden(name));
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while entries.len() < PAGE_ENTRIES
             && bytes < PAGE_BYTES
             && let Some((name, (inode, _))) = all.next()
@@ -137,14 +138,16 @@ impl Namespace {
         let offset = offset.min(file.length);
         let length = length.min(file.length - offset);
         let extents = self.extents(file, offset..offset + length).take(PAGE_EXTENTS).collect();
-        let (file_length, block_size) = (file.length, file.block_size);
+        let file_length = file.length;
+        let block_size = file.block_size;
         Slice { file_id, file_length, block_size, offset, length, extents }
     }
 
     /// Returns one page of a recursive walk. `after` is the last path visited, relative to the
     /// starting directory.
     fn walk(&self, query: &Query, after: &str) -> Result<Answer> {
-        let (top, top_path) = (self.find(query)?, query.path.trim_end_matches('/'));
+        let top = self.find(query)?;
+        let top_path = query.path.trim_end_matches('/');
         if let Some(file) = top.0.file() {
             return Ok(Answer::Walked {
                 files: vec![self.walked(top_path, file, &mut 0)],
@@ -152,7 +155,9 @@ impl Namespace {
             });
         }
         let mut stack = self.resume_walk(&query.caller, top, top_path, after)?;
-        let (mut files, mut visited, mut extents) = (Vec::new(), 0, 0);
+        let mut files = Vec::new();
+        let mut visited = 0;
+        let mut extents = 0;
         while let Some((parent, entries)) = stack.last_mut() {
             let Some((name, version)) = entries.next() else {
                 stack.pop();
@@ -185,7 +190,9 @@ impl Namespace {
         path: &str,
         after: &str,
     ) -> Result<Vec<(String, Entries<'_>)>> {
-        let (mut stack, mut path, mut next) = (Vec::new(), path.to_owned(), Some(top));
+        let mut stack = Vec::new();
+        let mut path = path.to_owned();
+        let mut next = Some(top);
         let mut names = after.split(['/', '\0']);
         while let Some(directory) = next.filter(|(inode, _)| inode.is_directory()) {
             let name = names.next().unwrap_or_default();

@@ -31,7 +31,8 @@ pub(crate) fn steps(path: &str) -> Result<Vec<Step<'_>>> {
     let short = path.len() <= PATH_BYTES_MAX && depth <= DEPTH_MAX;
     ensure!(short, Other, "Pathname too long. Limit {PATH_BYTES_MAX} bytes, {DEPTH_MAX} levels.");
     ensure!(path.starts_with('/') && !path.contains('\0'), InvalidPath, "Invalid path name {path}");
-    let (mut steps, mut start) = (Vec::with_capacity(depth + 1), 0);
+    let mut steps = Vec::with_capacity(depth + 1);
+    let mut start = 0;
     for name in path.trim_end_matches('/').as_bytes().split(|byte| *byte == b'/') {
         let end = start + name.len();
         steps.push(Step { name: &path[start..end], path: &path[..end.max(1)] });
@@ -140,14 +141,16 @@ impl<'a> ResolvedPath<'a> {
             for source in leaving.iter().filter(|source| source.passes_through(inode)) {
                 after = after.replacing(Usage::of(source.target()), Usage::default());
             }
-            let (quota, names) = (directory.name_quota.unwrap_or(u64::MAX), after.names());
+            let quota = directory.name_quota.unwrap_or(u64::MAX);
+            let names = after.names();
             ensure!(
                 names <= quota.max(before.names()),
                 NameQuota,
                 "The NameSpace quota (directories and files) of directory {path} is exceeded: \
                  quota={quota} file count={names}"
             );
-            let (quota, space) = (directory.space_quota.unwrap_or(u64::MAX), after.space);
+            let quota = directory.space_quota.unwrap_or(u64::MAX);
+            let space = after.space;
             ensure!(
                 space <= quota.max(before.space),
                 SpaceQuota,

@@ -160,7 +160,8 @@ impl Store {
         prefix: Key<V>,
         start: &[u8],
     ) -> impl Iterator<Item = Found<'a, V>> + use<'a, V> {
-        let (length, start) = (prefix.bytes.len(), prefix.bytes(start));
+        let length = prefix.bytes.len();
+        let start = prefix.bytes(start);
         self.pages.rows(start.table, &start.bytes).map_while(move |row| {
             let is_within = row.key().starts_with(&start.bytes[..length]);
             is_within.then_some(Found { row, prefix_bytes: length, value: PhantomData })

@@ -107,7 +107,8 @@ impl Namespace {
     ) -> Outcome {
         trail.caller.check_xattr(name)?;
         trail.check_unversioned()?;
-        let (inode, path) = (trail.existing()?, trail.path());
+        let inode = trail.existing()?;
+        let path = trail.path();
         if inode.is_directory() && inode.permission & STICKY != 0 {
             trail.caller.check_owner(inode, path)?;
         } else {

@@ -74,7 +74,8 @@ fn checked_tags(pairs: Vec<(String, String)>, count_max: usize) -> Result<Tags> 
         InvalidTag,
         "A tag's key has 1 to 128 characters, and its value at most 256"
     );
-    let (count, tags) = (pairs.len(), Tags::from_iter(pairs));
+    let count = pairs.len();
+    let tags = Tags::from_iter(pairs);
     ensure!(
         count <= count_max && count == tags.len(),
         InvalidTag,

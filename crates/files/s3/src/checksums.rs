@@ -199,7 +199,8 @@ impl Field {
 
     /// The factor by which appending this many bytes multiplies a CRC.
     fn shift(self, bytes: u64) -> u64 {
-        let (one, byte) = (1 << (self.bits - 1), 1 << (self.bits - 9));
+        let one = 1 << (self.bits - 1);
+        let byte = 1 << (self.bits - 9);
         let step = |power, bit: u32| {
             self.multiply(
                 self.multiply(power, power),
@@ -211,7 +212,8 @@ impl Field {
 
     /// The CRC of a whole, from the CRC and the length of each part.
     pub(crate) fn combine<'a>(self, parts: impl Iterator<Item = (&'a [u8], u64)>) -> Bytes {
-        let (mut whole, mut known) = (0, (0, self.shift(0)));
+        let mut whole = 0;
+        let mut known = (0, self.shift(0));
         for (crc, length) in parts {
             known = if known.0 == length { known } else { (length, self.shift(length)) };
             whole = self.multiply(known.1, whole)

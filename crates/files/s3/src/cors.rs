@@ -53,7 +53,8 @@ fn check_rule(rule: &Element) -> Result<()> {
 }
 
 fn matches(pattern: &str, text: &str) -> bool {
-    let (pattern, text) = (pattern.to_ascii_lowercase(), text.to_ascii_lowercase());
+    let pattern = pattern.to_ascii_lowercase();
+    let text = text.to_ascii_lowercase();
     let around = |(start, end)| text.strip_prefix(start).is_some_and(|rest| rest.ends_with(end));
     pattern.split_once('*').map_or(pattern == text, around)
 }
@@ -68,8 +69,8 @@ fn allows(rule: &Element, request: &Request, origin: &str) -> bool {
 
 /// The first rule that allows a request.
 pub(crate) fn rule_for(request: &Request, settings: &Settings) -> Option<Element> {
-    let (origin, root) =
-        (request.header("origin")?, Element::parse(settings.get(SETTING)?, ROOT).ok()?);
+    let origin = request.header("origin")?;
+    let root = Element::parse(settings.get(SETTING)?, ROOT).ok()?;
     root.children.into_iter().find(|rule| allows(rule, request, origin))
 }
 

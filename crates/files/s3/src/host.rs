@@ -155,7 +155,8 @@ pub(crate) fn edit(
     change: ObjectChange,
     terms: Terms,
 ) -> Edit {
-    let (caller, path) = (Caller::superuser(user), bucket_path(bucket));
+    let caller = Caller::superuser(user);
+    let path = bucket_path(bucket);
     Edit {
         id: None,
         unix_ms: store.unix_ms(),

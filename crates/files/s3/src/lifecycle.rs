@@ -198,7 +198,8 @@ impl<S: ObjectStore> Sweep<'_, S> {
     }
 
     async fn abort_uploads(&self, rule: &Rule, days: u32) -> Result<()> {
-        let (mut selection, mut after_upload) = (rule.first_page(), None);
+        let mut selection = rule.first_page();
+        let mut after_upload = None;
         loop {
             let query = ObjectAsk::Uploads {
                 selection: selection.clone(),

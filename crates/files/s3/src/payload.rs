@@ -137,8 +137,8 @@ impl Payload {
             BadDigest,
             "The body does not have the stated Content-MD5"
         );
-        let (stated, own) =
-            (self.checksum.or(trailing.flatten()), checksums::text(&digest).map(|it| it.1));
+        let stated = self.checksum.or(trailing.flatten());
+        let own = checksums::text(&digest).map(|it| it.1);
         ensure!(
             stated.is_none() || stated == own,
             BadDigest,
@@ -163,7 +163,8 @@ impl Payload {
         };
         check(self.length.unwrap_or(0))?;
         exchange.reserve(self.length.map_or(bytes_max, |it| it as usize)).await?;
-        let (mut body, mut digests) = (Vec::new(), self.digests());
+        let mut body = Vec::new();
+        let mut digests = self.digests();
         while let Some(bytes) = self.next(exchange).await? {
             check(self.received)?;
             body.extend_from_slice(&bytes);

@@ -60,14 +60,16 @@ fn bucket_of_host<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
 
 impl Request {
     pub(crate) fn parse(head: Parts, domains: &[String]) -> Result<Self> {
-        let (path, parameters) =
-            (head.uri.path().to_owned(), parse_pairs(head.uri.query().unwrap_or_default())?);
+        let path = head.uri.path().to_owned();
+        let parameters = parse_pairs(head.uri.query().unwrap_or_default())?;
         let host = head.headers.get("host").and_then(|host| host.to_str().ok());
         let of_host = host.and_then(|host| bucket_of_host(host, domains));
         let rest = path.strip_prefix('/').unwrap_or_default();
         let (bucket, key) =
             of_host.map(|it| (it, rest)).or(rest.split_once('/')).unwrap_or((rest, ""));
-        let (is_virtual, bucket, key) = (of_host.is_some(), decode(bucket)?, decode(key)?);
+        let is_virtual = of_host.is_some();
+        let bucket = decode(bucket)?;
+        let key = decode(key)?;
         Ok(Self {
             method: head.method,
             path,

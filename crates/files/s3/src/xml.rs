@@ -56,7 +56,8 @@ impl Element {
     pub(crate) fn parse(bytes: &[u8], root: &str) -> Result<Self> {
         let mut reader = Reader::from_str(str::from_utf8(bytes).map_err(malformed)?);
         reader.config_mut().expand_empty_elements = true;
-        let (mut open, mut count) = (vec![Self::default()], 0);
+        let mut open = vec![Self::default()];
+        let mut count = 0;
         loop {
             match reader.read_event().map_err(malformed)? {
                 Event::Start(start) => {

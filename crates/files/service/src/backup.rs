@@ -48,7 +48,8 @@ async fn lease(
     if admin.query(GROUP, Query::own(IsUsed)).await?.ok_or(Unavailable)? == false {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let (until_ms, below) = (file_date_ms(unix_ms().cast_signed()) + LEASE_MS, ChunkId(below));
+    let until_ms = file_date_ms(unix_ms().cast_signed()) + LEASE_MS;
+    let below = ChunkId(below);
     call(admin, BackupCall::Change(Command::Lease { backup, until_ms, below })).await
 }
 

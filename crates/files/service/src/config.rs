@@ -100,7 +100,8 @@ quorate_runtime::settings!(Config {
 
 impl Default for Config {
     fn default() -> Self {
-        let (core, settings) = (quorate_files::Config::default(), Settings::default());
+        let core = quorate_files::Config::default();
+        let settings = Settings::default();
         Self {
             listen: None,
             redirect_to_workers: true,

@@ -48,8 +48,8 @@ impl Disks {
     }
 
     pub(super) fn start(&self, job: DiskJob, data_path: Rc<DataPath>) {
-        let (directory, buffers) =
-            (self.directories[job.disk()].clone(), data_path.buffers.clone());
+        let directory = self.directories[job.disk()].clone();
+        let buffers = data_path.buffers.clone();
         let may_record = self.level.get() >= SAFEGUARDS;
         let may_spread = self.level.get() >= CHUNK_LAYOUT;
         spawn_essential("disk job", async move {

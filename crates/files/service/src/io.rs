@@ -44,7 +44,8 @@ impl Driver for Io {
     }
 
     fn round(&mut self) -> Next<Infallible> {
-        let (data_path, now) = (self.data_path.clone(), self.uptime.read());
+        let data_path = self.data_path.clone();
+        let now = self.uptime.read();
         let mut driver = data_path.driver.borrow_mut();
         if self.topology.has_changed().unwrap_or(false) {
             let topology = self.topology.borrow_and_update().clone();

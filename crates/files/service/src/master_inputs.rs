@@ -30,7 +30,8 @@ pub(super) fn follow_nodes(
         queue.push(vec![Request::Topology(topology)]);
     });
     if config.redirect_to_workers {
-        let (mut placement, shared) = (node.placement.clone(), shared.clone());
+        let mut placement = node.placement.clone();
+        let shared = shared.clone();
         placement.mark_changed();
         spawn_essential("files redirects", async move {
             while placement.changed().await.is_ok() {
@@ -74,7 +75,8 @@ pub(super) fn open_link(
     shared: Arc<Shared>,
     mut from_data_thread: FromDataThread,
 ) -> GroupLink {
-    let (own, group_waker) = (Rc::new(OnceCell::<Link>::new()), node.groups.group_waker(GROUP));
+    let own = Rc::new(OnceCell::<Link>::new());
+    let group_waker = node.groups.group_waker(GROUP);
     let for_events = own.clone();
     let (for_group, link) =
         GroupLink::open(&node.links, GROUP, group_waker.clone(), move |event| match *event {

@@ -37,9 +37,13 @@ const UNKNOWN: &str = "the file service cannot tell whether the member holds the
 
 /// Refuses to remove a running member that holds the only replica of a chunk, or may hold one.
 pub(super) fn removal_guard(node: &StartContext<'_>, file_system: FileSystem) -> RemovalGuard {
-    let (own, inbox, members) = (node.node(), node.inbox.clone(), node.membership.clone());
+    let own = node.node();
+    let inbox = node.inbox.clone();
+    let members = node.membership.clone();
     Box::new(move |removed| {
-        let (inbox, members, file_system) = (inbox.clone(), members.clone(), file_system.clone());
+        let inbox = inbox.clone();
+        let members = members.clone();
+        let file_system = file_system.clone();
         Box::pin(async move {
             let loses = async {
                 match inbox.query(GROUP, Query::own(IsUsed)).await?.as_bool()? {

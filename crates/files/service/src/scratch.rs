@@ -98,7 +98,8 @@ fn spans(
 ) -> impl Iterator<Item = (io::Result<u64>, Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
-        let (start, at) = (done, offset + done as u64);
+        let start = done;
+        let at = offset + done as u64;
         done = length.min(start + (BLOCK_BYTES - at % BLOCK_BYTES) as usize);
         let block = blocks.get((at / BLOCK_BYTES) as usize).ok_or(ErrorKind::UnexpectedEof.into());
         (start < done).then(|| (block.map(|it| it * BLOCK_BYTES + at % BLOCK_BYTES), start..done))
@@ -171,7 +172,8 @@ mod tests {
     use crate::adapter::GROUP;
 
     fn snapshot() -> Vec<u8> {
-        let (content, mut bytes) = (State::default().export().unwrap(), Vec::new());
+        let content = State::default().export().unwrap();
+        let mut bytes = Vec::new();
         let mut file = SnapshotFile::new(ClusterId(1), GROUP, &SnapshotMeta::default(), content);
         file.read_to_end(&mut bytes).unwrap();
         bytes
@@ -197,7 +199,8 @@ mod tests {
 
     #[test]
     fn only_a_namespace_beyond_the_cache_needs_the_directory() {
-        let (file, tiny) = (snapshot(), Options { cache_bytes: 0, ..Options::default() });
+        let file = snapshot();
+        let tiny = Options { cache_bytes: 0, ..Options::default() };
         let missing = directory().join("quorate-missing");
         load(&mut &file[..], missing.clone(), Options::default()).unwrap();
         let error = load(&mut &file[..], missing, tiny).err();

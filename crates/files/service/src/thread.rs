@@ -60,7 +60,8 @@ pub(super) async fn start_on_first_use(mut setup: Setup) {
     setup.shared.set_started();
     let Setup { config, access, disks, scrub_file, budget, connector, level, shared, .. } = setup;
     let Setup { seed, port, s3_port, keys, commands, calls, to_control, is_worker, .. } = setup;
-    let (commands, calls) = (Arc::new(Mutex::new(commands)), Arc::new(Mutex::new(calls)));
+    let commands = Arc::new(Mutex::new(commands));
+    let calls = Arc::new(Mutex::new(calls));
     let mut closing = shared.closing.subscribe();
     let parts = Parts {
         config,
@@ -111,7 +112,8 @@ async fn supervise(parts: Parts, ports: Ports, seed: u64, mut first_call: Option
         _ = parts.to_control.send(ToControl::Started);
         let [port, s3_port] =
             ports.each_ref().map(|it| it.as_ref().map(Port::try_clone).transpose());
-        let (own, first_call) = (parts.clone(), first_call.take());
+        let own = parts.clone();
+        let first_call = first_call.take();
         let main = async move || run(own, [port?, s3_port?], seed, restarts, first_call).await;
         let Err(failure) = thread.run(main).await else { return };
         parts.shared.set_down(true);
@@ -147,7 +149,8 @@ async fn run(
     let Parts { config, disks, connector, level, scrub_file, .. } = parts;
     let core =
         quorate_files::Config { disk_names: disks.names(), ..config.core(&parts.budget.limits) };
-    let (id, seed) = (connector.identity().node, Random::new(seed ^ restarts).next_u64());
+    let id = connector.identity().node;
+    let seed = Random::new(seed ^ restarts).next_u64();
     let mut node = DataNode::new(id, core, disks.count(), seed);
     node.resume_scrub(parts.shared.activity().scrub);
     let mut driver =
@@ -167,7 +170,8 @@ async fn run(
     if let Some((port, gateway)) = s3_port.zip(gateway.clone()) {
         spawn_essential("S3 port", accept(api.clone(), port, Protocol::S3(gateway)));
     }
-    let (expiring, pause) = (api.clone(), Duration::from_millis(config.s3.expiry_pause_ms));
+    let expiring = api.clone();
+    let pause = Duration::from_millis(config.s3.expiry_pause_ms);
     keep_running("S3 expiry", move || expire_regularly(expiring.clone(), id, pause));
     let calls = parts.calls.lock_owned().await;
     spawn_essential("calls of other services", serve_services(api, gateway, first_call, calls));

@@ -12,7 +12,8 @@ use crate::DESCRIPTOR;
 
 /// Calls `publish` with the topology, at once and after each change.
 pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 'static) {
-    let (mut placement, level) = (node.placement.clone(), node.level.clone());
+    let mut placement = node.placement.clone();
+    let level = node.level.clone();
     let mut has_level = node.is_worker() || level.get() >= WORKERS;
     let mut last = Arc::new(topology(&placement.borrow_and_update(), has_level));
     publish(last.clone());
@@ -39,7 +40,8 @@ fn topology(placement: &Placement, has_level: bool) -> Topology {
         placement.workers().filter(|(_, row)| row.registration.services.contains(DESCRIPTOR.name));
     let workers = workers.map(|(id, row)| (id, &row.registration.address, Role::Worker));
     let nodes = members.chain(workers).map(|(id, address, role)| {
-        let (rack, is_draining) = (placement.rack(id).to_owned(), placement.is_draining(id));
+        let rack = placement.rack(id).to_owned();
+        let is_draining = placement.is_draining(id);
         (id, NodeInfo { address: address.clone(), rack, role, is_draining })
     });
     let knowledge = match () {

@@ -132,7 +132,8 @@ impl Volume for ChunkFiles<'_> {
     }
 
     fn read(&mut self, name: &str, offset: u64, length: usize) -> io::Result<Bytes> {
-        let (mut buffer, mut filled) = (self.buffers.take(length), 0);
+        let mut buffer = self.buffers.take(length);
+        let mut filled = 0;
         let read_at = if self.is_cache_only { page_cache::read_at } else { File::read_at };
         let file = self.file(name, Mode::Read)?;
         while filled < length {

@@ -44,7 +44,8 @@ pub(super) fn start(
             Err(error) => tracing::warn!(%voter, %error, "cannot read a voter's message for files"),
         },
     });
-    let (for_task, waker) = (shared.clone(), node.inbox.requests(GROUP));
+    let for_task = shared.clone();
+    let waker = node.inbox.requests(GROUP);
     spawn_essential("files links", async move {
         while let Some(message) = outgoing.recv().await {
             match message {

@@ -100,9 +100,11 @@ impl LocationsReply {
     }
 
     fn blocks(self, slice: &Slice, locate: &dyn Fn(ChunkId) -> Vec<Location>) -> Vec<Block> {
-        let (mut blocks, mut offset) = (Vec::new(), slice.offset);
+        let mut blocks = Vec::new();
+        let mut offset = slice.offset;
         for run in slice.extents.chunk_by(|a, b| a.chunk == b.chunk) {
-            let (chunk, length) = (run[0].chunk, Extent::total(run));
+            let chunk = run[0].chunk;
+            let length = Extent::total(run);
             blocks.push(Block { form: self, chunk, offset, length, replicas: locate(chunk) });
             offset += length;
         }

@@ -85,7 +85,8 @@ pub fn opened(query: &Query, result: Result<Answer, Error>) -> Result<Slice, Res
     let (Answer::Slice(slice), Ask::Read { offset, .. }) = (result?, &query.ask) else {
         return Err(mismatch());
     };
-    let (end, path) = (slice.file_length, &query.path);
+    let end = slice.file_length;
+    let path = &query.path;
     if *offset >= end.max(1) {
         let message = format!("Offset={offset} out of the range [0, {end}); OPEN, path={path}");
         return Err(Response::refused(&message));
@@ -143,7 +144,8 @@ struct Status<'a>(&'a str, &'a Inode);
 impl Json for Status<'_> {
     fn write(&self, out: &mut Vec<u8>) {
         let Self(name, inode) = self;
-        let (file, directory) = (inode.file(), inode.directory().unwrap_or_default());
+        let file = inode.file();
+        let directory = inode.directory().unwrap_or_default();
         json!(out => r#"{"accessTime":"# (inode.accessed_ms));
         if !inode.acl.is_empty() {
             json!(out => r#","aclBit":true"#);
@@ -230,7 +232,8 @@ struct Summary<'a>(&'a Inode);
 
 impl Json for Summary<'_> {
     fn write(&self, out: &mut Vec<u8>) {
-        let (usage, [names, space]) = (self.0.usage(), quotas(self.0));
+        let usage = self.0.usage();
+        let [names, space] = quotas(self.0);
         json!(out => r#"{"directoryCount":"# (usage.directories)
             r#","ecPolicy":"# (if self.0.is_directory() { "" } else { "Replicated" })
             r#","fileCount":"# (usage.files) r#","length":"# (usage.length) r#","quota":"# (names)
@@ -241,7 +244,8 @@ impl Json for Summary<'_> {
 }
 
 fn quota_usage(inode: &Inode) -> Response {
-    let (usage, [names, space]) = (inode.usage(), quotas(inode));
+    let usage = inode.usage();
+    let [names, space] = quotas(inode);
     reply!(r#"{"QuotaUsage":{"fileAndDirectoryCount":"# (usage.names()) r#","quota":"# (names)
         r#","spaceConsumed":"# (usage.space) r#","spaceQuota":"# (space) r#","typeQuota":{}}}"#)
 }

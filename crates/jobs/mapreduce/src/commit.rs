@@ -34,7 +34,8 @@ pub(crate) fn prepare(job: &Job, omits_success_file: bool, storage: &dyn Storage
 }
 
 pub(crate) fn publish(context: &Context<'_>) -> Result<()> {
-    let (job, storage) = (context.job, context.host.storage);
+    let job = context.job;
+    let storage = context.host.storage;
     if let Err(error) = stage_and_rename(context)
         && !is_published(job, storage)?
     {
@@ -55,8 +56,9 @@ fn is_published(job: &Job, storage: &dyn Storage) -> Result<bool> {
 }
 
 fn stage_and_rename(context: &Context<'_>) -> Result<()> {
-    let (job, storage, winners) =
-        (context.job, context.host.storage, &context.order.assignment.winners);
+    let job = context.job;
+    let storage = context.host.storage;
+    let winners = &context.order.assignment.winners;
     parallel::map(parallel::REQUESTS, winners.len(), |at| stage(context, winners[at]))?;
     let staged = storage.list(&job.staging()).doing("list", job.staging())?;
     let staged: BTreeSet<_> = staged.iter().map(|file| name(&file.path)).collect();
@@ -76,7 +78,8 @@ fn stage_and_rename(context: &Context<'_>) -> Result<()> {
 }
 
 fn stage(context: &Context<'_>, winner: AttemptId) -> Result<()> {
-    let (job, storage) = (context.job, context.host.storage);
+    let job = context.job;
+    let storage = context.host.storage;
     let folder = format!("{}/{winner}", job.temporary);
     for file in if_found(storage.list(&folder)).doing("list", &folder)?.unwrap_or_default() {
         let moved = storage.rename(&file.path, &format!("{}/{}", job.staging(), name(&file.path)));

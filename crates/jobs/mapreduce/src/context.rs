@@ -47,14 +47,15 @@ impl<'a> Context<'a> {
 
     /// A context for repeating the attempt's work, whose log and counters are discarded.
     pub(crate) fn quiet(&self) -> Self {
-        let (host, progress) = (Host { log: &|_| {}, ..self.host }, self.progress.clone());
+        let host = Host { log: &|_| {}, ..self.host };
+        let progress = self.progress.clone();
         Self { host, progress, counters: Mutex::default(), spills: self.spills.clone(), ..*self }
     }
 
     /// Reports a warning, unless the attempt has already reported it.
     pub(crate) fn warn(&self, warning: Warning<'_>, details: &str) {
-        let (text, mut counters) =
-            (warning.text(), self.counters.lock().expect("counting does not panic"));
+        let text = warning.text();
+        let mut counters = self.counters.lock().expect("counting does not panic");
         if counters.entry(warnings::GROUP.into()).or_default().insert(text.clone(), 1).is_none() {
             (self.host.log)(format!("warning: {text}: {details}").as_bytes());
         }

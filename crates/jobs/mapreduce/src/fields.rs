@@ -80,7 +80,8 @@ impl KeyFields {
     /// is a prefix of another.
     pub(crate) fn encode(&self, key: &[u8], out: &mut Vec<u8>) {
         for part in &self.parts {
-            let (start, text) = (out.len(), self.select(part, key));
+            let start = out.len();
+            let text = self.select(part, key);
             if part.is_numeric {
                 encode_number(text, out)
             } else {
@@ -105,7 +106,8 @@ impl KeyFields {
 }
 
 fn parse_parts(options: &str) -> Option<Vec<Part>> {
-    let (mut keys, mut letters) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut letters = String::new();
     let mut words = options.split_whitespace();
     while let Some(word) = words.next() {
         match word {

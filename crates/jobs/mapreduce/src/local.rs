@@ -20,7 +20,8 @@ use crate::{commit, parallel, side_files, task};
 /// Runs a planned job, `threads` tasks at a time. If a task fails, the returned status identifies
 /// that task.
 pub fn run(spec: &JobSpec, host: Host<'_>, threads: usize) -> Result<JobStatus> {
-    let (definition, started) = (Definition::decode(&spec.definition)?, Instant::now());
+    let definition = Definition::decode(&spec.definition)?;
+    let started = Instant::now();
     let cause = OnceLock::new();
     let result = Scratch::new(spec).and_then(|scratch| {
         Runner { spec, host, scratch, cause: &cause }.run(&definition, threads)

@@ -87,7 +87,8 @@ impl<'a> Part<'a> {
     }
 
     fn create(&self) -> Result<Box<dyn NewFile>> {
-        let (settings, storage) = (&self.context.job.output, self.context.host.storage);
+        let settings = &self.context.job.output;
+        let storage = self.context.host.storage;
         let file = storage.create(&self.path, settings.replication).doing("create", &self.path)?;
         Ok(match settings.compression {
             Some(compression) => compression.writer(file),

@@ -69,7 +69,8 @@ impl Span {
     /// The record that starts at `at`, or `None` if it is incomplete.
     #[inline]
     pub(crate) fn decode(bytes: &[u8], mut at: usize) -> Option<Self> {
-        let (key, value) = (length(bytes, &mut at)?, length(bytes, &mut at)?);
+        let key = length(bytes, &mut at)?;
+        let value = length(bytes, &mut at)?;
         let end = at + key + value;
         (end <= bytes.len()).then_some(Self { key: at..at + key, value: at + key..end })
     }

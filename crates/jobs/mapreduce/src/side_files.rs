@@ -89,7 +89,8 @@ fn download(context: &Context<'_>, entry: &Entry, target: &Path) -> io::Result<(
 
 /// Replaces an archive with a folder of its contents. No entry is written outside that folder.
 fn unpack(context: &Context<'_>, path: &Path) -> io::Result<()> {
-    let (archive, mut magic) = (File::open(path)?, [0; 3]);
+    let archive = File::open(path)?;
+    let mut magic = [0; 3];
     archive.read_exact_at(&mut magic, 0)?;
     fs::remove_file(path)?;
     if let [b'P', b'K', 3 | 5] = magic {

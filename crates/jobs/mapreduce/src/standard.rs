@@ -48,7 +48,8 @@ fn counting(name: &str, mapper: Builtin, reducer: Builtin) -> Request {
 }
 
 fn request(name: &str, mapper: Builtin, reducer: Builtin) -> Request {
-    let (mapper, reducer) = (Step::Builtin(mapper), Step::Builtin(reducer));
+    let mapper = Step::Builtin(mapper);
+    let reducer = Step::Builtin(reducer);
     Request {
         job: Job { name: name.into(), mapper, reducer, ..Job::default() },
         ..Request::default()

@@ -40,7 +40,8 @@ fn failure(error: &Error) -> TaskFailure {
 fn attempt(order: &TaskOrder, host: Host<'_>, progress: Arc<Progress>) -> Result<Report> {
     let definition = Definition::decode(&order.assignment.definition)?;
     let context = Context::new(&definition, order, host, progress);
-    let (mut partitions, mut is_published) = (Vec::new(), false);
+    let mut partitions = Vec::new();
+    let mut is_published = false;
     match order.assignment.id.kind {
         Kind::Map => partitions = map(&context)?,
         Kind::Reduce => reduce(&context)?,
@@ -61,7 +62,9 @@ fn map(context: &Context<'_>) -> Result<Vec<u64>> {
         context.count("Map output records", part.finish()?);
         return Ok(Vec::new());
     }
-    let (mut output, mut keys, mut records) = (MapOutput::new(context), KeyCheck::new(context), 0);
+    let mut output = MapOutput::new(context);
+    let mut keys = KeyCheck::new(context);
+    let mut records = 0;
     work.run(&mut |key: &[u8], value: &[u8]| {
         records += 1;
         keys.see(key);
@@ -113,7 +116,8 @@ impl Work<'_, '_> {
     }
 
     fn count(&self, input: &Selection<'_>) {
-        let (context, skipped) = (self.context, self.context.order.assignment.skip.len() as u64);
+        let context = self.context;
+        let skipped = self.context.order.assignment.skip.len() as u64;
         let skipped_name = if self.role == Role::Mapper {
             context.count("Map input records", input.passed);
             "Map skipped records"
@@ -130,7 +134,8 @@ impl Work<'_, '_> {
     /// Looks for the record that causes a failure, and adds it to the error message if one is
     /// found.
     fn blame(&self, mut message: String, records: u64) -> Result<Error> {
-        let (order, quiet) = (self.context.order, self.context.quiet());
+        let order = self.context.order;
+        let quiet = self.context.quiet();
         let select = |range| Ok(Selection::new((self.open)()?, &order.assignment, range));
         let fails = |range| {
             let mut input = select(range)?;

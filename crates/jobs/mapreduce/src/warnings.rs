@@ -81,7 +81,8 @@ pub(crate) struct KeyCheck<'a> {
 
 impl<'a> KeyCheck<'a> {
     pub(crate) fn new(context: &'a Context<'a>) -> Self {
-        let (order, partitioner) = (context.job.order.as_ref(), &context.job.partitioner);
+        let order = context.job.order.as_ref();
+        let partitioner = &context.job.partitioner;
         let partition =
             if let Partitioner::Fields(fields) = partitioner { Some(fields) } else { None };
         Self {

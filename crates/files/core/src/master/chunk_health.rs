@@ -76,7 +76,9 @@ fn victim<'a>(holders: &[&'a Server]) -> Option<&'a Server> {
 impl<'a> ChunkHealth<'a> {
     pub(super) fn of(id: ChunkId, chunk: Chunk, servers: &'a Servers) -> Self {
         let wanted = servers.summary.staying.min(chunk.replication.into()).max(1);
-        let (mut good, mut leaving, mut short) = (Vec::new(), Vec::new(), Vec::new());
+        let mut good = Vec::new();
+        let mut leaving = Vec::new();
+        let mut short = Vec::new();
         for (server, replica) in servers.holders(id).filter(|(it, _)| it.liveness != Liveness::Dead)
         {
             match (server.is_complete(id, chunk, replica), server.draining) {

@@ -214,7 +214,8 @@ impl ChunkManager {
         let mut delete = listed.unwrap_or_default();
         delete.retain(|id| self.mark_for_deletion(now, state, *id, node, fence).is_some());
         let copy = std::iter::from_fn(|| self.order_copy(now, state, node, fence)).collect();
-        let (summary, server) = (&self.servers.summary, self.servers.by_id.get_mut(&node)?);
+        let summary = &self.servers.summary;
+        let server = self.servers.by_id.get_mut(&node)?;
         let is_new = std::mem::replace(&mut server.primaries_sent, summary.primaries_version)
             != summary.primaries_version;
         let is_due =
@@ -233,7 +234,8 @@ impl ChunkManager {
         node: NodeId,
         fence: Fence,
     ) -> Option<()> {
-        let (servers, config) = (&self.servers, &self.config);
+        let servers = &self.servers;
+        let config = &self.config;
         let cluster = ClusterState { now, names: state.namespace(), servers, config };
         let (server, replica) = servers.holders(id).find(|(server, _)| server.node == node)?;
         repair::can_delete(&cluster, id, server, fence.term).then_some(())?;
@@ -251,7 +253,8 @@ impl ChunkManager {
         node: NodeId,
         fence: Fence,
     ) -> Option<CopyOrder> {
-        let (servers, config) = (&self.servers, &self.config);
+        let servers = &self.servers;
+        let config = &self.config;
         let cluster = ClusterState { now, names: state.namespace(), servers, config };
         let (order, is_move) = repair::next_copy(
             &cluster,

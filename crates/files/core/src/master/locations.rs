@@ -71,7 +71,8 @@ impl Locations {
 
     /// Adds, updates or removes a replica. Returns whether it was listed before.
     pub(super) fn set(&mut self, chunk: ChunkId, slot: Slot, holding: Option<Holding>) -> bool {
-        let (number, key) = (chunk.0 / PAGE_IDS, Row::key(chunk, slot));
+        let number = chunk.0 / PAGE_IDS;
+        let key = Row::key(chunk, slot);
         let page = self.0.entry(number).or_default();
         let found = page.binary_search_by_key(&key, |row| row.own_key());
         match (found, holding.map(|holding| Row::new(key, holding))) {
@@ -125,10 +126,12 @@ mod tests {
 
     #[test]
     fn the_table_behaves_like_a_map() {
-        let (mut table, mut model, mut random) =
-            (Locations::default(), BTreeMap::new(), Random::new(1));
+        let mut table = Locations::default();
+        let mut model = BTreeMap::new();
+        let mut random = Random::new(1);
         for _ in 0..3_000 {
-            let (chunk, slot) = (ChunkId(random.below(200)), Slot(random.below(5) as u32));
+            let chunk = ChunkId(random.below(200));
+            let slot = Slot(random.below(5) as u32);
             let length = CHUNK_BYTES_MAX >> random.below(30);
             let holding = Holding { length, growing: random.chance_ppm(500_000) };
             let new = random.chance_ppm(600_000).then_some(holding);

@@ -88,7 +88,8 @@ impl Placement<'_> {
 
     /// Draws the candidates. They include the writer and several racks.
     fn sample(&self, count: usize, random: &mut Random) -> Vec<NodeId> {
-        let (able, count) = (&self.servers.summary.able, count + SAMPLE);
+        let able = &self.servers.summary.able;
+        let count = count + SAMPLE;
         let mut drawn: BTreeSet<NodeId> = match able.len() <= 2 * count {
             true => able.iter().copied().collect(),
             false => {

@@ -199,7 +199,9 @@ impl Proposals {
     }
 
     fn launch(&mut self, now: Time) {
-        let (mut items, mut waiters, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut waiters = Vec::new();
+        let mut bytes = 0;
         let is_full = now < self.full_until;
         let may_join = |items: &[Item], next: &Item| {
             !is_full || items.first().is_none_or(|first| first.frees_space() == next.frees_space())

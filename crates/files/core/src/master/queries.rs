@@ -66,9 +66,11 @@ impl Queries {
 
     /// Answers the queries that a barrier covers. If they take too long, the rest wait for the next.
     pub(super) fn ready(&mut self, id: RequestId, names: &Namespace) -> Vec<Reply> {
-        let (passed, next) = (id.0.wrapping_sub(self.first.0), self.next_barrier);
+        let passed = id.0.wrapping_sub(self.first.0);
+        let next = self.next_barrier;
         let is_covered = |waiting: &mut Waiting| (waiting.barrier..next).contains(&passed);
-        let (mut replies, mut work_us) = (Vec::new(), 0);
+        let mut replies = Vec::new();
+        let mut work_us = 0;
         while let Some(Waiting { ticket, query, .. }) = self.waiting.pop_front_if(is_covered) {
             let answer = names.query(&query);
             work_us += query.work_us(answer.as_ref().ok());
@@ -91,7 +93,8 @@ mod tests {
     /// GFS-2
     #[test]
     fn a_barrier_covers_only_the_queries_that_came_before_it() {
-        let (mut queries, names) = (Queries::new(RequestId(100)), Namespace::default());
+        let mut queries = Queries::new(RequestId(100));
+        let names = Namespace::default();
         let query = Query { caller: Caller::default(), path: "/".into(), ask: Ask::Status };
         let [first, second] = [1, 2].map(|ticket| {
             queries.submit(ticket, query.clone(), Time::ZERO);
@@ -103,7 +106,8 @@ mod tests {
 
     #[test]
     fn scans_are_spread_over_barriers() {
-        let (mut queries, names) = (Queries::new(RequestId(100)), Namespace::default());
+        let mut queries = Queries::new(RequestId(100));
+        let names = Namespace::default();
         let query = Query { caller: Caller::default(), path: "/".into(), ask: Ask::Trash };
         (0..5).for_each(|ticket| drop(queries.submit(ticket, query.clone(), Time::ZERO)));
         let answered = [(); 3].map(|()| {

@@ -191,7 +191,8 @@ mod tests {
 
     #[test]
     fn a_workers_questions_are_limited_and_are_freed_with_its_link() {
-        let (mut remotes, worker) = (Remotes::default(), Remote::Worker(NodeId(7)));
+        let mut remotes = Remotes::default();
+        let worker = Remote::Worker(NodeId(7));
         let admitted = (0..1_000).filter_map(|id| remotes.admit(worker, id));
         assert_eq!(admitted.count(), QUESTIONS_MAX);
         remotes.forget(worker);

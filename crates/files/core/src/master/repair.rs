@@ -64,7 +64,8 @@ pub(super) fn next_copy(
     server: &Server,
     random: &mut Random,
 ) -> Option<(CopyOrder, bool)> {
-    let (summary, config) = (&cluster.servers.summary, cluster.config);
+    let summary = &cluster.servers.summary;
+    let config = cluster.config;
     let has_room = server.copies().count() < config.copies_per_server
         && summary.copies.count() < config.copies_max;
     if cluster.servers.are_loading(cluster.now) || !server.takes_chunks() || !has_room {
@@ -99,7 +100,8 @@ fn take_fitting<'a>(
     examined_max: usize,
     server: &Server,
 ) -> Option<(ChunkId, ChunkHealth<'a>)> {
-    let (mut taken, mut found) = (Vec::new(), None);
+    let mut taken = Vec::new();
+    let mut found = None;
     for &(need, id) in list.iter().take(examined_max) {
         let is_wanted = |it: &ChunkHealth<'_>| {
             let is_repaired = need != Need::Balance && it.need() == Need::Balance;
@@ -161,7 +163,8 @@ mod tests {
         let change = Change::Create { options: CreateOptions::default(), extents };
         let caller = Caller::superuser("hdfs");
         let edit = Edit { id: None, unix_ms: 0, caller, path: "/f".into(), change };
-        let (mut names, mut servers) = (Namespace::default(), Servers::new(0));
+        let mut names = Namespace::default();
+        let mut servers = Servers::new(0);
         for command in [
             Command::Allocate { replication: 1 },
             edit.into(),

@@ -63,7 +63,8 @@ impl Servers {
 
     /// Forgets all that the servers have reported.
     pub(super) fn clear(&mut self) {
-        let (members, topology) = (std::mem::take(&mut self.members), self.topology.clone());
+        let members = std::mem::take(&mut self.members);
+        let topology = self.topology.clone();
         *self = Self { members, topology, last_session: self.last_session, ..Self::new(0) };
     }
 
@@ -131,7 +132,8 @@ impl Servers {
             self.by_id.entry(*node).or_insert_with(|| Server::new(*node, now));
         }
         self.by_id.retain(|node, server| {
-            let (row, info) = (rows.get(node), self.topology.nodes.get(node));
+            let row = rows.get(node);
+            let info = self.topology.nodes.get(node);
             let draining = row == Some(&true) || info.is_some_and(|info| info.is_draining);
             let status = (server.liveness_at(now, config), draining);
             if status != (server.liveness, server.draining) {

@@ -279,7 +279,8 @@ impl Findings {
         id: ChunkId,
         health: &ChunkHealth<'_>,
     ) {
-        let (need, summary) = (health.need(), &cluster.servers.summary);
+        let need = health.need();
+        let summary = &cluster.servers.summary;
         let is_off = need == Need::Balance && cluster.config.balance_rate == 0;
         if is_off || !health.benefits_from_any(cluster.config.chunk_bytes) {
             return;

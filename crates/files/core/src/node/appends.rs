@@ -185,9 +185,11 @@ mod tests {
     #[test]
     #[should_panic(expected = "Append only: c7 has 100 bytes, and a write starts at 0")]
     fn a_write_over_stored_bytes_panics() {
-        let (mut cx, mut store, mut appends) =
-            (Context::default(), Store::new(1), Appends::default());
-        let (chunk, tail) = (ChunkId(7), Tail::default());
+        let mut cx = Context::default();
+        let mut store = Store::new(1);
+        let mut appends = Appends::default();
+        let chunk = ChunkId(7);
+        let tail = Tail::default();
         let route = Route { chunk, primary: NodeId(1), rest: Vec::new() };
         let queue = vec![Piece::after(tail, "again".into())];
         appends.open.insert(chunk, Open { route, tail, queue, slot: 0 });

@@ -44,7 +44,8 @@ impl Compaction {
         let Some(from) = self.unread.pop_front_if(|it| it.length as usize == length) else {
             return;
         };
-        let (job, body) = (Job::Compaction(cx.serial()), join(&std::mem::take(&mut self.parts)));
+        let job = Job::Compaction(cx.serial());
+        let body = join(&std::mem::take(&mut self.parts));
         self.writing += 1;
         cx.counters.compacted_bytes += length as u64;
         uploads.write(

@@ -55,7 +55,8 @@ impl Copies {
         let disk = in_place.or_else(|| store.choose_disk());
         let is_needed = (1..=CHUNK_BYTES_MAX).contains(&length) && !store.has(chunk, length);
         let Some(disk) = disk.filter(|_| is_needed && store.locked.insert(chunk)) else { return };
-        let (name, due) = (staged_name(chunk, cx.serial()), Some(self.paid_until));
+        let name = staged_name(chunk, cx.serial());
+        let due = Some(self.paid_until);
         self.all.insert(chunk, Incoming { disk, name, length, tail: Tail::default(), due });
         downloads.add(
             cx,
@@ -85,7 +86,8 @@ impl Copies {
         cx.counters.copied_bytes += bytes.len() as u64;
         let piece = Piece::after(copy.tail, bytes);
         copy.tail = piece.tail;
-        let (name, last) = (copy.name.clone(), copy.tail.length == copy.length);
+        let name = copy.name.clone();
+        let last = copy.tail.length == copy.length;
         store.submit(cx, copy.disk, Work::Stage { chunk, name, piece, last });
     }
 

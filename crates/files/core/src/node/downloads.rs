@@ -222,7 +222,8 @@ mod tests {
 
     impl Bench {
         fn reading(length: u32) -> Self {
-            let (cx, mut downloads) = (Context::default(), Downloads::default());
+            let cx = Context::default();
+            let mut downloads = Downloads::default();
             let extent = Extent { chunk: ChunkId(7), offset: 0, length };
             downloads.add(&cx, CLIENT, &[extent], Sources::Nearest);
             Self { cx, store: Store::new(0), downloads }

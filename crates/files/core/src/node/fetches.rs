@@ -71,7 +71,9 @@ impl Fetches {
         is_local: bool,
         sources: Sources,
     ) -> u64 {
-        let (key, parts, tried) = (cx.serial(), Vec::new(), Vec::new());
+        let key = cx.serial();
+        let parts = Vec::new();
+        let tried = Vec::new();
         let fetch = Fetch {
             key,
             range,

@@ -78,7 +78,8 @@ impl Gateway {
         if let Some(edit) = write.edit.as_ref().filter(|edit| may_forward && is_record(edit))
             && let Some(to) = self.primary(cx, &edit.path).filter(|to| *to != cx.node)
         {
-            let (id, replication) = (cx.serial(), write.replication.into());
+            let id = cx.serial();
+            let replication = write.replication.into();
             cx.send(
                 to,
                 Head::Record { id, replication, edit: edit.to_versioned() },

@@ -59,7 +59,8 @@ impl Inventory {
             true
         });
         if let [(first, ..), ..] = shrunken[..] {
-            let (count, name) = (shrunken.len(), file_name(first));
+            let count = shrunken.len();
+            let name = file_name(first);
             cx.warn(format!(
                 "chunk files are missing or cut short, and will be repaired if needed: {count}, such as {name}"
             ));

@@ -41,7 +41,8 @@ impl Session {
             *carried = Some((run.map_or(sequence, |(first, _)| first), sequence));
             (*chunk, store.holding(*chunk))
         });
-        let (changes, complete) = (changes.collect(), self.pending.len() <= CHANGES_MAX);
+        let changes = changes.collect();
+        let complete = self.pending.len() <= CHANGES_MAX;
         Heartbeat { session: self.id, changes, complete, ..common.clone() }
     }
 
@@ -102,7 +103,8 @@ impl Reports {
         self.take_changes(store);
         (self.sequence, self.sent, store.has_changes) = (self.sequence + 1, Some(cx.now), false);
         let Self { boot, sequence, obeyed, .. } = *self;
-        let (rack, mut disks) = (cx.config.rack.clone(), store.health());
+        let rack = cx.config.rack.clone();
+        let mut disks = store.health();
         disks.iter_mut().for_each(|disk| disk.hangs &= self.mentions_hangs);
         let common = Heartbeat {
             boot,
@@ -138,7 +140,8 @@ mod tests {
     /// GFS-11: two leaders must not each delete a different surplus replica.
     #[test]
     fn only_the_newest_leader_is_obeyed() {
-        let (mut reports, mut store) = (Reports::new(7), Store::new(0));
+        let mut reports = Reports::new(7);
+        let mut store = Store::new(0);
         reports.set_masters(&[NodeId(1), NodeId(2)]);
         for (what, master, boot, sequence, term, obeys) in [
             ("the leader", 1, 7, 1, 1, true),

@@ -137,7 +137,8 @@ impl Scrub {
             return;
         }
         if store.locked.insert(range.chunk) {
-            let (bytes, needed) = (cost(range.length), pass.needed_rate(cx.config.scrub_period));
+            let bytes = cost(range.length);
+            let needed = pass.needed_rate(cx.config.scrub_period);
             let rate = cx.config.scrub_rate.unwrap_or(needed.max(RATE_MIN));
             self.due = cx.now + pace(bytes as usize, rate);
             self.latest = cx.now + pace(bytes as usize, needed);

@@ -228,7 +228,8 @@ impl Store {
             if !read.at_tail {
                 let cause =
                     cause.unwrap_or_else(|| format!("wrong checksum after byte {}", read.end));
-                let (name, disk) = (file_name(range.chunk), cx.disk_name(replica.disk));
+                let name = file_name(range.chunk);
+                let disk = cx.disk_name(replica.disk);
                 cx.warn(format!(
                     "{name} on disk {disk} is damaged, and will be repaired if needed: {cause}"
                 ));
@@ -301,7 +302,8 @@ impl Store {
     /// Updates the state of a disk after any job.
     pub(super) fn account(&mut self, cx: &mut Context, job: &DiskJob, result: &io::Result<Done>) {
         let disk = &mut self.disks[job.disk];
-        let (before, was_scanned) = (disk.health, disk.scanned);
+        let before = disk.health;
+        let was_scanned = disk.scanned;
         disk.account(job, result);
         disk.health.full = disk.health.free <= cx.config.reserve_bytes;
         if let Err(error) = result
@@ -335,7 +337,8 @@ impl Store {
             return;
         }
         self.has_changes = true;
-        let (name, failure) = (cx.disk_name(index), &self.disks[index].failure);
+        let name = cx.disk_name(index);
+        let failure = &self.disks[index].failure;
         cx.warn(match (failed, hangs) {
             (true, _) => {
                 format!("disk {name} has failed, and its chunks will be copied: {failure}")
@@ -388,7 +391,8 @@ mod tests {
     #[test]
     #[should_panic(expected = "Safe deletion: 0000000000000007.chunk on disk 1")]
     fn removing_the_file_of_a_listed_replica_panics() {
-        let (mut cx, mut store) = (Context::default(), Store::new(2));
+        let mut cx = Context::default();
+        let mut store = Store::new(2);
         store.set(CHUNK, Some(Replica::new(&mut cx, 1, 100)));
         store.locked.insert(CHUNK);
         store.submit(&mut cx, 0, removal());

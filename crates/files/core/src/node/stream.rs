@@ -52,7 +52,8 @@ impl Chain {
         let position = self.route.rest.iter().position(|node| *node == from)?;
         self.synced[position] = self.synced[position].max(length);
         let everywhere = self.synced.iter().copied().min()?;
-        let (offset, mut end) = (self.acknowledged, self.acknowledged);
+        let offset = self.acknowledged;
+        let mut end = self.acknowledged;
         self.sent.retain_mut(|(bytes, first_synced)| {
             end += bytes.len() as u32;
             *first_synced = first_synced.or((end <= length).then_some(now));
@@ -67,7 +68,8 @@ impl Chain {
 
     /// An extent may be committed only if every replica has synced it.
     fn check_durable(&self, extent: &Extent) {
-        let (synced, end) = (&self.synced, extent.end());
+        let synced = &self.synced;
+        let end = extent.end();
         assert!(
             synced.iter().all(|length| *length >= end),
             "Durable before commit: every replica of {} must have {end} bytes, and they have {synced:?}",
@@ -271,7 +273,8 @@ mod tests {
         expected = "Whole upload: a stream must close Some(ChunkId(7)) before it opens c8"
     )]
     fn replacing_an_open_chain_panics() {
-        let (cx, mut stream) = (Context::default(), Stream::new(1, 3));
+        let cx = Context::default();
+        let mut stream = Stream::new(1, 3);
         stream.open(&cx, ChunkId(7), vec![NodeId(1)]);
         stream.open(&cx, ChunkId(8), vec![NodeId(1)]);
     }

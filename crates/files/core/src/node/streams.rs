@@ -202,7 +202,8 @@ mod tests {
     /// Gives each stream one piece, of which the server syncs one a second for ten seconds. Returns
     /// the number of replaced chains.
     fn replaced_among(count: u64, syncs: bool) -> u64 {
-        let (mut cx, mut streams) = (Context::default(), Streams::default());
+        let mut cx = Context::default();
+        let mut streams = Streams::default();
         for number in 0..count {
             let id = streams.create(&mut cx, 1);
             streams.push(cx.now, id, Job::Client(number), "piece".into());

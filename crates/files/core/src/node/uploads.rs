@@ -155,7 +155,8 @@ impl Uploads {
             cx.out.push(Output::More(Transfer(id)));
         }
         if upload.unsynced == 0 && upload.command.is_some() {
-            let (received, durable) = (upload.received, Extent::total(&upload.extents));
+            let received = upload.received;
+            let durable = Extent::total(&upload.extents);
             assert!(
                 durable == received,
                 "Whole upload: {job:?} received {received} bytes, and would commit {durable}"
@@ -238,7 +239,8 @@ mod tests {
 
     #[test]
     fn slow_clients_neither_fill_the_memory_nor_lock_others_out() {
-        let (mut cx, mut uploads) = (Context::default(), Uploads::default());
+        let mut cx = Context::default();
+        let mut uploads = Uploads::default();
         cx.config.memory_bytes = 1_000;
         for client in 0..100 {
             uploads.write(&mut cx, (Job::Client(client), 3), vec![0; 100].into(), None);
@@ -250,7 +252,9 @@ mod tests {
     #[test]
     #[should_panic(expected = "Whole upload: Client(1) received 4 bytes, and would commit 0")]
     fn committing_an_upload_that_lost_bytes_panics() {
-        let (mut cx, mut uploads, job) = (Context::default(), Uploads::default(), Job::Client(1));
+        let mut cx = Context::default();
+        let mut uploads = Uploads::default();
+        let job = Job::Client(1);
         uploads.write(&mut cx, (job, 3), "lost".into(), None);
         uploads.all.get_mut(&job).unwrap().body.clear();
         let command = Command::Relocate { from: Extent::default(), to: Extent::default() };

@@ -116,7 +116,8 @@ impl RemoteMaster {
     pub(crate) fn park(&mut self, now: Time, explanation: String) {
         self.parked = Some((explanation, now + self.config.stale_after));
         while let Some(mut first) = self.flights.first_entry() {
-            let (id, flight) = (*first.key(), first.get_mut());
+            let id = *first.key();
+            let flight = first.get_mut();
             flight.in_doubt |= flight.voter.is_some();
             self.finish(id, Err(Error::NoLeader));
         }
@@ -385,7 +386,8 @@ mod tests {
     }
 
     fn edit() -> Request {
-        let (caller, change) = (Caller::default(), Change::Expunge);
+        let caller = Caller::default();
+        let change = Change::Expunge;
         Request::Change(0, Edit { id: None, unix_ms: 0, caller, path: "/".into(), change }.into())
     }
 

@@ -133,7 +133,8 @@ impl WireFormat for Replicas {
     }
 
     fn decode(input: &mut WireReader<'_>) -> Result<Self, Malformed> {
-        let (wanted, length) = (input.u32()? as usize, input.u32()?);
+        let wanted = input.u32()? as usize;
+        let length = input.u32()?;
         Ok(Self {
             wanted,
             length,

@@ -37,7 +37,9 @@ impl Namespace {
         let fits = ranges.iter().all(|range| range.chunk < first_new)
             && Extent::total(ranges) == Extent::total(copy);
         ensure!(fits, InvalidArgument, "The bytes do not belong to the restored backup");
-        let (mut copy, mut to, mut budget) = (copy.iter(), Extent::default(), COPIED_EXTENTS_MAX);
+        let mut copy = copy.iter();
+        let mut to = Extent::default();
+        let mut budget = COPIED_EXTENTS_MAX;
         for mut range in ranges.iter().copied() {
             while range.length > 0 {
                 if to.length == 0 {
@@ -88,7 +90,8 @@ impl Namespace {
         let is_misplaced = is_hidden(trail.last().name) && !saved.is_directory();
         ensure!(!is_misplaced, InvalidArgument, "{} must be a directory", trail.path());
         self.reserve_sequence(saved)?;
-        let (mut inode, parent_modified_ms) = (saved.clone(), parent.modified_ms);
+        let mut inode = saved.clone();
+        let parent_modified_ms = parent.modified_ms;
         keep_etag(&mut inode);
         inode.kind = match saved.kind {
             Kind::File(file) => {

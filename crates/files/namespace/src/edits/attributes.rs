@@ -50,8 +50,11 @@ impl Namespace {
         owner: Option<&str>,
         group: Option<&str>,
     ) -> Outcome {
-        let (inode, caller, user) = (trail.owned()?, trail.caller, &trail.caller.user);
-        let (owner, group) = (owner.unwrap_or(&inode.owner), group.unwrap_or(&inode.group));
+        let inode = trail.owned()?;
+        let caller = trail.caller;
+        let user = &trail.caller.user;
+        let owner = owner.unwrap_or(&inode.owner);
+        let group = group.unwrap_or(&inode.group);
         check_principal(owner).and(check_principal(group))?;
         ensure!(caller.acts_for(owner), Denied, "Non-super user cannot change owner: user={user}");
         let member = caller.superuser || group == inode.group || caller.is_in(group);
@@ -68,7 +71,8 @@ impl Namespace {
     }
 
     pub(super) fn set_acl(&mut self, trail: ResolvedPath<'_>, change: &AclChange) -> Outcome {
-        let (inode, path) = (trail.owned()?, trail.path());
+        let inode = trail.owned()?;
+        let path = trail.path();
         change.entries().iter().try_for_each(|entry| check_principal(&entry.name))?;
         let (permission, acl) = change.apply(inode.permission, &inode.acl)?;
         let fits = inode.is_directory() || acl.iter().all(|entry| !entry.default);
@@ -143,8 +147,8 @@ impl Namespace {
     ) -> Outcome {
         trail.caller.check_superuser(if space.is_some() { "setSpaceQuota" } else { "setQuota" })?;
         let old = trail.directory()?;
-        let (name_quota, space_quota) =
-            (names.unwrap_or(old.name_quota), space.unwrap_or(old.space_quota));
+        let name_quota = names.unwrap_or(old.name_quota);
+        let space_quota = space.unwrap_or(old.space_quota);
         self.set_directory(trail, Directory { name_quota, space_quota, ..old });
         DONE
     }

@@ -44,7 +44,8 @@ impl Namespace {
         record: Option<CallId>,
         extents: &[Extent],
     ) -> Outcome {
-        let (file, id) = (trail.check_append()?, trail.existing()?.id);
+        let file = trail.check_append()?;
+        let id = trail.existing()?.id;
         if let Some(done) = record.and_then(|record| self.earlier_record(id, record)) {
             return Ok(done);
         }
@@ -130,7 +131,8 @@ impl Namespace {
         let mut seen = BTreeSet::new();
         let sources = paths.iter().map(|path| {
             let source = self.trail(caller, path)?;
-            let (file, path) = (source.file(READ)?, source.path());
+            let file = source.file(READ)?;
+            let path = source.path();
             source.check_entry()?;
             ensure!(
                 path != target,

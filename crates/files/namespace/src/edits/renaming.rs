@@ -73,7 +73,9 @@ fn check_destination(
     to: &ResolvedPath<'_>,
     overwrite: bool,
 ) -> Result<()> {
-    let (moved, old, new) = (source(from)?, from.path(), to.path());
+    let moved = source(from)?;
+    let old = from.path();
+    let new = to.path();
     ensure!(old != new, Exists, "The source {old} and destination {new} are the same");
     ensure!(!to.passes_through(moved), Other, "Rename destination {new} is under source {old}");
     let Some(replaced) = to.target() else { return to.check_parent_exists() };

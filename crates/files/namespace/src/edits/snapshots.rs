@@ -12,7 +12,8 @@ const SNAPSHOTS_MAX: u64 = 65_536;
 
 impl ResolvedPath<'_> {
     pub(crate) fn check_no_snapshots(&self) -> Result<()> {
-        let (count, path) = (Usage::of(self.target()).snapshots, self.path());
+        let count = Usage::of(self.target()).snapshots;
+        let path = self.path();
         ensure!(
             count == 0,
             Snapshot,
@@ -24,7 +25,9 @@ impl ResolvedPath<'_> {
     /// Returns the directory's id and attributes, after checking that the caller may manage its
     /// snapshots.
     fn snapshottable(&self) -> Result<(u64, Directory)> {
-        let (id, directory, path) = (self.owned()?.id, self.directory()?, self.path());
+        let id = self.owned()?.id;
+        let directory = self.directory()?;
+        let path = self.path();
         ensure!(
             directory.snapshottable,
             Snapshot,
@@ -37,7 +40,8 @@ impl ResolvedPath<'_> {
 impl Namespace {
     pub(super) fn allow_snapshots(&mut self, trail: ResolvedPath<'_>, allowed: bool) -> Outcome {
         trail.caller.check_superuser(if allowed { "allowSnapshot" } else { "disallowSnapshot" })?;
-        let (directory, path) = (trail.directory()?, trail.path());
+        let directory = trail.directory()?;
+        let path = trail.path();
         let unused = self.store.first(schema::snapshots(trail.existing()?.id)).is_none();
         ensure!(
             allowed || unused,
@@ -86,7 +90,8 @@ impl Namespace {
     }
 
     pub(super) fn delete_snapshot(&mut self, trail: ResolvedPath<'_>, name: &str) -> Outcome {
-        let ((id, mut directory), path) = (trail.snapshottable()?, trail.path());
+        let (id, mut directory) = trail.snapshottable()?;
+        let path = trail.path();
         let (_, epoch) = self.store.take(&schema::snapshots(id).name(name)).ok_or_else(|| {
             error!(
                 Snapshot,

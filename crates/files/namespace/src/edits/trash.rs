@@ -33,7 +33,8 @@ impl Namespace {
         recursive: bool,
         keep_ms: u64,
     ) -> Outcome {
-        let (path, caller) = (trail.path(), &edit.caller);
+        let path = trail.path();
+        let caller = &edit.caller;
         let allowed = recursive || !trail.target().is_some_and(Inode::has_children);
         ensure!(allowed, NotEmpty, "`{path} is non empty': Directory is not empty");
         let Some(inode) = trail.target().filter(|_| path != "/") else {
@@ -47,7 +48,9 @@ impl Namespace {
         if keep_ms == 0 {
             self.overwrite(trail, None, edit.unix_ms);
         } else if let Some(inode) = self.write(trail, None, edit.unix_ms) {
-            let (id, path, user) = (self.new_id(), path.to_owned(), caller.user.clone());
+            let id = self.new_id();
+            let path = path.to_owned();
+            let user = caller.user.clone();
             let expires_ms = edit.unix_ms.max(0).saturating_add_unsigned(keep_ms);
             self.put_in_trash(&Trashed {
                 id,
@@ -66,7 +69,8 @@ impl Namespace {
     fn check_subtree(&self, caller: &Caller, top: &Inode, top_path: &str) -> Result<()> {
         // A pending directory has the length of its parent's path and its own name, because whole
         // paths could take a hundred times the memory.
-        let (mut pending, mut checked) = (vec![(top.clone(), top_path.len(), None::<String>)], 0);
+        let mut pending = vec![(top.clone(), top_path.len(), None::<String>)];
+        let mut checked = 0;
         let mut path = top_path.to_owned();
         while let Some((directory, parent_length, name)) = pending.pop() {
             path.truncate(parent_length);
@@ -119,7 +123,8 @@ impl Namespace {
     }
 
     pub(super) fn expunge(&mut self, Edit { caller, path, .. }: &Edit) -> Outcome {
-        let (user, id_max) = ((!caller.superuser).then(|| caller.user.clone()), self.counters.id);
+        let user = (!caller.superuser).then(|| caller.user.clone());
+        let id_max = self.counters.id;
         self.discard(&Garbage::Trash(Expunge {
             path: path.clone(),
             user,

@@ -217,7 +217,9 @@ impl Object {
     fn with(inode: &Inode, attributes: Attributes, digest: Option<Digest>) -> Option<Self> {
         let version = Version::of(inode.file()?);
         let digest = digest.unwrap_or(Digest { etag: Etag::of(version), ..Digest::default() });
-        let (id, modified_ms, owner) = (inode.id, inode.modified_ms, inode.owner.as_str().into());
+        let id = inode.id;
+        let modified_ms = inode.modified_ms;
+        let owner = inode.owner.as_str().into();
         Some(Self { id, version, modified_ms, owner, digest, attributes })
     }
 

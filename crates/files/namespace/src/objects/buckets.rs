@@ -50,7 +50,8 @@ impl Inode {
 
 pub(super) fn describe(name: &str, inode: &Inode) -> Bucket {
     let created_ms = if inode.accessed_ms == 0 { inode.modified_ms } else { inode.accessed_ms };
-    let (name, owner) = (name.to_owned(), inode.owner.to_string());
+    let name = name.to_owned();
+    let owner = inode.owner.to_string();
     Bucket { name, owner, created_ms, settings: inode.settings() }
 }
 
@@ -191,7 +192,8 @@ impl Namespace {
     }
 
     pub(super) fn buckets(&self, after: &str) -> ObjectAnswer {
-        let (mut buckets, mut next) = (Vec::new(), None);
+        let mut buckets = Vec::new();
+        let mut next = None;
         let entries = self.children(self.root().id, CURRENT, after);
         for (count, (name, (inode, _))) in (1..=PAGE_NAMES).zip(entries) {
             if inode.is_directory() && is_bucket_name(&name) {

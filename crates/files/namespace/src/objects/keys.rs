@@ -76,7 +76,8 @@ fn split(key: &str) -> (&str, &str) {
 }
 
 pub(super) fn escape(rest: &str) -> String {
-    let (mut name, mut characters) = (String::from(ESCAPED), rest.chars().peekable());
+    let mut name = String::from(ESCAPED);
+    let mut characters = rest.chars().peekable();
     while let Some(character) = characters.next() {
         let stays = character == '.' && characters.peek().is_none_or(|next| *next < '~');
         match ESCAPES.iter().find(|(escaped, _)| *escaped == character && !stays) {
@@ -94,7 +95,8 @@ pub(super) fn unescape(name: &str) -> Option<String> {
 
 /// Undoes [`escape`].
 pub(super) fn unescape_key(name: &str) -> Option<String> {
-    let (mut rest, mut unread) = (String::new(), name.strip_prefix(ESCAPED)?);
+    let mut rest = String::new();
+    let mut unread = name.strip_prefix(ESCAPED)?;
     while let Some(first) = unread.chars().next() {
         let escape = ESCAPES.iter().find(|(_, replacement)| unread.starts_with(replacement));
         rest.push(escape.map_or(first, |(character, _)| *character));

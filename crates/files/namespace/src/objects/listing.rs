@@ -151,7 +151,8 @@ impl<'a> Search<'a> {
 
     /// The least key at or after `bound`. Keys can be too deep for recursion.
     fn seek(&self, bucket: &Inode, bound: &str) -> Found {
-        let (mut stack, mut key) = (self.follow(bucket, bound), bound.to_owned());
+        let mut stack = self.follow(bucket, bound);
+        let mut key = bound.to_owned();
         while let Some(level) = stack.last_mut() {
             let Some((rest, inode)) = self.next_in(level) else {
                 stack.pop();
@@ -172,7 +173,9 @@ impl<'a> Search<'a> {
 
     /// The directories that a bound leads through.
     fn follow(&self, bucket: &Inode, bound: &str) -> Vec<Level> {
-        let (mut stack, mut directory, mut start) = (Vec::new(), bucket.clone(), 0);
+        let mut stack = Vec::new();
+        let mut directory = bucket.clone();
+        let mut start = 0;
         while let Some((name, _)) = bound[start..].split_once('/').filter(|it| is_plain(it.0))
             && let Some(child) = self.entry(&directory, name).filter(Inode::is_directory)
         {

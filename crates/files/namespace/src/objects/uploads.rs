@@ -33,7 +33,8 @@ fn key_of(inode: &Inode) -> Option<&str> {
 
 fn describe(id: &str, inode: &Inode) -> Upload {
     let (attributes, digest) = Attributes::of(&inode.xattrs);
-    let (id, owner) = (id.to_owned(), inode.owner.to_string());
+    let id = id.to_owned();
+    let owner = inode.owner.to_string();
     let checksum = digest.and_then(|digest| digest.checksum);
     Upload { id, owner, begun_ms: inode.accessed_ms, checksum, attributes }
 }
@@ -53,7 +54,8 @@ impl Namespace {
         id: &str,
         number: u16,
     ) -> Result<String> {
-        let (upload, name) = (self.upload(bucket, key, id)?, part_name(number));
+        let upload = self.upload(bucket, key, id)?;
+        let name = part_name(number);
         let path = format!("{}/{name}", upload_path(bucket, id));
         ensure!(
             !self.entry(&upload, &name).is_some_and(|it| it.is_directory()),

@@ -64,7 +64,8 @@ fn refilling_in_any_order_and_any_pieces_restores_everything() {
 #[test]
 fn only_restored_chunks_can_be_refilled() {
     let mut files = original();
-    let (ranges, extents) = (files.extents("/d/a", 0, 3), vec![files.upload("bad")]);
+    let ranges = files.extents("/d/a", 0, 3);
+    let extents = vec![files.upload("bad")];
     let refused = files.change("/", Change::Refill { ranges, extents });
     assert_eq!(refused.unwrap_err().kind, ErrorKind::InvalidArgument);
 }

@@ -51,7 +51,8 @@ fn sample() -> Files {
 
 #[test]
 fn the_log_and_the_snapshot_of_version_1_keep_their_meaning() {
-    let (mut files, mut log) = (sample(), WireReader::from_slice(LOG));
+    let mut files = sample();
+    let mut log = WireReader::from_slice(LOG);
     assert_eq!(
         Vec::from_iter(std::iter::from_fn(|| Command::read_versioned(&mut log).ok())),
         files.log
@@ -111,11 +112,13 @@ fn a_truncated_corrupt_or_newer_snapshot_is_refused() {
 
 #[test]
 fn mutated_commands_leave_a_valid_state_and_refused_ones_do_not_change_usage() {
-    let (log, mut random) = (sample().log, Random::new(1));
+    let log = sample().log;
+    let mut random = Random::new(1);
     for _ in 0..500 {
         let mut namespace = Namespace::default();
         for command in &log {
-            let (mut bytes, before) = (command.to_versioned().to_vec(), namespace.usage());
+            let mut bytes = command.to_versioned().to_vec();
+            let before = namespace.usage();
             let at = random.below(4 * bytes.len() as u64) as usize;
             if let Some(byte) = bytes.get_mut(at) {
                 *byte = random.next_u64() as u8 >> random.below(8);

@@ -93,7 +93,8 @@ impl Files {
     }
 
     fn begin(&mut self, key: &str, parts: &[&str]) -> Vec<(u16, Object)> {
-        let (key, upload) = (key.to_owned(), "u1".to_owned());
+        let key = key.to_owned();
+        let upload = "u1".to_owned();
         let attributes = Attributes::default();
         self.s3(ObjectChange::BeginUpload {
             key: key.clone(),
@@ -171,8 +172,9 @@ fn expected(model: &BTreeMap<String, String>, it: &Selection) -> Vec<(String, Op
 #[test]
 fn awkward_keys_list_like_a_sorted_map() {
     for seed in 0..12 {
-        let (mut files, mut model, mut random) =
-            (Files::with_bucket(), BTreeMap::<String, String>::new(), Random::new(seed));
+        let mut files = Files::with_bucket();
+        let mut model = BTreeMap::<String, String>::new();
+        let mut random = Random::new(seed);
         for step in 0..250 {
             let known = model.keys().nth(random.below(2 * model.len() as u64 + 1) as usize);
             let start = known
@@ -214,7 +216,8 @@ fn awkward_keys_list_like_a_sorted_map() {
 /// `keys` fails if a page ends early, which it does if its search reads too many rows.
 #[test]
 fn many_escaped_names_and_deep_keys_fill_their_pages() {
-    let (mut files, deep) = (Files::with_bucket(), "a/".repeat(512));
+    let mut files = Files::with_bucket();
+    let deep = "a/".repeat(512);
     let keys = Vec::from_iter((0..400).map(|at| format!("{at:03}:x")).chain([deep, "é".into()]));
     keys.iter().for_each(|key| _ = files.store(key, only_if(&[]), "x").unwrap());
     let listed = files.keys(Selection { count: 1_000, ..Selection::default() });
@@ -224,8 +227,8 @@ fn many_escaped_names_and_deep_keys_fill_their_pages() {
 #[test]
 fn conditions_are_checked_against_the_current_object() {
     let etag = |byte: &str| vec![byte.repeat(16)];
-    let (absent, is_a) =
-        ([Condition::MatchesNone(vec!["*".into()])], [Condition::Matches(etag("61"))]);
+    let absent = [Condition::MatchesNone(vec!["*".into()])];
+    let is_a = [Condition::Matches(etag("61"))];
     let mut files = Files::with_bucket();
     assert_eq!(kind(files.store("k", only_if(&is_a), "a")), Some(ErrorKind::NotFound));
     assert_eq!(kind(files.store("k", only_if(&absent), "a")), None);
@@ -420,11 +423,13 @@ fn the_changes_of_level_5_keep_their_encoding_and_meaning() {
 
 #[test]
 fn mutated_changes_leave_a_valid_state_and_refused_ones_change_nothing() {
-    let (log, mut random) = (sample().log, Random::new(1));
+    let log = sample().log;
+    let mut random = Random::new(1);
     for _ in 0..200 {
         let mut namespace = Namespace::default();
         for command in &log {
-            let (mut bytes, before) = (command.to_versioned().to_vec(), namespace.usage());
+            let mut bytes = command.to_versioned().to_vec();
+            let before = namespace.usage();
             let at = random.below(4 * bytes.len() as u64) as usize;
             bytes
                 .get_mut(at)

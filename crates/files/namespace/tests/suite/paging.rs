@@ -8,7 +8,8 @@ use crate::support::{DONE, Files, PURGE, TRASH, edit};
 fn many_files() -> (Files, Vec<String>) {
     let flat = (0..2_000).map(|number| format!("/top/flat/{number:04}"));
     let nested = (0..700).map(|number| format!("/top/nested/{number:03}/d/f"));
-    let (mut files, paths) = (Files::default(), Vec::from_iter(flat.chain(nested)));
+    let mut files = Files::default();
+    let paths = Vec::from_iter(flat.chain(nested));
     paths.iter().for_each(|path| assert_eq!(files.put(path, "x"), DONE));
     files.seal();
     (files, paths)

@@ -46,9 +46,11 @@ impl Run {
     }
 
     fn change_both(&mut self, model: &mut Model) -> (Outcome, Option<()>) {
-        let (path, other) = (&self.path(), &self.path());
+        let path = &self.path();
+        let other = &self.path();
         let (parent, name) = path.rsplit_once('/').unwrap();
-        let (text, destination) = (&format!("<{}>", self.files.log.len()), other.clone());
+        let text = &format!("<{}>", self.files.log.len());
+        let destination = other.clone();
         let files = &mut self.files;
         let (change, expected) = match self.random.below(28) {
             0..4 => return (files.put(path, text), model.put(path, text)),
@@ -163,13 +165,15 @@ fn the_namespace_agrees_with_the_model_and_frees_everything() {
 fn a_snapshot_written_during_changes_and_the_rest_of_the_log_give_the_same_state() {
     for mut run in Run::all() {
         (0..150).for_each(|_| run.step());
-        let (digest, mut bytes) = (run.files.namespace.digest(), Vec::new());
+        let digest = run.files.namespace.digest();
+        let mut bytes = Vec::new();
         run.files.log.clear();
         run.files.namespace.begin_snapshot();
         while run.files.namespace.snapshot_slice(1, &mut bytes) == Progress::More {
             (0..10).for_each(|_| run.step());
         }
-        let (mut copy, mut reader) = (Namespace::default(), &bytes[..]);
+        let mut copy = Namespace::default();
+        let mut reader = &bytes[..];
         while copy.restore_slice(&mut reader, 1).unwrap() == Progress::More {}
         assert_eq!(copy.digest(), digest);
         run.files.log.iter().for_each(|command| _ = copy.execute(command));

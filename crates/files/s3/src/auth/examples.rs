@@ -107,8 +107,8 @@ fn a_presigned_url_expires_and_takes_no_further_headers() {
 
 #[test]
 fn version_2() {
-    let (date, value) =
-        ("Tue, 27 Mar 2007 19:36:42 +0000", format!("AWS {ID}:bWq2s1WEIj+Ydj0vQ697zp+IXMU="));
+    let date = "Tue, 27 Mar 2007 19:36:42 +0000";
+    let value = format!("AWS {ID}:bWq2s1WEIj+Ydj0vQ697zp+IXMU=");
     let headers =
         [("host", "johnsmith.s3.amazonaws.com"), ("date", date), ("authorization", &value)];
     let at = |late_ms| {
@@ -136,10 +136,8 @@ fn upload(
         format!("{length:x};chunk-signature={signature}\r\n{}", data.repeat(length))
     };
     let chunks = Vec::from_iter([65_536, 1_024, 0].into_iter().zip(&signatures[1..]).map(chunk));
-    let (mut body, mut chunks) = (
-        Bytes::from(format!("{}{trailer}\r\n", chunks.join("\r\n"))),
-        Chunks::new(identity.signer),
-    );
+    let mut body = Bytes::from(format!("{}{trailer}\r\n", chunks.join("\r\n")));
+    let mut chunks = Chunks::new(identity.signer);
     while !body.is_empty() {
         chunks.decode(&mut body)?;
     }

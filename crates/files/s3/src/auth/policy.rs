@@ -59,10 +59,8 @@ impl Check<'_> {
     }
 
     fn compare(&mut self, test: &str, name: &str, value: &Value) -> Result<()> {
-        let (name, value) = (
-            name.to_ascii_lowercase(),
-            value.as_str().map_or_else(|| value.to_string(), Into::into),
-        );
+        let name = name.to_ascii_lowercase();
+        let value = value.as_str().map_or_else(|| value.to_string(), Into::into);
         let actual = self.fields.get(&name).map_or("", String::as_str);
         let holds = match test {
             "eq" => actual == value,
@@ -113,8 +111,8 @@ impl Verifier<'_> {
     fn signer_of(self, fields: &Fields) -> Result<AccessKey> {
         let policy = field(fields, "policy")?;
         let Some(credential) = fields.get("x-amz-credential") else {
-            let (signature, key) =
-                (field(fields, "signature")?, self.key(field(fields, "awsaccesskeyid")?)?);
+            let signature = field(fields, "signature")?;
+            let key = self.key(field(fields, "awsaccesskeyid")?)?;
             return check_signature(signature, [v2::sign(&key.secret, policy.as_bytes())])
                 .map(|()| key);
         };

@@ -60,7 +60,8 @@ impl Verifier<'_> {
         let claim = fields
             .split_once(':')
             .ok_or_else(|| error!(InvalidArgument, "The authorization header is malformed"))?;
-        let (own, date) = (request.header("x-amz-date"), request.header("date"));
+        let own = request.header("x-amz-date");
+        let date = request.header("date");
         self.check_skew(own.or(date).and_then(dates::parse_http))?;
         self.v2(request, claim, date.filter(|_| own.is_none()).unwrap_or_default())
     }

@@ -112,8 +112,8 @@ pub fn sign(
     let request = Request::parse(head.clone(), &[])?;
     let names =
         std::collections::BTreeSet::from_iter(request.headers.keys().map(|name| name.as_str()));
-    let (names, scope) =
-        (Vec::from_iter(names).join(";"), format!("{}/{region}/s3/aws4_request", &time[..8]));
+    let names = Vec::from_iter(names).join(";");
+    let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
     let signature = Signer::new(keys.get(id, secret, &scope), &time, &scope)
         .sign_request(&canonical_request(&request, &request.path, &names, &payload));
     let value = format!(
@@ -234,7 +234,8 @@ impl Verifier<'_> {
         signed_ms: i64,
         payload: &str,
     ) -> Result<Identity> {
-        let (key, time) = (self.key(claim.id)?, dates::compact(signed_ms));
+        let key = self.key(claim.id)?;
+        let time = dates::compact(signed_ms);
         ensure!(
             claim.scope.starts_with(&time[..8]),
             AuthorizationHeaderMalformed,

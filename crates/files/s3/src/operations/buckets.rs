@@ -67,7 +67,8 @@ impl<E: Exchange> Call<'_, E> {
 
     /// At least `count` buckets, unless there are fewer.
     async fn visible_buckets(&self, count: usize) -> Result<Vec<Bucket>> {
-        let (mut found, mut page) = (Vec::new(), Some(self.request.text("continuation-token")));
+        let mut found = Vec::new();
+        let mut page = Some(self.request.text("continuation-token"));
         let prefix = self.request.text("prefix");
         let is_visible = |it: &Bucket| {
             it.name.starts_with(&prefix)

@@ -48,7 +48,8 @@ struct Source {
 impl Source {
     fn content(&self) -> Content {
         let Opened { object, slice, .. } = &self.opened;
-        let (path, key) = (bucket_path(&self.bucket), self.key.clone());
+        let path = bucket_path(&self.bucket);
+        let key = self.key.clone();
         Content::Copied {
             path,
             key,

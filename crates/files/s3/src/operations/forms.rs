@@ -86,7 +86,8 @@ impl Form {
 
     /// Reads up to the file's content. Returns the fields and the file's name.
     async fn fields(&mut self, exchange: &mut impl Exchange) -> Result<(Fields, String)> {
-        let (mut fields, delimiter) = (Fields::new(), self.delimiter.clone());
+        let mut fields = Fields::new();
+        let delimiter = self.delimiter.clone();
         self.text_until(exchange, &delimiter).await?;
         loop {
             let head = self.text_until(exchange, b"\r\n\r\n").await?;
@@ -112,7 +113,8 @@ impl Form {
         exchange: &mut impl Exchange,
         lengths: RangeInclusive<u64>,
     ) -> Result<()> {
-        let (mut length, most) = (0, BYTES_MAX.min(*lengths.end()));
+        let mut length = 0;
+        let most = BYTES_MAX.min(*lengths.end());
         loop {
             let (bytes, is_last) = self.take_content();
             length += bytes.len() as u64;

@@ -41,7 +41,8 @@ impl<'a> Page<'a> {
             InvalidArgument,
             "encoding-type must be url"
         );
-        let (prefix, delimiter) = (request.text("prefix"), request.text("delimiter"));
+        let prefix = request.text("prefix");
+        let delimiter = request.text("delimiter");
         let is_short = [&prefix, &delimiter, &after].iter().all(|it| it.len() <= 2_048);
         ensure!(is_short, InvalidArgument, "The prefix, the delimiter or the marker is too long");
         Ok(Self {

@@ -87,8 +87,8 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     fn span(&self) -> Result<Option<Span>> {
-        let (range, part) =
-            (self.request.header("range").and_then(parse_range), part_number(&self.request)?);
+        let range = self.request.header("range").and_then(parse_range);
+        let part = part_number(&self.request)?;
         ensure!(
             range.and(part).is_none(),
             InvalidRequest,

@@ -61,8 +61,8 @@ impl<E: Exchange> Call<'_, E> {
 
     /// An id starts with the time, so the uploads of a key are listed in the order of their beginning.
     pub(super) async fn begin_upload(&self) -> Result<Response> {
-        let (attributes, checksum) =
-            (attributes::of_request(&self.request)?, checksum_of(&self.request)?);
+        let attributes = attributes::of_request(&self.request)?;
+        let checksum = checksum_of(&self.request)?;
         let upload = format!("{:012x}{:016x}", self.exchange.unix_ms(), self.exchange.random());
         let response = document("InitiateMultipartUploadResult", |xml| {
             self.write_names(xml);
@@ -111,10 +111,8 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn list_parts(&self) -> Result<Response> {
-        let (after, count) = (
-            self.request.number("part-number-marker")?.unwrap_or(0),
-            self.request.page_size("max-parts")?,
-        );
+        let after = self.request.number("part-number-marker")?.unwrap_or(0);
+        let count = self.request.page_size("max-parts")?;
         let (upload, parts, has_more) = self.parts(after, count).await?;
         Ok(document("ListPartsResult", |xml| {
             self.write_names(xml);

@@ -49,12 +49,10 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn put_object(&mut self) -> Result<Response> {
-        let (attributes, conditions) =
-            (attributes::of_request(&self.request)?, conditions::of_write(&self.request)?);
-        let (target, payload) = (
-            Target::Object { attributes, conditions },
-            self.payload()?.with_checksum(&self.request)?,
-        );
+        let attributes = attributes::of_request(&self.request)?;
+        let conditions = conditions::of_write(&self.request)?;
+        let target = Target::Object { attributes, conditions };
+        let payload = self.payload()?.with_checksum(&self.request)?;
         if payload.length.is_none_or(|length| length > UNCHECKED_BYTES_MAX) {
             Box::pin(self.admit(&target, payload.length.unwrap_or(0))).await?;
         }

@@ -222,7 +222,8 @@ impl Exchange for Server {
     }
 
     async fn commit(&mut self, mut edit: Edit) -> Result<Done> {
-        let (offset, length) = (self.start as u32, (self.chunk.len() - self.start) as u32);
+        let offset = self.start as u32;
+        let length = (self.chunk.len() - self.start) as u32;
         edit.set_extents(vec![Extent { chunk: ChunkId(1), offset, length }]);
         self.edit(edit).await
     }

@@ -180,7 +180,8 @@ async fn link(client: Client, Path((target, seconds)): Path<(String, u32)>) -> A
             ));
         }
     };
-    let (key, path) = (login.credential(), path_of(&target));
+    let key = login.credential();
+    let path = path_of(&target);
     let query = presign(
         &port.address,
         &path,

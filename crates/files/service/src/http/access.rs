@@ -235,7 +235,8 @@ mod tests {
 
     #[test]
     fn a_claimed_name_counts_only_without_authentication() {
-        let (remote, local) = (Peer::default(), Peer { is_loopback: true, ..Peer::default() });
+        let remote = Peer::default();
+        let local = Peer { is_loopback: true, ..Peer::default() };
         let [ann, root] = ["ann", "root"]
             .map(|name| Peer { certificate_name: Some(name.into()), ..Peer::default() });
         let task = Peer { is_loopback: true, needs_grant: true, ..Peer::default() };

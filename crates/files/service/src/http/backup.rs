@@ -74,7 +74,8 @@ async fn read(api: &Api, extents: Vec<Extent>) -> Result<Bytes, Refusal> {
     let length = Extent::total(&extents) as usize;
     let reserved = api.reserve(length).await;
     let reserved = reserved.map_err(|_| unavailable("other transfers use all memory"))?;
-    let (mut download, mut bytes) = (api.data_path.download(extents), Vec::with_capacity(length));
+    let mut download = api.data_path.download(extents);
+    let mut bytes = Vec::with_capacity(length);
     while download.bytes_left > 0 {
         bytes.extend_from_slice(&download.next(PIECE_BYTES_MAX).await?);
     }
@@ -84,7 +85,9 @@ async fn read(api: &Api, extents: Vec<Extent>) -> Result<Bytes, Refusal> {
 /// Applies the next edit of a request.
 async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
     let mut head = body.take(14).await?;
-    let (size, replication, mut left) = (head.get_u32(), head.get_u16(), head.get_u64());
+    let size = head.get_u32();
+    let replication = head.get_u16();
+    let mut left = head.get_u64();
     let edit = body.take(size.min(PIECE_BYTES_MAX).into()).await?;
     let edit = Edit::read_versioned(&mut WireReader::new(&edit)).map_err(|_| malformed())?;
     check_restores(api, &edit.change).await?;

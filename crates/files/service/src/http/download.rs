@@ -112,7 +112,8 @@ impl Reader {
     /// Looks up a page of extents starting at the first unread byte, and returns the chunk that
     /// holds that byte.
     async fn look_up(&mut self) -> HandlerResult<ChunkId> {
-        let (offset, length) = (self.unread.start, self.unread.end - self.unread.start);
+        let offset = self.unread.start;
+        let length = self.unread.end - self.unread.start;
         self.query.ask = Ask::Read { offset, length, file_id: Some(self.file_id) };
         let slice = opened(&self.query, self.api.query(self.query.clone()).await?)?;
         let first = slice.extents.first().map(|extent| extent.chunk);

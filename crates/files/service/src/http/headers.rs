@@ -49,7 +49,8 @@ mod tests {
             ("if-none-match", "\"1\"", "status: 400"),
             ("if-none-match", "*", "overwrite: false"),
         ] {
-            let (caller, settings) = (Caller::default(), &Settings::default());
+            let caller = Caller::default();
+            let settings = &Settings::default();
             let context = Context { caller, unix_ms: 0, tls: false, host: "", settings };
             let request = Request::parse("PUT", "/webhdfs/v1/f?op=CREATE&data=true&overwrite=true");
             let mut operation = request.operation(context);

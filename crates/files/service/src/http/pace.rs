@@ -77,7 +77,8 @@ mod tests {
 
     /// The sizes of the pieces in KiB, for a client whose bytes per second change with each piece.
     fn sizes(rates: &[u64]) -> Vec<usize> {
-        let (budget, mut pace) = (budget(1 << 30), Pace::assuming(PIECE_BYTES_MAX));
+        let budget = budget(1 << 30);
+        let mut pace = Pace::assuming(PIECE_BYTES_MAX);
         let piece = |rate: &u64| {
             let bytes = pace.reserve(&budget, u64::MAX).bytes;
             pace.record(bytes, Duration::from_micros(bytes as u64 * 1_000_000 / rate));

@@ -126,8 +126,8 @@ mod tests {
         let urls = (1..=4).map(|id| (NodeId(id), format!("http://n{id}:1"))).collect();
         let mut redirects =
             Redirects { linked: (1..=3).map(NodeId).collect(), urls, ..Redirects::default() };
-        let (holders, reach) =
-            ([2, 3, 4].map(NodeId), Reach { has_tls: false, loopback: false, other_hosts: true });
+        let holders = [2, 3, 4].map(NodeId);
+        let reach = Reach { has_tls: false, loopback: false, other_hosts: true };
         assert_eq!(
             [(); 3].map(|()| redirects.among(&holders, reach).unwrap()),
             ["n2:1", "n3:1", "n2:1"]

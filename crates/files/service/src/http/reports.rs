@@ -23,8 +23,10 @@ pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
     let Answer::Status(root) = api.query(root).await?? else {
         unreachable!("the query asks for a status")
     };
-    let (usage, health) = (root.usage(), api.health().await?);
-    let (census, estimate) = (health.census, health.repair_estimate);
+    let usage = root.usage();
+    let health = api.health().await?;
+    let census = health.census;
+    let estimate = health.repair_estimate;
     let seconds_left = estimate.map(|estimate| estimate.as_secs_f64().max(0.001));
     let leader = api.data_path.shared.activity().leader.or(api.data_path.driver.borrow().leader());
     Ok(as_json(&json!({"Health": {
@@ -83,7 +85,9 @@ pub(super) async fn drain(api: &Api, node: NodeId, cancel: bool) -> HandlerResul
 }
 
 pub(super) async fn fsck(api: &Api, query: Query) -> HandlerResult<Response> {
-    let (mut next, mut seen, mut problems) = (Some(query), BTreeSet::new(), Vec::new());
+    let mut next = Some(query);
+    let mut seen = BTreeSet::new();
+    let mut problems = Vec::new();
     let [mut count, mut bytes, mut under_replicated, mut missing] = [0_u64; 4];
     while let Some((Answer::Walked { files, .. }, _reserved)) = api.next_page(&mut next).await? {
         let located =

@@ -161,7 +161,8 @@ mod tests {
             ("PUT", "/d/app/a?op=UNDELETE", true),
             ("PUT", "/d/app/a?op=UNDELETE&destination=/d/b", false),
         ] {
-            let (caller, settings) = (Default::default(), &Default::default());
+            let caller = Default::default();
+            let settings = &Default::default();
             let context = Context { caller, unix_ms: 0, tls: true, host: "h", settings };
             let operation =
                 Request::parse(method, &format!("/webhdfs/v1{target}")).operation(context);

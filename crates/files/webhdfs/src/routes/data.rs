@@ -54,7 +54,8 @@ pub(super) fn create(call: Call<'_>) -> Result<Operation> {
 }
 
 fn create_options(call: &Call<'_>) -> Result<CreateOptions> {
-    let (request, default) = (call.request, CreateOptions::default());
+    let request = call.request;
+    let default = CreateOptions::default();
     let flags = request.keywords("createflag", "CreateFlag", CREATE_FLAGS)?;
     if flags.contains(&"APPEND") {
         return Err(invalid("createflag", "APPEND is not supported here. Use op=APPEND."));

@@ -30,7 +30,8 @@ pub(super) fn make_directory(call: Call<'_>) -> Result<Operation> {
 /// Always replies with a boolean. HDFS sends an empty body if rename options are given, but that
 /// breaks Python's `hdfs` package.
 pub(super) fn rename(call: Call<'_>) -> Result<Operation> {
-    let (request, known) = (call.request, ["NONE", "OVERWRITE", "TO_TRASH"]);
+    let request = call.request;
+    let known = ["NONE", "OVERWRITE", "TO_TRASH"];
     let options = request.keywords("renameoptions", "Options.Rename", &known)?;
     let mode = match request.id("fileid")? {
         Some(id) => RenameMode::Repeatable(id),
@@ -56,7 +57,8 @@ pub(super) fn delete(call: Call<'_>) -> Result<Operation> {
 
 pub(super) fn undelete(call: Call<'_>) -> Result<Operation> {
     let destination = call.request.text("destination").map(|_| call.request.destination());
-    let (id, destination) = (call.request.id("id")?, destination.transpose()?);
+    let id = call.request.id("id")?;
+    let destination = destination.transpose()?;
     call.attempt(Change::Undelete { id, destination })
 }
 
@@ -93,7 +95,8 @@ pub(super) fn set_permission(call: Call<'_>) -> Result<Operation> {
 
 pub(super) fn set_times(call: Call<'_>) -> Result<Operation> {
     let time = |name| call.request.signed(name).map(|time| time.filter(|&time| time != -1));
-    let (modified_ms, accessed_ms) = (time("modificationtime")?, time("accesstime")?);
+    let modified_ms = time("modificationtime")?;
+    let accessed_ms = time("accesstime")?;
     call.change(Change::SetTimes { modified_ms, accessed_ms })
 }
 

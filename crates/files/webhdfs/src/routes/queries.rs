@@ -42,8 +42,8 @@ pub(super) fn list_xattrs(call: Call<'_>) -> Result<Operation> {
 
 pub(super) fn check_replica(call: Call<'_>) -> Result<Operation> {
     let node = NodeId(call.request.id("node")?.ok_or_else(|| call.request.missing("node"))?);
-    let (offset, file_id) =
-        (call.request.size("offset", 0)?.unwrap_or(0), call.request.id("fileid")?);
+    let offset = call.request.size("offset", 0)?.unwrap_or(0);
+    let file_id = call.request.id("fileid")?;
     Ok(Operation::CheckReplica(call.query(Ask::Read { offset, length: 1, file_id }), node))
 }
 

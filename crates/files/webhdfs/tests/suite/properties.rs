@@ -112,7 +112,8 @@ fn checksums_equal_those_of_hdfs_at_the_boundaries_of_blocks() {
 #[test]
 fn extended_attributes_have_limits() {
     for (bytes, fitting) in [(1, 32), (16_382, 1), (16_383, 0), (8_000, 4)] {
-        let (mut server, value) = (Server::default(), "v".repeat(bytes));
+        let mut server = Server::default();
+        let value = "v".repeat(bytes);
         let mut set = |number| {
             let target =
                 format!("/?op=SETXATTR&flag=CREATE&xattr.name=user.{number}&xattr.value={value}");

@@ -36,7 +36,8 @@ pub(crate) fn play(server: &mut Server, line: &str) -> Option<String> {
 #[test]
 fn scripts_give_their_recorded_replies() {
     for path in all() {
-        let (script, mut server) = (fs::read_to_string(&path).unwrap(), Server::default());
+        let script = fs::read_to_string(&path).unwrap();
+        let mut server = Server::default();
         let inputs = script.lines().filter(|line| !line.starts_with(' '));
         let lines = inputs.flat_map(|line| [Some(line.to_owned()), play(&mut server, line)]);
         let lines = Vec::from_iter(lines.flatten());

@@ -35,7 +35,8 @@ impl Server {
         let groups = Vec::from_iter(matches!(user, "alice" | "bob").then(|| "staff".to_owned()));
         let caller = Caller { user: user.to_owned(), groups, superuser: user == "hdfs" };
         self.requests += 1;
-        let (unix_ms, settings) = (START_MS + self.requests, &Settings::default());
+        let unix_ms = START_MS + self.requests;
+        let settings = &Settings::default();
         let context = Context { caller, unix_ms, tls: false, host: "files:9870", settings };
         self.run(request.operation(context), body).unwrap_or_else(|refusal| refusal)
     }
@@ -74,8 +75,8 @@ impl Server {
     /// Applies the edit even if the admission query already gives its outcome, and checks that the
     /// two results agree.
     fn upload(&mut self, mut edit: Edit, body: &[u8]) -> Outcome {
-        let (early, chunk) =
-            (self.namespace.query(&Query::admit(&edit)), self.namespace.next_chunk_id());
+        let early = self.namespace.query(&Query::admit(&edit));
+        let chunk = self.namespace.next_chunk_id();
         self.execute(Command::Allocate { replication: 1 })?;
         self.chunks.push(body.to_vec());
         edit.set_extents(vec![Extent { chunk, offset: 0, length: body.len() as u32 }]);
@@ -87,7 +88,9 @@ impl Server {
     }
 
     fn list(&self, first: Query) -> Result<Response, Response> {
-        let (mut listing, mut body, mut next) = (Listing::default(), Vec::new(), Some(first));
+        let mut listing = Listing::default();
+        let mut body = Vec::new();
+        let mut next = Some(first);
         while let Some(query) = next {
             let answer = self.namespace.query(&query)?;
             body.extend(listing.page(&answer));

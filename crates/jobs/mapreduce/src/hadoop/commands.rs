@@ -26,7 +26,9 @@ pub(super) fn set_steps(
     let [map_input, map_output, reduce_input, reduce_output] =
         ["map.input", "map.output", "reduce.input", "reduce.output"]
             .map(|it| is_key_only(settings, it));
-    let (map_output, reduce_input, reduce_output) = (map_output?, reduce_input?, reduce_output?);
+    let map_output = map_output?;
+    let reduce_input = reduce_input?;
+    let reduce_output = reduce_output?;
     let usual = if job.has_input_keys() { Parts::Both } else { Parts::Value };
     let ignores_key: Option<bool> = settings.parse("stream.map.input.ignoreKey")?;
     let parts = if map_input? {
@@ -37,7 +39,8 @@ pub(super) fn set_steps(
     options.map_input = parts.filter(|parts| *parts != usual);
 
     let runs = |step: Option<&Step>| reduces > 0 && matches!(step, Some(Step::Command(_)));
-    let (has_reducer, has_combiner) = (runs(Some(&job.reducer)), runs(job.combiner.as_ref()));
+    let has_reducer = runs(Some(&job.reducer));
+    let has_combiner = runs(job.combiner.as_ref());
     options.reduce_input = (reduce_input && (has_reducer || has_combiner)).then_some(Parts::Key);
     // Hadoop gives such a reducer the value "(null)", and fails in such a combiner.
     if map_output && !reduce_input && (has_reducer || has_combiner) {
@@ -129,7 +132,9 @@ fn command(arguments: &Arguments<'_>, text: &str, phase: &str) -> Result<Command
 /// gets its backslash. It escapes only a quote or a space, or what it escapes in a shell's double
 /// quotes.
 fn split(text: &str) -> Result<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut rest = text.chars().peekable();
     while let Some(c) = rest.next() {
         let is_escapable = |next: &char| match quote {

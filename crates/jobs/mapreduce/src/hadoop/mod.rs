@@ -71,7 +71,8 @@ impl Translation {
             maps: settings.parse("mapreduce.job.maps")?,
         };
         let mut options = options(settings)?;
-        let (job, policy) = (job(&arguments, &mut options, reduces)?, policy(settings)?);
+        let job = job(&arguments, &mut options, reduces)?;
+        let policy = policy(settings)?;
         let warnings = settings.review()?;
         let request =
             Request { job, inputs: arguments.inputs, reduces: Some(reduces), splitting, policy };

@@ -21,7 +21,8 @@ pub(super) struct Arguments<'a> {
 
 impl<'a> Arguments<'a> {
     pub(super) fn parse(arguments: &'a [String]) -> Result<Self> {
-        let (mut options, mut words) = (Self::default(), arguments.iter().peekable());
+        let mut options = Self::default();
+        let mut words = arguments.iter().peekable();
         while let Some(word) = words.next() {
             match word.trim_start_matches('-') {
                 _ if !word.starts_with('-') => {

@@ -99,7 +99,8 @@ impl Settings {
     pub(super) fn review(&self) -> Result<Vec<String>> {
         let asked = self.asked.borrow();
         for (name, value) in self.values.iter().filter(|(name, _)| !asked.contains(*name)) {
-            let (verdict, given) = (catalog::judge(name, value), &self.spellings[name]);
+            let verdict = catalog::judge(name, value);
+            let given = &self.spellings[name];
             let known = asked.iter().map(String::as_str).chain(RENAMED.iter().map(|(old, _)| *old));
             let distance =
                 |other: &str| strsim::levenshtein(&given.to_lowercase(), &other.to_lowercase());

@@ -41,7 +41,8 @@ impl<'a> Table<'a> {
         file: Reader,
     ) -> Result<Self> {
         let mut rows = Rows::new(path, Scanner::new(file), settings)?;
-        let (has_rows, has_header) = (rows.advance()?, !settings.has_no_header);
+        let has_rows = rows.advance()?;
+        let has_header = !settings.has_no_header;
         let mut first: Vec<_> = rows.cells().map(|cell| cell.trim_ascii().to_vec()).collect();
         let mut columns = Vec::new();
         if has_rows {
@@ -78,7 +79,8 @@ impl<'a> Table<'a> {
     }
 
     fn check_width(&self) -> Result<()> {
-        let (width, wanted) = (self.rows.width(), self.first.len());
+        let width = self.rows.width();
+        let wanted = self.first.len();
         if width >= wanted
             && self.rows.cells().skip(wanted).all(|cell| cell.trim_ascii().is_empty())
         {

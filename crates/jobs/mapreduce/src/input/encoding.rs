@@ -46,7 +46,8 @@ impl Converted {
     /// Converts the next piece. Returns `false` at the end of the file.
     fn convert(&mut self) -> io::Result<bool> {
         let Some(decoder) = &mut self.decoder else { return Ok(false) };
-        let (bytes, mut text) = (self.file.fill_buf()?, vec![0; BATCH_BYTES]);
+        let bytes = self.file.fill_buf()?;
+        let mut text = vec![0; BATCH_BYTES];
         let is_last = bytes.is_empty();
         let (result, read, written) =
             decoder.decode_to_utf8_without_replacement(bytes, &mut text, is_last);

@@ -31,7 +31,9 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 pub(crate) fn open<'a>(context: &'a Context<'a>, split: &Split) -> Result<Box<dyn Source + 'a>> {
     context.progress.begin(split.length());
-    let (job, path, is_first) = (context.job, split.path.clone(), split.range.start == 0);
+    let job = context.job;
+    let path = split.path.clone();
+    let is_first = split.range.start == 0;
     let (mut file, range) = open_bytes(context, split).doing("read", &path)?;
     if job.format == Format::Records {
         return Ok(Box::new(Framed::new(context, path, file, range)?));
@@ -50,7 +52,8 @@ fn open_bytes(
     context: &Context<'_>,
     Split { path, range }: &Split,
 ) -> io::Result<(Reader, Range<u64>)> {
-    let (job, options) = (context.job, context.options);
+    let job = context.job;
+    let options = context.options;
     // Start one delimiter early to find out whether the split begins at the start of a record.
     let delimiter = options.record_delimiter.as_ref().map_or(1, String::len) as u64;
     let start =

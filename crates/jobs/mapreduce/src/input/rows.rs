@@ -28,7 +28,8 @@ pub(super) struct Rows {
 
 impl Rows {
     pub(super) fn new(path: String, scanner: Scanner<'static>, settings: &Csv) -> Result<Self> {
-        let (bytes, ends) = (Vec::new(), Vec::new());
+        let bytes = Vec::new();
+        let ends = Vec::new();
         let mut rows = Self {
             path,
             scanner,
@@ -86,7 +87,8 @@ impl Rows {
 
     /// Gives the parser one line at a time, so a line end inside a cell is always LF.
     fn read_row(&mut self) -> Result<bool> {
-        let (mut length, mut is_open) = (0, false);
+        let mut length = 0;
+        let mut is_open = false;
         self.width = 0;
         while let Some(mut range) = self.scanner.line().doing("read", &self.path)? {
             self.lines += 1;
@@ -99,8 +101,8 @@ impl Rows {
                     continue;
                 }
             }
-            let (line, parser) =
-                (&self.scanner.bytes()[range], self.parser.as_mut().expect("a row has started"));
+            let line = &self.scanner.bytes()[range];
+            let parser = self.parser.as_mut().expect("a row has started");
             self.bytes.resize(self.bytes.len().max(length + line.len() + 2), 0);
             self.ends
                 .resize(self.ends.len().max((self.width + line.len() + 2).min(COLUMNS_MAX)), 0);

@@ -33,7 +33,8 @@ impl<'a> Text<'a> {
     ) -> Result<Self> {
         let has_offsets = matches!(context.job.format, Format::NLines(_))
             || matches!(context.options.map_input, Some(Parts::Key | Parts::Both));
-        let (scanner, offset) = (Scanner::new(file), has_offsets.then(String::new));
+        let scanner = Scanner::new(file);
+        let offset = has_offsets.then(String::new);
         let mut text = Self { context, path, scanner, range, line: 0..0, offset };
         if skips_first {
             text.next().doing("read", &text.path)?;

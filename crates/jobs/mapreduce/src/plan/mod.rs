@@ -55,7 +55,8 @@ pub fn prepare_with(
     is_upgraded: &dyn Fn() -> bool,
 ) -> Result<JobSpec> {
     check(&request, &options)?;
-    let (Request { job, inputs, reduces, splitting, policy }, storage) = (request, host.storage);
+    let Request { job, inputs, reduces, splitting, policy } = request;
+    let storage = host.storage;
     check_absent(storage, &job.output.path)?;
     let files = splits::files(storage, &inputs, options.subfolders)?;
     let side_files = find_side_files(storage, &job.files)?;

@@ -67,7 +67,8 @@ fn shortest_between(low: &[u8], high: &[u8]) -> Vec<u8> {
 
 fn windows(options: &Options, files: &[Entry], count: u64) -> Vec<Split> {
     let stride = files.iter().map(|file| file.length).sum::<u64>().div_ceil(count);
-    let (mut windows, mut start) = (Vec::new(), 0);
+    let mut windows = Vec::new();
+    let mut start = 0;
     for file in files {
         while start < file.length {
             let range = if options.can_split(&file.path) {
@@ -87,7 +88,8 @@ fn sample(context: &Context<'_>, window: &Split, limit: usize) -> Result<Vec<Vec
     side_files::link(context)?;
     let mut input =
         Selection::new(input::open(context, window)?, &context.order.assignment, 0..limit as u64);
-    let (mut keys, mut stored) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut stored = Vec::new();
     let mut keep = |key: &[u8], _: &[u8]| {
         if keys.len() < limit {
             sort::sort_key(context.job, key, &mut stored);

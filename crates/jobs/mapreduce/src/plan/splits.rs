@@ -93,7 +93,8 @@ pub(super) fn cut(
 ) -> Result<Vec<api::Split>> {
     let job = &definition.job;
     let bytes = splitting.bytes(job, files.iter().map(|file| file.length).sum());
-    let (mut bounds, mut count) = (Vec::new(), 0);
+    let mut bounds = Vec::new();
+    let mut count = 0;
     for file in files {
         let mut offsets = starts(definition, storage, file, bytes)?;
         count += offsets.len() as u64;
@@ -138,7 +139,8 @@ fn starts(
 
 fn line_starts(storage: &dyn Storage, file: &Entry, lines: u64) -> io::Result<Vec<u64>> {
     let mut scanner = Scanner::new(storage.open(&file.path, 0..file.length)?);
-    let (mut starts, mut number) = (Vec::new(), 0_u64);
+    let mut starts = Vec::new();
+    let mut number = 0_u64;
     while let start = scanner.position()
         && start < file.length
         && starts.len() <= MAPS_MAX

@@ -189,7 +189,8 @@ mod tests {
     fn encoding_keeps_values_and_their_order() {
         let mut random = Random::new(1);
         for _ in 0..5000 {
-            let ((a, a_bytes), (b, b_bytes)) = (key(&mut random), key(&mut random));
+            let (a, a_bytes) = key(&mut random);
+            let (b, b_bytes) = key(&mut random);
             assert_eq!(a.partial_cmp(&b), a_bytes.partial_cmp(&b_bytes), "{a:?} and {b:?}");
             assert_eq!(Key::decode(&mut a_bytes.as_slice(), true), Some(a));
         }

@@ -13,7 +13,8 @@ pub(super) fn map(
     input: impl Read + Send,
     pipe: &mut dyn Write,
 ) -> Outcome {
-    let (mut input, mut out) = (Scanner::new(input), Emitter::new(pipe));
+    let mut input = Scanner::new(input);
+    let mut out = Emitter::new(pipe);
     while let Some(span) = input.record()? {
         let (key, value) = span.of(input.bytes());
         job.map(Record { file, key, value }, &mut out)?;
@@ -26,7 +27,8 @@ pub(super) fn reduce(
     input: impl Read + Send,
     pipe: &mut dyn Write,
 ) -> Outcome {
-    let (mut input, mut out) = (Scanner::new(input), Output::new(pipe));
+    let mut input = Scanner::new(input);
+    let mut out = Output::new(pipe);
     let mut groups = Groups { next: input.record(), input, key: Vec::new() };
     while let Ok(Some(span)) = &groups.next {
         span.of(groups.input.bytes()).0.clone_into(&mut groups.key);

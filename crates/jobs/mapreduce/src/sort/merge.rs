@@ -66,7 +66,8 @@ impl<'a> Merge<'a> {
 
     /// Advances a run to its next record, and redoes the comparisons from its leaf up to the root.
     fn replay(&mut self, run: usize) -> Result<Head> {
-        let (mut head, mut node) = (self.pull(run)?, self.readers.len() + run);
+        let mut head = self.pull(run)?;
+        let mut node = self.readers.len() + run;
         while node > 1 {
             node /= 2;
             head = self.play(node, head);

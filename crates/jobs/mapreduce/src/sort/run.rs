@@ -108,7 +108,8 @@ impl<'a> RunWriter<'a> {
     }
 
     pub(super) fn write(&mut self, sorted: &mut dyn Source) -> Result<Run> {
-        let (start, mut count) = (self.written, 0);
+        let start = self.written;
+        let mut count = 0;
         record::each(sorted, |key, value| {
             count += 1;
             record::encode(key, value, &mut self.plain);

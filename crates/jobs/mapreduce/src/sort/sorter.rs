@@ -78,8 +78,8 @@ struct Sorter<'a> {
 impl<'a> Sorter<'a> {
     fn new(context: &'a Context<'a>, bytes_max: usize) -> Self {
         let partitions = context.order.assignment.reduces;
-        let (router, buffer) =
-            (Router::new(context.job, partitions), Buffer::new(partitions as usize));
+        let router = Router::new(context.job, partitions);
+        let buffer = Buffer::new(partitions as usize);
         Self { context, router, buffer, bytes_max, spills: Vec::new(), records: 0 }
     }
 
@@ -126,7 +126,8 @@ impl<'a> Sorter<'a> {
             return Ok(());
         }
         self.seal()?;
-        let (context, before) = (self.context, target.records);
+        let context = self.context;
+        let before = target.records;
         let all = Box::new(AllPartitions { sorter: self, at: 0, current: self.partition(0)? });
         steps::run(context, combiner, Role::Combiner, &mut *restored(context.job, all), target)?;
         context.count("Combine input records", std::mem::take(&mut self.records));

@@ -46,7 +46,8 @@ pub(super) fn set(command: &mut Command, context: &Context<'_>, role: Role) {
         command.env("QUORATE_FILES", address).env("QUORATE_FILES_TOKEN", &order.token);
         command.env("HADOOP_USER_NAME", &order.assignment.user);
     }
-    let (options, is_map) = (context.options, order.assignment.id.kind == Kind::Map);
+    let options = context.options;
+    let is_map = order.assignment.id.kind == Kind::Map;
     for (name, value) in if is_map { &options.map_environment } else { &options.reduce_environment }
     {
         command.env(name, expand(value, command));
@@ -75,7 +76,8 @@ fn expand(text: &str, command: &Command) -> String {
 }
 
 fn task_settings(context: &Context<'_>) -> Vec<(&'static str, &'static str, String)> {
-    let (task, id) = (&context.order.assignment, context.order.assignment.id);
+    let task = &context.order.assignment;
+    let id = context.order.assignment.id;
     let job = JobName { submitted_ms: task.submitted_ms, id: id.job };
     let mut settings = vec![
         ("mapreduce_job_id", "mapred_job_id", format!("job_{job}")),

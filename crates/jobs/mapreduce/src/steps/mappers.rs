@@ -22,8 +22,8 @@ pub(super) fn lines(
     let mut put =
         |key: &[u8], value: &[u8]| if has_keys { out.put(key, value) } else { out.put(value, &[]) };
     let Some(pattern) = pattern else { return each(input, put) };
-    let (mut pattern, mut utf8) =
-        (Pattern::new(pattern, context.options.is_unicode)?, Utf8Check::new(context));
+    let mut pattern = Pattern::new(pattern, context.options.is_unicode)?;
+    let mut utf8 = Utf8Check::new(context);
     each_text(context, input, |key, text| {
         if pattern.matches(text, &mut utf8) { put(key, text) } else { Ok(()) }
     })
@@ -35,7 +35,8 @@ fn each_text(
     input: &mut dyn Source,
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
 ) -> Result<()> {
-    let (mut has_keys, mut has_values) = (false, false);
+    let mut has_keys = false;
+    let mut has_values = false;
     each(input, |key, value| {
         has_keys |= !key.is_empty();
         has_values |= !value.is_empty();
@@ -55,7 +56,9 @@ pub(super) fn words(
     out: &mut dyn Sink,
 ) -> Result<()> {
     let mut counts = Counts::new(context, out);
-    let (is_table, mut has_text, mut has_field) = (context.options.csv.is_some(), false, false);
+    let is_table = context.options.csv.is_some();
+    let mut has_text = false;
+    let mut has_field = false;
     counts.are_words = !is_table || field.is_none();
     each_text(context, input, |_, text| {
         let mut words =
@@ -86,8 +89,10 @@ pub(super) fn postings(
 ) -> Result<()> {
     let file = Split::parse(&context.order.assignment.input)?.path;
     let file = file.strip_prefix(LOCAL).unwrap_or(&file).as_bytes();
-    let (mut counts, mut posting) = (Counts::new(context, out), Vec::new());
-    let (words, mut overlong) = (Words { is_unicode: context.options.is_unicode }, 0);
+    let mut counts = Counts::new(context, out);
+    let mut posting = Vec::new();
+    let words = Words { is_unicode: context.options.is_unicode };
+    let mut overlong = 0;
     each_text(context, input, |key, text| {
         let document = if context.job.key_separator.is_some() { key } else { file };
         counts.utf8.see(text);

@@ -79,7 +79,10 @@ impl<'a> Pipelines<'a> {
 fn piped_commands(script: &[u8]) -> Option<Vec<Range<usize>>> {
     // `start` is where the current command starts, and `open` has the starts of the compound
     // commands around it.
-    let (mut found, mut open, mut start, mut at) = (Vec::new(), Vec::new(), None, 0);
+    let mut found = Vec::new();
+    let mut open = Vec::new();
+    let mut start = None;
+    let mut at = 0;
     while at < script.len() {
         let end = token_end(script, at)?;
         match (&script[at..end], start) {

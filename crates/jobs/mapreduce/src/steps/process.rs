@@ -44,7 +44,8 @@ impl Process<'_> {
         format: Format<'_>,
         read: &mut dyn FnMut(Scanner<'_>) -> Result<()>,
     ) -> Result<()> {
-        let (pipelines, exits) = (Pipelines::find(self.words), self.context.spill_path());
+        let pipelines = Pipelines::find(self.words);
+        let exits = self.context.spill_path();
         let mut child = self.start(pipelines.as_ref(), &exits)?;
         let (Some(stdin), Some(stdout), Some(stderr)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
@@ -142,7 +143,8 @@ impl Process<'_> {
     }
 
     fn listen(&self, stderr: impl Read) -> Result<()> {
-        let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
+        let mut stderr = BufReader::new(stderr);
+        let mut line = Vec::new();
         while stderr
             .by_ref()
             .take(BATCH_BYTES as u64)

@@ -17,7 +17,8 @@ pub(super) fn fold<T>(
     add: impl Fn(&mut T, &[u8]) -> Result<(), &'static str>,
     mut end: impl FnMut(&[u8], T) -> Result<()>,
 ) -> Result<()> {
-    let (mut key, mut has_more) = (Vec::new(), input.advance()?);
+    let mut key = Vec::new();
+    let mut has_more = input.advance()?;
     while has_more {
         input.record().0.clone_into(&mut key);
         let mut state = start(&key)?;
@@ -79,7 +80,8 @@ pub(super) fn top(limit: usize, input: &mut dyn Source, out: &mut dyn Sink) -> R
 
 /// Turns the counts of `word TAB document` into `word TAB count document TAB count document ...`.
 pub(super) fn index(input: &mut dyn Source, out: &mut dyn Sink) -> Result<()> {
-    let (mut current, mut list) = (Vec::new(), Vec::new());
+    let mut current = Vec::new();
+    let mut list = Vec::new();
     let mut put = |word: &[u8], list: &[u8]| {
         list.strip_prefix(b"\t").map_or(Ok(()), |list| out.put(word, list))
     };

@@ -43,7 +43,8 @@ impl<'a> Stdin<'a> {
     }
 
     fn wait_for_room(&self) {
-        let (before, period) = (unread(&self.pipe), Timespec::try_from(PERIOD).ok());
+        let before = unread(&self.pipe);
+        let period = Timespec::try_from(PERIOD).ok();
         // The next write reports any error.
         _ = poll(&mut [PollFd::new(&self.pipe, PollFlags::OUT)], period.as_ref());
         if unread(&self.pipe) < before {

@@ -10,7 +10,8 @@ const CLEAN: &str = "name,city,n\nAnn,\"Zürich, CH\",2\n\"Bo \"\"B\"\"\",\"New\
 const ROWS: &str = "Ann\tZürich, CH\t2\nBo \"B\"\tNew\\nYork\t10\n";
 
 fn table(mut request: Request, change: impl Fn(&mut Csv)) -> (Request, Options) {
-    let (mut csv, mut options) = (Csv::default(), Options::default());
+    let mut csv = Csv::default();
+    let mut options = Options::default();
     change(&mut csv);
     (request.splitting.bytes_max, options.csv) = (Some(7), Some(csv));
     (request, options)

@@ -74,7 +74,8 @@ fn other_binary_input_fails_with_its_format() {
     let mut header = tar::Header::new_gnu();
     header.set_size(2);
     tar.append_data(&mut header, "a.txt", &b"a\n"[..]).unwrap();
-    let (tar, mut random) = (tar.into_inner().unwrap(), Random::new(1));
+    let tar = tar.into_inner().unwrap();
+    let mut random = Random::new(1);
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     packed.write_all(&tar).unwrap();
     let noise: Vec<_> = (0..500).map(|_| random.below(256) as u8).collect();
@@ -130,7 +131,8 @@ fn another_encoding_is_converted_or_reported() {
     let wide: Vec<_> =
         "\u{feff}café\r\nthé\r\n".encode_utf16().flat_map(u16::to_be_bytes).collect();
     let job = |label: &str| {
-        let (mut request, mut options) = (standard::sort(), Options::default());
+        let mut request = standard::sort();
+        let mut options = Options::default();
         (request.splitting.bytes_max, options.encoding) = (Some(3), Some(label.into()));
         (request, options)
     };

@@ -40,7 +40,8 @@ fn folders_are_read_recursively_without_hidden_files() {
 #[test]
 fn compressed_output_is_valid_input_unless_it_is_truncated() {
     for compression in [Compression::Gzip, Compression::Bzip2, Compression::Zlib] {
-        let (folder, mut request) = (Folder::with_input("b\na\n"), standard::sort());
+        let folder = Folder::with_input("b\na\n");
+        let mut request = standard::sort();
         request.splitting.bytes_max = Some(2);
         let mut packing = request.clone();
         packing.job.output.compression = Some(compression);

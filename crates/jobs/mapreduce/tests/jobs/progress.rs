@@ -13,7 +13,8 @@ use crate::harness::{Folder, QUIET, streaming};
 /// The command waits until the task is idle, acts once, and ends only after that was noticed.
 #[test]
 fn each_sign_of_life_counts_as_progress() {
-    let (short, long) = ("a\n".repeat(3), "a\n".repeat(500_000));
+    let short = "a\n".repeat(3);
+    let long = "a\n".repeat(500_000);
     std::thread::scope(|scope| {
         for (action, input) in
             [("printf . >&2", &short), ("printf .", &short), ("read x", &short), ("read x", &long)]
@@ -35,7 +36,8 @@ fn is_noticed(action: &str, input: &str) -> bool {
         wait("end")
     );
     let spec = folder.plan(streaming(&format!("-mapper \"sh -c '{script}'\""))).unwrap();
-    let (scratch, progress) = (Scratch::new(&spec).unwrap(), Arc::<Progress>::default());
+    let scratch = Scratch::new(&spec).unwrap();
+    let progress = Arc::<Progress>::default();
     let order = scratch.order(Kind::Map, 0, 0).unwrap();
     let is_active_within = |milliseconds| {
         std::thread::sleep(Duration::from_millis(milliseconds));

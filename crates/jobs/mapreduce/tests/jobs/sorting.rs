@@ -37,7 +37,8 @@ fn equal_keys_keep_the_order_of_the_input() {
 
 #[test]
 fn a_record_may_be_larger_than_the_sort_buffer() {
-    let (long, mut request) = ("b".repeat(300_000), standard::sort());
+    let long = "b".repeat(300_000);
+    let mut request = standard::sort();
     request.job.sort_bytes = 1000;
     let ran = Folder::with_input(format!("c\n{long}\na\n")).run(request);
     assert!(ran.text() == format!("a\n{long}\nc\n"));

@@ -124,7 +124,8 @@ fn a_zip_with_corruption_or_path_traversal_is_refused() {
         ("PK\x01", "...", "damaged"),
         ("PK\x05", "...", "truncated"),
     ] {
-        let (folder, mut zip) = (Folder::with_input(""), ZIP.to_vec());
+        let folder = Folder::with_input("");
+        let mut zip = ZIP.to_vec();
         let at = memchr::memmem::rfind(ZIP, good.as_bytes()).unwrap();
         zip[at..at + bad.len()].copy_from_slice(bad.as_bytes());
         folder.write("z", zip);

@@ -76,7 +76,8 @@ fn keys_that_do_not_fit_the_order_get_a_warning() {
 
 #[test]
 fn a_field_or_key_that_no_record_has_gets_a_warning() {
-    let (folder, mut keyed) = (Folder::with_input("a,b,c\n"), standard::index());
+    let folder = Folder::with_input("a,b,c\n");
+    let mut keyed = standard::index();
     keyed.job.key_separator = Some("\t".into());
     assert!(folder.run(keyed).warnings().contains("--keyed"));
     assert!(folder.run(standard::wordcount(Some(2))).warnings().contains("--field"));

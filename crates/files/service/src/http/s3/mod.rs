@@ -91,7 +91,8 @@ impl Gateway {
         head: Parts,
         body: &mut RequestBody,
     ) -> (Reply, Served) {
-        let (began, client) = (Instant::now(), body.client.clone());
+        let began = Instant::now();
+        let client = body.client.clone();
         // hyper sends no `100 Continue` for an empty body, and boto3 then misreads its next response.
         let must_close = head.headers.contains_key(header::EXPECT) && body.length() == Some(0);
         body.require_minimum_rate();
@@ -103,8 +104,8 @@ impl Gateway {
         let (head, body) = response.into_parts();
         let (sent, mut reply) = match body {
             Body::Bytes(bytes) => {
-                let (length, first) =
-                    (bytes.len() as u64, until_read(bytes.into(), reserved, &client));
+                let length = bytes.len() as u64;
+                let first = until_read(bytes.into(), reserved, &client);
                 (length, Reply::from_parts(head, Content { first, rest: None }))
             }
             Body::Object(download) => {
