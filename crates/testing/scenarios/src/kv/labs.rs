@@ -12,7 +12,7 @@ use quorate_checker::models::kv::{Input, Output};
 use quorate_checker::models::{Kv, register};
 use quorate_checker::{ClientId, History, Nanos, OpId, Value};
 use quorate_clerk::{Answer, Ask, AskId};
-use quorate_contracts::{NodeId, Random, RequestId, Snapshottable, StateMachine, Time};
+use quorate_contracts::{NodeId, Random, RequestId, Snapshottable, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Request, Response, Server, ServerConfig};
 use quorate_etcd::store::Store;

@@ -335,7 +335,8 @@ impl Site {
 
     pub(super) fn remove_worker(&mut self, at: NodeId, node: NodeId) -> Checked {
         let is_voter = self.hosts[&at].placement.role(at) == Some(Role::Voter);
-        let progress = self.drain_progress(at, node).filter(|it| is_voter && it.role == "worker");
+        let progress =
+            self.drain_progress(at, node).filter(|it| is_voter && it.role == Role::Worker);
         let Some(change) = progress.and_then(|progress| progress.removal(false).ok()) else {
             return Ok(());
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, RaftService, RequestId, Service, StateMachine, Time};
+use quorate_contracts::{GroupId, NodeId, RaftService, RequestId, StateMachine, Time};
 use quorate_raft::Raft;
 use quorate_roster::{
     Change, Convergence, GroupMembers, List, NotChanged, Placement, Records, Registrar,
