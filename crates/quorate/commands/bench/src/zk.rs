@@ -27,7 +27,7 @@ use super::zk_connection::Connection;
 #[command(after_help = "Examples:
   quorate bench zk --clients 100
   quorate bench zk --clients 24 --in-flight 32 --size 1024 --reads 90 --json
-  quorate bench zk --clients 24 --in-flight 32 --rate 50000     send at a fixed rate
+  quorate bench zk --clients 24 --rate 50000                    send at a fixed rate
   quorate bench zk --servers zk1.example:2281 --tls             see `quorate help credentials`")]
 pub(crate) struct Zk {
     #[command(flatten)]
