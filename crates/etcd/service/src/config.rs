@@ -15,40 +15,47 @@ use super::jwt::EtcdJwt;
 pub struct Config {
     /// The maximum size of a request.
     pub request_bytes_max: usize,
-    /// The maximum size of the store. If the store grows beyond this size, writes fail and the
-    /// NOSPACE alarm is raised. This and the following limits default to a part of the service's
-    /// share of the node.
+    /// The size of the store, with its history, beyond which writes fail and the NOSPACE alarm is
+    /// raised. The default is `data_memory_bytes`, but at most a quarter of the service's share of
+    /// the disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
-    /// The memory for keys, values, leases and users. Reaching it also raises the NOSPACE alarm.
+    /// The memory for keys, their latest values, leases and users, including what deleting all keys
+    /// would take. Reaching it also raises NOSPACE. By default it comes from the pool, after 20 MiB
+    /// of the share are set aside. Client ids get a further quarter of this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_memory_bytes: Option<u64>,
-    /// The memory for one reply, and for all unsent replies.
+    /// The memory for one reply, and for all unsent replies. The default is a sixth of the share. A
+    /// reply takes twice its size, plus 176 bytes per key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reply_memory_bytes: Option<u64>,
-    /// The memory for open streams and for requests.
+    /// The memory for open streams (4 KiB each) and for requests. The default is an eighth of the
+    /// share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_memory_bytes: Option<u64>,
-    /// The memory for watches.
+    /// The memory for watches (512 bytes each, plus the key). The default is a twelfth of the share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watch_memory_bytes: Option<u64>,
-    /// The memory for unsent watch responses.
+    /// The memory for unsent watch responses. The default is a sixteenth of the share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_memory_bytes: Option<u64>,
-    /// The number of keys that one request may examine.
+    /// The number of keys that one request may examine. A key that is written or deleted counts four
+    /// times, except in a plain deletion, and each KiB counts once. The default is 1,000,000, or
+    /// less on a small node. Higher values let a request delay the node's elections and heartbeats.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_keys_max: Option<u64>,
-    /// The maximum number of client connections.
+    /// The maximum number of client connections. The default is what the share allows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections_max: Option<u64>,
     /// How often to send progress notifications to idle watches that have requested them.
     pub progress_notify_ms: u64,
-    /// How long a client may be idle before it is removed from the deduplication table. This
-    /// applies only to clients that send sequence numbers.
+    /// How long a client may be idle before its id for exactly-once writes expires. This applies
+    /// only to clients that send sequence numbers.
     pub client_idle_ms: u64,
-    /// Revisions older than this are compacted; 0 disables automatic compaction.
+    /// Revisions older than this are compacted, as with etcd's `--auto-compaction-retention`; 0
+    /// disables automatic compaction.
     pub history_ms: u64,
-    /// The maximum number of learners that MemberAdd allows.
+    /// The most learners that `quorate node add --learner` allows, like etcd's `--max-learners`.
     pub learners_max: usize,
     /// The TLS settings for the members' `etcd` addresses. If client certificates are required, a
     /// call without a token is authenticated by the certificate's common name.

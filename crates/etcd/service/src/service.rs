@@ -93,9 +93,9 @@ pub const WEB: Web = Web {
     ..Web::new(dashboard::PAGE)
 };
 
-/// The key of the client port in an entry of `members`.
+/// In an entry of `members`, the address for etcd's clients.
 pub const PORT: &str = "etcd";
-/// The key of the `host:port` that MemberList advertises, if it differs from the client port.
+/// In an entry of `members`, the `host:port` that MemberList reports, if it differs from `etcd`.
 const ADVERTISE: &str = "etcd_advertise";
 
 /// The member's advertised client address, or empty if it has no etcd port.

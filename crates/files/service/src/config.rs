@@ -22,55 +22,61 @@ use crate::s3_config::{S3Config, read_keys};
 pub struct Config {
     /// The address that WebHDFS clients connect to.
     pub listen: Option<SocketAddr>,
-    /// Whether a voter redirects uploads and downloads to the workers.
+    /// Whether a voter redirects uploads and downloads to the workers. Turn it off if clients can
+    /// reach only the voters.
     pub redirect_to_workers: bool,
     /// Whether this node stores chunks.
     pub chunkserver: bool,
-    /// The directories that store chunks, one per disk. By default, chunks are stored inside the
-    /// data directory.
+    /// The directories that store chunks, one per disk. The default is `files/chunks` in `data_dir`.
+    /// `quorate up` appends `/nID`.
     pub directories: Vec<PathBuf>,
-    /// The node's failure domain.
+    /// The node's failure domain. Each chunk's replicas span two racks where possible.
     pub rack: Option<String>,
     /// The default number of replicas for a new file.
     pub replication: u8,
-    /// Writes are refused if fewer than this many chunkservers are working. The default is 2, or 1
-    /// while a cluster from `quorate init` has one voter.
+    /// The replicas that a write needs. The default is 2, or 1 while a cluster from `quorate init`
+    /// has one voter. It is capped at the file's replication factor and the number of chunkservers;
+    /// large clusters require all replicas.
     pub min_replicas: Option<u8>,
     /// The size at which a chunk is closed.
     pub chunk_bytes: u32,
-    /// No new chunks are placed on a disk with less than this much free space.
+    /// No new chunks are placed on a disk with less than this much free space. That leaves room for
+    /// the log and other data.
     pub reserve_bytes: u64,
-    /// How long a deleted file remains available for restoring.
+    /// How long a deleted file remains available for restoring. 0 disables the trash.
     pub trash_ms: u64,
     /// If a chunkserver is silent for this long, its chunks are re-replicated on other
     /// chunkservers.
     pub dead_after_ms: u64,
-    /// The rate at which this node copies chunks.
+    /// The rate at which this node copies chunks, for repair and rebalancing.
     pub repair_bytes_per_second: u64,
-    /// The rate at which each chunkserver receives chunks that only even out disk usage. With 0, no
-    /// chunks are moved for that reason. The leader's value applies.
+    /// The average rate at which a new or emptier chunkserver receives chunks that only even out
+    /// disk usage. With 0, no chunks are moved for that reason. The leader's value applies.
     pub rebalance_bytes_per_second: u64,
     /// The time within which this node verifies all its chunks.
     pub scrub_period_ms: u64,
-    /// A fixed rate for that, instead of the one that the period requires.
+    /// A fixed rate for the scrub, instead of 4 MiB/s or as much as the period requires.
     pub scrub_bytes_per_second: Option<u64>,
     /// A fixed pause between two passes over all chunks, instead of the rest of the period.
     pub scrub_pause_ms: Option<u64>,
-    /// The limit on client connections. The service's share of the node may lower it.
+    /// The limit on client connections. The service's share of the node may lower it. Further
+    /// clients get status 503. A client that is idle for ten minutes is disconnected.
     pub connections_max: usize,
-    /// The size of the namespace. With 0, only the voters' disks limit it.
+    /// The size of names, extents, snapshots and the trash. With 0, only the voters' disks limit it.
     pub namespace_bytes_max: u64,
-    /// The memory for the data and listings that clients are sending or reading. 0 means a part of
-    /// the service's share of the node.
+    /// The memory for the large pieces of fast transfers, and for long listings and documents. 0
+    /// means a quarter of the share.
     pub buffer_bytes_max: u64,
-    /// A token file, in the format that `quorate token` writes.
+    /// A token file, in the format that `quorate token` writes. It is reloaded when it changes. A
+    /// token's name is the user name, and the role `viewer` can only read.
     pub tokens: Option<PathBuf>,
-    /// Whether clients on other hosts may connect without a token or a certificate.
+    /// Whether clients on other hosts may connect without a token or a certificate. If tokens or
+    /// certificates are in use, such clients act as the user `dr.who`.
     pub allow_anonymous: bool,
     /// The users who bypass permission checks. If the list is empty and authentication is disabled,
     /// every user is a superuser.
     pub superusers: Vec<String>,
-    /// The users in each group.
+    /// The users in each group, as in `{ staff = ["ann", "bob"] }`.
     pub groups: BTreeMap<String, Vec<String>>,
     /// The HTTPS settings. The common name in a client's certificate is used as the user name.
     pub tls: Option<ClientTls>,

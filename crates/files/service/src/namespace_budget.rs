@@ -103,7 +103,7 @@ impl NamespaceBudget {
         );
         metrics.counter(
             "quorate_fs_page_reads_total",
-            "pages read from the namespace's files",
+            "pages of the namespace read for cache misses, exports and the scrub",
             pages.reads,
         );
         metrics.counter(

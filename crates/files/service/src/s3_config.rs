@@ -20,13 +20,15 @@ const MISLEADING: [&str; 7] =
 pub struct S3Config {
     /// The address that S3 clients connect to.
     pub listen: Option<SocketAddr>,
-    /// A file with a line `ID SECRET [USER [SCOPE...]]` for each access key.
+    /// A file with a line `ID SECRET [USER [SCOPE...]]` for each access key. It is reloaded when it
+    /// changes.
     pub keys: Option<PathBuf>,
     /// The region that buckets report.
     pub region: String,
-    /// The domains below which a host name is a bucket's name, besides `localhost`.
+    /// The domains for which the host `BUCKET.DOMAIN` names a bucket, besides `localhost`.
     pub domains: Vec<String>,
-    /// The pause between two searches for expired objects. The leader's value applies.
+    /// The pause between two searches for expired objects and uploads. The leader's value applies.
+    /// Its first search begins within five minutes.
     pub expiry_pause_ms: u64,
     /// Whether the ACL of a bucket that this node creates also applies to its objects that have none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

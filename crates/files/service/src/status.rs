@@ -89,7 +89,7 @@ pub struct ScrubStatus {
     pub passes: u64,
     /// The time since the last whole pass ended, or since the first one began.
     pub age_seconds: u64,
-    /// The time since the running pass began. This and the next two are 0 between passes.
+    /// The age of the running pass, or 0. This and the next two are 0 between passes.
     pub pass_seconds: u64,
     /// The bytes that the running pass has verified.
     pub done_bytes: u64,
@@ -182,7 +182,7 @@ impl Status {
             ("hanging_disks", "this node's disks that take seconds to answer", self.hanging_disks),
             ("scrub_period_seconds", "time within which a pass should end", scrub.period_seconds),
             ("scrub_age_seconds", "time since the last whole pass ended", scrub.age_seconds),
-            ("scrub_pass_seconds", "time since the running pass began", scrub.pass_seconds),
+            ("scrub_pass_seconds", "age of the running pass, or 0", scrub.pass_seconds),
             ("scrub_done_bytes", "bytes that the running pass has verified", scrub.done_bytes),
             ("scrub_left_bytes", "bytes that the running pass has yet to verify", scrub.left_bytes),
             ("connections", "WebHDFS and S3 connections", activity.connections as u64),

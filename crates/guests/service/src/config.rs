@@ -21,18 +21,22 @@ pub struct Config {
     pub listen: Option<SocketAddr>,
     /// An offset added to each guest's port number, so that several nodes can share an IP address.
     pub port_offset: u16,
-    /// The path of `quorate-guest`.
+    /// The path of `quorate-guest`. It is not needed if `QUORATE_GUEST` is set, or if the program is
+    /// next to `quorate` or on `PATH`.
     pub program: Option<PathBuf>,
-    /// The resident memory of all guests' processes on this node.
+    /// The resident memory of all guests' processes on this node. The default is at least three
+    /// quarters of the share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub process_memory_bytes: Option<u64>,
-    /// The memory for modules and files that are being uploaded.
+    /// The memory for modules and files that are being uploaded. An upload takes twice its size. The
+    /// default is a quarter of the share, up to 256 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub module_memory_bytes: Option<u64>,
     /// The IP address for the ports of guests that use TLS, instead of that of `listen`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_address: Option<IpAddr>,
-    /// The certificates that `quorate guest run --tls` can name.
+    /// For each name that `quorate guest run --tls` can give, a table with the PEM files
+    /// `certificate` and `key`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, Certificate>,
 }

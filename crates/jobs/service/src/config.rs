@@ -16,32 +16,40 @@ pub(super) const SLOTS_MAX: u64 = 1_024;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// How many tasks this node runs at once. If this is 0, the node helps coordinate jobs but runs
-    /// no tasks. If it is unset, the service is disabled.
+    /// How many tasks this node runs at once; usually the number of cores, which `quorate up`
+    /// divides among its nodes. If this is 0, the node accepts jobs but runs no tasks. If it is
+    /// unset, the node does neither.
     pub slots: Option<u32>,
-    /// The maximum resident memory that the processes of one task attempt may use in total.
+    /// An attempt fails if the resident memory of its processes exceeds this. If it is unset, an
+    /// attempt has 1 GiB, and a job can ask for up to `worker_memory_bytes`. If that and the
+    /// service's share are unset too, a job can ask for half of the node's memory beyond the first
+    /// GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_memory_bytes: Option<u64>,
-    /// The same limit for all tasks of this node together.
+    /// If all attempts on this node together exceed this, the largest one fails. The default is at
+    /// least three quarters of the share, and at least a configured `task_memory_bytes`. The node
+    /// uses at most one slot for each 16 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker_memory_bytes: Option<u64>,
-    /// The memory for the coordinator's records of all jobs.
+    /// The coordinator's memory for all jobs, about 300 bytes per task. The default is a sixth of
+    /// the share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_memory_bytes: Option<u64>,
-    /// The memory for submissions that are arriving, and for large replies.
+    /// The memory for submissions that are arriving, and for unread replies. The default is a
+    /// twelfth of the share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_memory_bytes: Option<u64>,
-    /// The maximum total size of the local files of one task attempt.
+    /// An attempt fails if its local files, including fetched map output, exceed this size.
     pub task_disk_bytes: u64,
-    /// The niceness of tasks, from 0 to 19.
+    /// The niceness of tasks and of the shuffle.
     pub task_nice: u8,
-    /// A worker that is silent for this long is considered lost.
+    /// If a worker is silent for this long, its tasks run again on others.
     pub worker_timeout_ms: u64,
-    /// Additional files and folders that tasks cannot read.
+    /// Files and directories that tasks cannot read, besides the node's data and secrets.
     pub hidden: Vec<PathBuf>,
-    /// Additional folders that tasks can write to.
+    /// Directories that tasks can write to, besides their own, `/tmp` and `/dev/shm`.
     pub writable: Vec<PathBuf>,
-    /// Whether to run tasks even if the kernel cannot sandbox them.
+    /// Whether to run tasks on a kernel without Landlock. They then have the node's access to files.
     pub allow_unconfined: bool,
 }
 

@@ -59,7 +59,7 @@ fn plain_numbers(text: &str, file: &mut DeTable<'_>) -> Result<Vec<(String, Stri
 
 /// The path of each key that has a unit, including the aliases and the budgets.
 fn units() -> Vec<(String, Unit)> {
-    let declared = crate::keys::declared().into_iter();
+    let declared = crate::keys::declared_keys().into_iter();
     let mut units: Vec<_> =
         declared.filter_map(|key| Some((key.name, key.setting.unit?))).collect();
     let mut budgets = vec!["budget".to_owned()];

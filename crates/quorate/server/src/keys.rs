@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::ServeConfig;
 use crate::settings::with_defaults;
 
-/// The number of voters that the controller keeps. No file has this key.
+/// The number of voters that the cluster keeps, by promoting workers. No file has this key.
 pub(crate) const VOTERS: Setting = Setting::count(1).at_most(7).at_once().named("voters");
 
 /// A setting, with its table.
@@ -19,7 +19,8 @@ pub struct Key {
     /// The value if nothing sets it. A null means that the key is unset.
     pub default: Value,
     pub(crate) table: Option<&'static str>,
-    pub(crate) setting: Setting,
+    /// Its unit and range, and when a change applies.
+    pub setting: Setting,
 }
 
 impl Key {
@@ -58,7 +59,7 @@ impl Key {
 }
 
 /// Every declared key of a file.
-pub(crate) fn declared() -> Vec<Key> {
+pub fn declared_keys() -> Vec<Key> {
     let (defaults, mut keys) = (with_defaults(ServeConfig::default(), false), Vec::new());
     for (table, values) in defaults.tables() {
         keys.extend(values.settings().iter().map(|&setting| Key {
@@ -76,7 +77,8 @@ pub fn cluster_keys() -> &'static [Key] {
     static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
         let voters =
             Key { name: VOTERS.name.into(), default: Value::Null, table: None, setting: VOTERS };
-        let shared = declared().into_iter().filter(|key| key.setting.applies != Applies::FromFile);
+        let shared =
+            declared_keys().into_iter().filter(|key| key.setting.applies != Applies::FromFile);
         [voters].into_iter().chain(shared).collect()
     });
     &KEYS
@@ -101,46 +103,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    fn row(Key { name, setting, .. }: &Key) -> String {
-        let values = setting.unit.map_or("-".to_owned(), |unit| {
-            let least = unit.format(setting.least);
-            let range = match setting.most {
-                u64::MAX => format!("from {least}"),
-                most => format!("{least} to {}", unit.format(most)),
-            };
-            if setting.may_be_zero { format!("0, or {range}") } else { range }
-        });
-        let unit = setting.unit.map_or("-", |unit| unit.name());
-        let applies = if setting.applies == Applies::AtOnce { "at once" } else { "at a restart" };
-        format!("| `{name}` | {unit} | {values} | {applies} |")
-    }
-
-    #[test]
-    fn the_manual_agrees_with_the_declarations() {
-        let page = include_str!("../../../../docs/running/settings.md");
-        let section = page.lines().skip_while(|line| *line != "## Keys");
-        let documented: Vec<_> = section.filter(|line| line.starts_with("| `")).collect();
-        let declared: Vec<_> = cluster_keys().iter().map(row).collect();
-        assert!(documented == declared, "the table must be:\n{}", declared.join("\n"));
-    }
-
-    /// A key that names a unit accepts one, so it must be declared.
-    #[test]
-    fn every_size_and_duration_of_the_manual_is_declared() {
-        let page = include_str!("../../../../docs/running/configuration.md");
-        let rows = page.lines().filter(|line| {
-            ["bytes", "bytes/s", "ms", "seconds"]
-                .iter()
-                .any(|it| line.contains(&format!("| {it} |")))
-        });
-        let keys = declared();
-        let is_declared =
-            |name: &&str| keys.iter().any(|key| key.name.rsplit('.').next() == Some(name));
-        let mut others: Vec<_> = rows.filter_map(|row| row.split('`').nth(1)).collect();
-        others.retain(|name| !is_declared(name));
-        assert_eq!(others, ["ttl_s", "memory_bytes", "disk_bytes", "memory_bytes", "disk_bytes"]);
-    }
 
     #[test]
     fn the_command_line_is_stored_as_older_builds_read_it() {

@@ -15,7 +15,7 @@ use quorate_management::roles::RestartCheck;
 use quorate_management::serve::Setup;
 
 pub use config::ServeConfig;
-pub use keys::{Key, cluster_key, cluster_keys};
+pub use keys::{Key, cluster_key, cluster_keys, declared_keys};
 pub use managed::{NewNode, OFFSET_MAX};
 pub use quorate_admin::serve_router;
 pub use quorate_etcd_service::{EtcdJwt, PORT as ETCD_PORT, hash_password};

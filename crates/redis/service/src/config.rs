@@ -20,40 +20,42 @@ pub struct Config {
     /// The address that clients connect to. If this is unset, the service is disabled and the node
     /// holds no replica.
     pub listen: Option<SocketAddr>,
-    /// The address that Sentinel clients connect to.
+    /// The address that Sentinel clients connect to. If it is in use, the node logs an error and
+    /// starts without Sentinel.
     pub sentinel_listen: Option<SocketAddr>,
     /// The name by which Sentinel clients ask for the master. The default is `mymaster`.
     pub sentinel_master_name: Option<String>,
     /// A file with the Sentinel port's own password.
     pub sentinel_password_file: Option<PathBuf>,
     /// Whether Sentinel clients need no password. By default they need none, unless the table has a
-    /// password file.
+    /// password file or the cluster has users.
     pub sentinel_allow_anonymous: Option<bool>,
     /// Whether `INFO` and `HELLO` call this node a replica while it is not the head.
     pub report_replica_role: bool,
     /// The host to advertise to Sentinel clients. Set this if they cannot reach the node at its own
     /// address.
     pub advertise_host: Option<String>,
-    /// The durability level, which determines the failures that an acknowledged write can survive.
+    /// What an acknowledged write survives: `"always"`, `"everysec"` or `"memory"`. The last two can
+    /// lose writes.
     pub durability: Durability,
     /// The number of replicas to keep. The largest value of all nodes applies. If none sets it, the
     /// chain keeps its length, which is 3 for a new one.
     pub replicas: Option<u32>,
     /// Another node replaces a replica that has been out of the chain for this long. The default is
-    /// 60.
+    /// 60. The smallest value of all voters applies.
     pub replace_after_seconds: Option<u64>,
     /// Writes are refused if fewer than this many replicas are serving. The default is 2, or 1 if
     /// `replicas` is 1, the cluster has only one member, or the second replica has yet to join.
     pub min_replicas: Option<usize>,
-    /// The most memory for keys and values, in bytes. `CONFIG SET maxmemory` can only lower it. The
-    /// default is 40 % of the service's share.
+    /// The most memory for keys and values. By default it comes from the pool, and grows with the
+    /// data. `CONFIG SET maxmemory` can only lower it.
     pub maxmemory: Option<u64>,
     /// The size of the largest reply. The default is a tenth of the share, and at most 512 MiB.
     pub max_reply_bytes: Option<u64>,
     /// The replica's process is restarted if one command keeps it busy for longer. The default is
     /// 120.
     pub max_busy_seconds: Option<u64>,
-    /// A file with the default user's password.
+    /// A file with the default user's password, which applies until `ACL SETUSER` sets another.
     pub password_file: Option<PathBuf>,
     /// Whether clients on other hosts may connect without a password or a certificate.
     pub allow_anonymous: bool,

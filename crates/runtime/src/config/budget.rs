@@ -15,16 +15,19 @@ const SHARE_DESCRIPTORS_MIN: u64 = 4;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BudgetConfig {
-    /// The memory of the node and its child processes.
+    /// The memory of the node and its child processes; at least 64 MiB. The default is the least of
+    /// the host's memory, the cgroup's limit and the process's limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// The number of descriptors.
+    /// The number of open files and connections; at least 192. The default and the maximum is the
+    /// hard limit on open files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub descriptors: Option<u64>,
-    /// The disk space that the services divide.
+    /// The disk space that the services divide. If it is unset, only the free space limits them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<u64>,
-    /// How many nodes share the memory of this host or cgroup.
+    /// How many nodes share the memory of this host or cgroup equally. `quorate up` sets it to its
+    /// number of nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes_per_host: Option<u64>,
     /// The shares that are not derived, by service.
@@ -43,7 +46,7 @@ pub struct ShareConfig {
     /// The service's memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// The service's descriptors.
+    /// The service's connections and open files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub descriptors: Option<u64>,
     /// The service's disk space.

@@ -14,10 +14,11 @@ use crate::address::check_address;
 pub struct MemberAddress {
     /// The member's id.
     pub id: u64,
-    /// The `host:port` that the other members dial.
+    /// The `host:port` that the other members dial. A host name is resolved for each connection.
     pub member: String,
     /// The address to listen on, if it differs from `member`. This is useful when the host resolves
-    /// its own name differently than other machines do.
+    /// its own name differently than other machines do. In either key, use `0.0.0.0` only in this
+    /// node's own entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member_listen: Option<String>,
     /// The addresses for clients, under the keys that services declare (`Descriptor::member_keys`).
@@ -30,7 +31,7 @@ pub struct MemberAddress {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub observer: bool,
     /// Whether the node is a worker, which holds no Raft state. Only its own configuration needs
-    /// this entry.
+    /// this entry. Once the node has changed its role, its data directory overrides this key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub worker: bool,
 }

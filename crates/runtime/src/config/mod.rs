@@ -37,9 +37,9 @@ const RESERVE_BYTES_MIN: u64 = 64 << 10;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// This node's id.
+    /// This node's id, starting at 1.
     pub node: u64,
-    /// The data directory.
+    /// The data directory, which `quorate init`, `join` or `format` creates.
     pub data_dir: PathBuf,
     /// All members of the cluster, including this node.
     pub members: Vec<MemberAddress>,
@@ -47,13 +47,14 @@ pub struct NodeConfig {
     /// and every port asks for a credential.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub managed: bool,
-    /// The node's failure domain. Replicas are spread over racks.
+    /// The node's failure domain. Replicas and new voters are spread over racks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// Whether this worker may be promoted, by an operator or to replace a dead voter.
     #[serde(skip_serializing_if = "is_true")]
     pub may_become_voter: bool,
-    /// Whether a worker takes the place of a dead voter, and when.
+    /// A worker replaces a voter that has been dead for this long. `true` means ten minutes, and
+    /// `false` never. Use the same value on every node.
     #[serde(skip_serializing_if = "ReplaceDeadVoters::is_off")]
     pub replace_dead_voters: ReplaceDeadVoters,
     /// Whether the wildcard `0.0.0.0` includes IPv6, as it does in a `zoo.cfg`. This has no key.
@@ -66,10 +67,11 @@ pub struct NodeConfig {
     /// Mutual TLS between members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_tls: Option<MemberTls>,
-    /// A file with the members' shared secret, which must be at least 16 bytes long.
+    /// A file with the members' shared secret, which must be at least 16 bytes long. It
+    /// authenticates members, but encrypts nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member_secret_file: Option<PathBuf>,
-    /// An address that serves only `/metrics`, without authentication.
+    /// An address that serves only `/metrics`, without checking tokens or the Host header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics: Option<SocketAddr>,
     /// TLS settings for the `metrics` address.
@@ -84,30 +86,34 @@ pub struct NodeConfig {
     pub join: bool,
     /// The interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// The shortest election timeout.
+    /// The lower bound of the random election timeout; at least twice `heartbeat_ms`.
     pub election_timeout_min_ms: u64,
-    /// The longest election timeout.
+    /// The upper bound of the random election timeout.
     pub election_timeout_max_ms: u64,
-    /// Lets the other members detect a failure of this node before the election timeout expires. It
-    /// is on by default, unless you change the election timeout.
+    /// Lets the other members detect a failure of this node before the election timeout expires. By
+    /// default, it is on only while `election_timeout_min_ms` is 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adaptive_failure_detection: Option<bool>,
     /// Enables lease reads, which let a leader answer linearizable reads locally for as long as no
-    /// other leader can be elected. The value is the maximum clock drift between any two members,
-    /// in parts per million. It must be the same on all members.
+    /// other leader can be elected. The value is the maximum clock drift between any two members, in
+    /// parts per million. It must be the same on all members. Reads may be stale if the drift is
+    /// larger; 500 leaves a wide margin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_lease_drift_ppm: Option<u32>,
     /// A group that is idle for this long stops sending heartbeats. Set this to 0 to disable
     /// hibernation.
     pub hibernate_after_ms: u64,
     /// How often replicas compare their digests while their state changes. The default is a minute.
-    /// With 0, this node begins no comparisons.
+    /// With 0, this node begins no comparisons, so 0 on all nodes turns them off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest_interval_ms: Option<u64>,
-    /// How long a graceful shutdown waits for uploads and downloads. The default is a minute.
+    /// How long a graceful shutdown waits for uploads and downloads. The default is a minute. With
+    /// 0, it does not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shutdown_grace_ms: Option<u64>,
-    /// The number of threads for client connections. By default, it depends on the number of cores.
+    /// The number of threads for ZooKeeper's connections, and as many for etcd's, from the service's
+    /// first use. The default is half the cores, up to 8, or 0 with fewer than four cores. With 0,
+    /// the thread of the service's group serves them, which is fastest for few clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection_threads: Option<u8>,
     /// The size of a log segment.
@@ -119,7 +125,7 @@ pub struct NodeConfig {
     /// The disk is considered full if allocating another segment would reduce its free space below
     /// this value.
     pub disk_free_bytes_min: u64,
-    /// A snapshot is due once this many bytes have been written to the log.
+    /// The least growth of the log between two snapshots.
     pub snapshot_log_bytes: u64,
     /// Overrides what the node has, and the services' shares.
     #[serde(skip_serializing_if = "BudgetConfig::is_empty")]
@@ -138,7 +144,7 @@ pub struct NodeConfig {
     pub admin_trusts_everyone: bool,
     /// Whether the dashboard shows the services' world-readable data.
     pub dashboard_data: bool,
-    /// Who can edit data on the dashboard.
+    /// Who can edit data on the dashboard: `"off"`, `"admins"`, or `"everybody"` (only on loopback).
     pub dashboard_edits: DashboardEdits,
     /// A file that contains a delay in milliseconds. Each sync of the log reads the file and is
     /// slowed down by that amount. Only `quorate up --playground` uses this setting.

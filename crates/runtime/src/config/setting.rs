@@ -1,5 +1,6 @@
 //! The declaration of a setting: its unit, its range, and when a change applies. The checks of a
-//! file, `quorate config` and the manual's table all follow from it.
+//! file, `quorate config` and the manual's reference all follow from it. The reference also shows the
+//! doc comment of each key's field, so write that for operators.
 
 use serde_json::Value;
 

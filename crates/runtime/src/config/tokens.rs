@@ -51,7 +51,8 @@ impl std::fmt::Display for Role {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminAccess {
-    /// A file with one token per line, in the format that `quorate token` writes.
+    /// A file with one token per line, in the format that `quorate token` writes. It is reloaded
+    /// when it changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<PathBuf>,
     /// The certificate subjects that have the admin role, such as `CN=alice,O=Example`.

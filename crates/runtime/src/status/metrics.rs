@@ -46,7 +46,7 @@ fn certificates(metrics: &mut Metrics, certificates: &[CertificateStatus]) {
         ),
         (
             "quorate_certificate_refused",
-            "1 while its changed files cannot be loaded",
+            "1 while changed files cannot be loaded; the previous certificate stays in use",
             |certificate| u64::from(certificate.refused.is_some()),
         ),
     ];
@@ -151,7 +151,7 @@ impl Metrics {
         self.gauge("quorate_workers", "workers in the placement table", status.workers);
         let help = "workers connected to this voter, or voters connected to this worker";
         self.gauge("quorate_links", help, status.links.len());
-        self.gauge("quorate_draining", "1 while this node is drained", u8::from(status.draining));
+        self.gauge("quorate_draining", "1 while this node is draining", u8::from(status.draining));
         status.clock.add_metrics(self);
         clients(self, status);
         durations(self, status);

@@ -43,14 +43,16 @@ pub struct ClientTls {
     pub certificate: PathBuf,
     /// The certificate's private key (PEM).
     pub key: PathBuf,
-    /// The CAs that issue client certificates (PEM). Required unless `client_certificate` is
-    /// `none`.
+    /// The CAs that issue client certificates, or self-signed client certificates (PEM). Required
+    /// unless `client_certificate` is `"none"`.
     #[serde(default)]
     pub ca: Option<PathBuf>,
     /// Certificate revocation lists (PEM or DER).
     #[serde(default)]
     pub crl: Option<PathBuf>,
-    /// Whether clients need a certificate.
+    /// Whether clients need a certificate: `"need"`, `"want"` (verified if present), `"none"` or
+    /// `"always"`. With `"need"`, ZooKeeper and etcd also admit a user's token; with `"always"` they
+    /// do not.
     #[serde(default)]
     pub client_certificate: ClientCertificate,
 }

@@ -29,15 +29,16 @@ pub struct Config {
     pub session_timeout_min_ms: u32,
     /// The longest session timeout that the server grants.
     pub session_timeout_max_ms: u32,
-    /// The superuser's digest, in the form `user:base64(sha1(user:password))`. Unset by default.
+    /// The superuser's digest, in the form `user:base64(sha1(user:password))`.
     pub super_digest: Option<String>,
-    /// The SASL DIGEST-MD5 passwords, keyed by user name. Empty by default.
+    /// The SASL DIGEST-MD5 passwords, keyed by user name.
     pub sasl_passwords: BTreeMap<String, String>,
-    /// The SASL user name of the superuser. Unset by default.
+    /// The SASL user name of the superuser.
     pub sasl_super_user: Option<String>,
-    /// The subject of the superuser's certificate. Unset by default.
+    /// The subject of the superuser's certificate.
     pub x509_super_user: Option<String>,
-    /// The allowed four-letter words, or `*` for all. The default is all except `wchc` and `wchp`.
+    /// The allowed four-letter words, or `["*"]` for all. The default is all except `wchc` and
+    /// `wchp`. This restricts neither `srvr` nor the admin port.
     pub four_letter_words: Vec<String>,
     /// The maximum number of connections from one address; 0 means no limit.
     pub connections_per_address_max: usize,
@@ -47,7 +48,7 @@ pub struct Config {
     /// TLS settings for the members' `zookeeper_tls` addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
-    /// Whether clients may change the membership with ZooKeeper's `reconfig` (`reconfigEnabled`).
+    /// Whether the superuser may change the membership with `reconfig` (`reconfigEnabled`).
     pub reconfig_enabled: bool,
     /// Whether all reads are linearizable. If so, each read checks with the leader first.
     pub linearizable_reads: bool,
@@ -57,26 +58,29 @@ pub struct Config {
     pub container_check_ms: u64,
     /// The largest packet accepted from a client (ZooKeeper's `jute.maxbuffer`).
     pub packet_bytes_max: usize,
-    /// The maximum size of a response that lists znodes, or 0 for no limit. A request is refused if
-    /// its response would be larger.
+    /// The maximum size of a response that lists znodes, or 0 for no limit. A larger one fails with
+    /// error -5 (`MarshallingError`).
     pub listing_bytes_max: usize,
     /// The maximum amount of unsent output per client. A client that exceeds this limit is
     /// disconnected.
     pub client_backlog_bytes_max: usize,
-    /// The memory for znodes and ACLs. For this and the next four keys, 0 means a part of the
-    /// service's share of the node.
+    /// The memory for znodes and ACLs. With 0, it comes from the pool.
     pub data_bytes_max: u64,
-    /// The maximum number of sessions in the cluster.
+    /// The maximum number of sessions in the cluster. 0 means one for every 8 KiB of the share.
     pub sessions_max: u64,
-    /// The memory for the watches of this node's clients.
+    /// The memory for the watches of this node's clients. 0 means an eighth of the share.
     pub watch_bytes_max: u64,
-    /// The memory for replies that this node's clients have not read yet.
+    /// The memory for replies that this node's clients have not read yet. 0 means a fifth of the
+    /// share.
     pub reply_bytes_max: u64,
-    /// The memory for large requests that have not been answered yet.
+    /// The memory for requests above 16 KiB that have not been answered yet. 0 means an eighth of
+    /// the share.
     pub request_bytes_max: u64,
-    /// The maximum number of ephemeral znodes of one session. They are all deleted in one step.
+    /// The maximum number of ephemeral znodes of one session. They are all deleted in one step. A
+    /// long or deep path counts as several.
     pub ephemerals_per_session_max: u64,
-    /// The estimated time for which one request may delay all others.
+    /// The estimated time for which one request may delay all others. Keep it well below the
+    /// election timeout.
     pub request_work_ms_max: u64,
 }
 

@@ -95,9 +95,9 @@ pub const WEB: Web = Web {
     ],
 };
 
-/// The key of the plaintext port in an entry of `members`. Without it, clients must use TLS.
+/// In an entry of `members`, ZooKeeper's plaintext address. A node needs this or `zookeeper_tls`.
 pub const PORT: &str = "zookeeper";
-/// The key of the TLS port in an entry of `members` (see `tls` in `[zookeeper]`).
+/// In an entry of `members`, ZooKeeper's TLS address. It requires `[zookeeper.tls]`.
 pub const TLS_PORT: &str = "zookeeper_tls";
 
 fn published(member: &MemberAddress) -> Option<String> {

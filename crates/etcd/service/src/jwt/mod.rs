@@ -25,16 +25,17 @@ const REMEMBERED_MAX: usize = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EtcdJwt {
-    /// The signature algorithm: `RS256`, `ES256`, `EdDSA`, `HS256` and so on.
+    /// The signature algorithm: `RS256`, `RS384`, `RS512`, `PS256`, `PS384`, `PS512`, `ES256`,
+    /// `ES384`, `EdDSA`, `HS256`, `HS384` or `HS512`.
     pub algorithm: Algorithm,
     /// The verification key or a certificate (PEM). By default it is derived from the private key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<PathBuf>,
-    /// The signing key (PEM), or the secret for `HS...`. If this is unset, the member can verify
-    /// tokens but cannot issue them.
+    /// The signing key (PEM; PKCS #8 for `ES...` and `EdDSA`), or the raw secret for `HS...`. If
+    /// this is unset, the member can verify tokens but cannot issue them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub private_key: Option<PathBuf>,
-    /// The lifetime of a token in seconds.
+    /// The lifetime of a token, as a plain number of seconds.
     #[serde(default = "five_minutes")]
     pub ttl_s: u64,
 }

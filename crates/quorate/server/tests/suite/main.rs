@@ -1,6 +1,6 @@
 //! Checks the documentation and the packaged files against the code of all services.
 
-mod configuration;
 mod dashboard;
 mod health;
 mod monitoring;
+mod settings_page;

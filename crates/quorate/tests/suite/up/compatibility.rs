@@ -9,7 +9,7 @@ use quorate_server::ServeConfig;
 use serde_json::Value;
 
 use super::cluster::{Cluster, Directory, until};
-use super::redis;
+use super::{metrics_page, redis};
 
 #[path = "../../released/list.rs"]
 mod list;
@@ -107,9 +107,14 @@ fn released_json_fields_and_metrics_are_stable() {
     fields.extend(links.map(str::to_owned));
     list::check("fields.txt", fields);
 
+    until("a request to S3 is counted", || {
+        get(cluster.nodes()[0]["s3"].as_str().unwrap(), "/");
+        get(&admin, "/metrics").contains("quorate_s3_")
+    });
     let metrics = get(&admin, "/metrics");
     let names = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     list::check("metrics.txt", names.map(str::to_owned).collect());
+    metrics_page::check(&metrics);
 }
 
 fn add_fields(found: &mut BTreeSet<String>, path: &str, value: &Value) {

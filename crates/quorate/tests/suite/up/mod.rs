@@ -11,6 +11,7 @@ mod half_closed;
 mod import;
 mod kv;
 mod locks;
+mod metrics_page;
 mod nodes;
 mod operations;
 mod own_address;
