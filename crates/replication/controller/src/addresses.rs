@@ -10,7 +10,7 @@ use crate::{Refusal, RunId, Survey};
 /// Returns the next change that records what a node says about itself, or `None` once all is
 /// recorded. `run` is the run that says it, and `moved` gives a member another address.
 ///
-/// The roster follows only a change of the node's own claim, so an operator's `member move` stays.
+/// The roster follows only a change of the node's own claim, so an operator's `node move` stays.
 pub fn next_change(
     survey: Survey<'_>,
     node: NodeId,

@@ -71,7 +71,7 @@ impl DrainProgress {
         let may_take = |id: &NodeId| *id != node && !placement.is_draining(*id);
         let must_lead = role == Role::Voter && !placement.roster.voters().iter().any(may_take);
         let obstacle = "no other voter can lead, because there is none or all are draining; \
-                        promote a worker with `quorate member promote`";
+                        promote a worker with `quorate node promote`";
         Self {
             node: node.0,
             role: role.name().into(),

@@ -69,7 +69,7 @@ impl RoleChange {
                 return Err("the node is neither a voter nor a learner");
             }
             Self::Demote(node) if !table.nodes.contains_key(&node) => {
-                return Err("the node has never started; use `quorate member remove`");
+                return Err("the node has never started; use `quorate node remove`");
             }
             Self::Demote(node) if members.iter().all(|(id, it)| *id == node || !it.votes) => {
                 return Err("the node is the only voter");

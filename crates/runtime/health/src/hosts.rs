@@ -89,7 +89,7 @@ fn examine_rejected<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
         found.add(
             Name::NodeRejected,
             format!("{}: they refuse each other", Vec::from_iter(each).join(", ")),
-            "make a new node's directory with `quorate format --cluster ID` and the others' id",
+            "make a new node's directory with `quorate format --cluster-id ID` and the others' id",
         );
     } else {
         for (id, (by, reason)) in all().filter_map(|it| Some((it.id, it.rejections.first()?))) {
@@ -105,8 +105,7 @@ fn examine_rejected<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
 fn examine_wiped<S>(status: &NodeStatus<S>, found: &mut Findings) {
     for id in &status.wiped {
         let cause = format!("n{id} has lost its data directory, so it cannot catch up or vote");
-        let next =
-            format!("run `quorate member remove {id}`, and add it again with a new directory");
+        let next = format!("run `quorate node remove {id}`, and add it again with a new directory");
         found.add(Name::NodeRejected, cause, next);
     }
 }

@@ -111,7 +111,7 @@ fn examine_number<S>(cluster: &Cluster<'_, S>, voters: usize, found: &mut Findin
             "with fewer than three voters, the cluster stops when one of them does",
             match wanted {
                 Some(_) => "run `quorate config set voters 3`, and add hosts with `quorate invite`",
-                None => "add voters with `quorate member add`",
+                None => "add voters with `quorate node add`",
             },
         ),
         _ => {}

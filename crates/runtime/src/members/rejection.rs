@@ -20,13 +20,13 @@ const EXPIRY: Duration = Duration::from_secs(5);
 pub enum Rejection {
     #[error(
         "the two nodes belong to different clusters. Check the addresses in `members`, and format all nodes with the \
-         same `--cluster`"
+         same `--cluster-id`"
     )]
     OtherCluster = 1,
     #[error(
         "this node id is known with another data directory. If two nodes have the same id, give the new one its own. \
          If the disk was replaced, use `quorate join --replace`. In a cluster that was set up by hand, run `quorate \
-         member remove` and `quorate member add`, and start the node on a newly formatted directory with `join = true`"
+         node remove` and `quorate node add`, and start the node on a newly formatted directory with `join = true`"
     )]
     OtherDirectory = 2,
     #[error(

@@ -107,7 +107,7 @@ impl Table {
             }
             TableEdit::Drain(node, is_draining) => self.row(at, node)?.is_draining = is_draining,
             TableEdit::RemoveWorker(node) if members.contains_key(&node) => {
-                return Err("the node is a voter or a learner; use `quorate member remove`");
+                return Err("the node is a voter or a learner; use `quorate node remove`");
             }
             TableEdit::RemoveWorker(node) => self.remove(at, node).ok_or(UNKNOWN_NODE)?,
             TableEdit::PlaceGroup { group, from, .. }
@@ -132,7 +132,7 @@ impl Table {
                 || after.values().any(|it| it.address == row.registration.address)
         };
         match workers.any(is_taken) {
-            true => Err("a worker has this id or address; use `quorate member promote`, or first \
+            true => Err("a worker has this id or address; use `quorate node promote`, or first \
                          `quorate node remove`"),
             false => Ok(()),
         }

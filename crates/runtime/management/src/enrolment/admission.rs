@@ -125,7 +125,7 @@ impl Enrolment {
         Ok(applicant)
     }
 
-    /// The certificates also name the host in the roster, which `member move` may have changed.
+    /// The certificates also name the host in the roster, which `node move` may have changed.
     pub(super) fn issue(&self, request: &RenewRequest) -> Result<NodeCertificates, EnrolError> {
         let Applicant { public_key, mut hosts, .. } = self.verify(request)?;
         let node = NodeId(request.node);

@@ -63,7 +63,7 @@ impl Enrolment {
         self.admin_addresses().split_off(usize::from(votes))
     }
 
-    /// Gets certificates for the address that `member move` has given this member. The others may
+    /// Gets certificates for the address that `node move` has given this member. The others may
     /// have stopped reaching it before it has learned that address.
     pub(super) async fn follow_roster(&self) -> Option<()> {
         let client = self.reporter.client();

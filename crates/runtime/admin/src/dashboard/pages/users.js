@@ -40,7 +40,7 @@ function warningsOf({ warning }) {
 const ADD = {
   title: "Add a user",
   fields: [{ name: "name", label: "Name" }, { ...GRANTS, optional: true }, { name: "days", label: "Days until the certificate expires", type: "number", value: "365" }],
-  commands: ({ name, grants, days }) => [["quorate", "user", "add", name || "NAME", ...linesOf(grants).flatMap((grant) => flags({ grant })), ...flags({ days })]],
+  commands: ({ name, grants, days }) => [["quorate", "user", "add", name || "NAME", ...linesOf(grants).flatMap((grant) => flags({ grant })), ...flags({ lifetime: days && `${days}d` })]],
   async run({ name, grants, days }) {
     const answer = await ask("POST", path`/users/${name}`, { grants: linesOf(grants), days: numberOf(days) });
     const { secrets } = answer;
