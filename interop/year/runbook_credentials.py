@@ -64,7 +64,7 @@ def replace_authority(year: Year, page: Runbook) -> None:
     page.type(heading, seat)
     rotate = page.take(heading)
     for user in USERS:
-        type_block(seat, rotate, {"NAME": user})
+        type_block(seat, rotate, {"shop": user})
     shutil.copytree(seat.home / "shop-rotated", year.writers[0].folder, dirs_exist_ok=True)
     wait_for_token(year, "shop", "401")
     year.check()
@@ -73,7 +73,7 @@ def replace_authority(year: Year, page: Runbook) -> None:
     wait_for_token(year, "old-local", "401")
     renew = page.take(heading)
     for user in USERS:
-        type_block(seat, renew, {"NAME": user})
+        type_block(seat, renew, {"shop": user})
         assert old_ca not in (seat.home / f"{user}-rotated/ca.pem").read_text()
     shutil.copytree(seat.home / "shop-rotated", year.writers[0].folder, dirs_exist_ok=True)
 
