@@ -263,8 +263,8 @@ mod tests {
                 written(&format!("{key} = {plain}"))
             );
         }
-        let told = "line 2: `files.trash_ms`: \"1G\" is a size; expected a duration";
-        assert!(wrong("[files]\ntrash_ms = '1G'").starts_with(told));
+        let expected = "line 2: `files.trash_ms`: \"1G\" is a size; expected a duration";
+        assert!(wrong("[files]\ntrash_ms = '1G'").starts_with(expected));
         assert!(wrong("\nfiles.chunk_bytes = '8G'").contains("line 2"));
     }
 

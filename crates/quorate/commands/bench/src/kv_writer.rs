@@ -56,7 +56,7 @@ impl KvWriter {
             keys_only: true,
             ..Default::default()
         };
-        let answer = self.insist("/etcdserverpb.KV/Range", &request).await?;
+        let answer = self.send_with_retries("/etcdserverpb.KV/Range", &request).await?;
         let answer = pb::RangeResponse::decode(answer).map_err(io::Error::other)?;
         let number =
             |key: &[u8]| std::str::from_utf8(key.get(self.prefix.len()..)?).ok()?.parse().ok();
@@ -70,12 +70,16 @@ impl KvWriter {
             range_end: quorate_etcd::prefix_end(self.prefix.as_bytes()).into(),
             ..Default::default()
         };
-        self.insist("/etcdserverpb.KV/DeleteRange", &request).await.map(drop)
+        self.send_with_retries("/etcdserverpb.KV/DeleteRange", &request).await.map(drop)
     }
 
     /// Sends a request to each server in turn until it succeeds. Each server is tried at most
     /// twice.
-    async fn insist(&mut self, method: &'static str, request: &impl Message) -> io::Result<Bytes> {
+    async fn send_with_retries(
+        &mut self,
+        method: &'static str,
+        request: &impl Message,
+    ) -> io::Result<Bytes> {
         let mut answer = self.call(method, request, READ_MAX).await;
         for _ in 1..2 * self.servers.addresses.len() {
             if answer.is_ok() {

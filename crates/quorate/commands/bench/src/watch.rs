@@ -106,7 +106,7 @@ impl Watch {
         let accounting =
             tokio::task::spawn_local(account(measured.clone(), period, self.pids.clone()));
         let written = write(&mut writer, load, period, start).await?;
-        let missed = settle(&heard, written * self.watchers as u64).await;
+        let missed = wait_for_events(&heard, written * self.watchers as u64).await;
         watchers.iter().for_each(tokio::task::JoinHandle::abort);
         for watcher in watchers {
             drop(watcher.await); // the watcher has been told to stop
@@ -170,7 +170,7 @@ async fn listen(
 }
 
 /// Waits for the expected events, and returns the number that did not arrive.
-async fn settle(heard: &RefCell<u64>, expected: u64) -> u64 {
+async fn wait_for_events(heard: &RefCell<u64>, expected: u64) -> u64 {
     let end = Instant::now() + TIMEOUT;
     while *heard.borrow() < expected && Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -100,7 +100,7 @@ pub fn send_with(
     exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
 ) -> io::Result<Response> {
     Target::use_host_if_it_lists(&admin.written);
-    let credentials = Credentials::current().inspect_err(|error| tell_once(&error.to_string()))?;
+    let credentials = Credentials::current().inspect_err(|error| warn_once(&error.to_string()))?;
     let Address { socket, written: admin } = admin;
     let attempt = |tls: Option<&Tls>, name: &str| {
         let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
@@ -117,16 +117,16 @@ pub fn send_with(
             answer => answer,
         });
     match &answer {
-        Ok(answer) if answer.status == 401 && folder().is_some() => tell_once(&format!(
+        Ok(answer) if answer.status == 401 && folder().is_some() => warn_once(&format!(
             "{admin} does not accept the user's folder: was the user removed, or its credentials rotated?"
         )),
-        Ok(answer) if answer.status == 401 => tell_once(&format!(
+        Ok(answer) if answer.status == 401 => warn_once(&format!(
             "{admin} requires authentication: set {TOKEN_FILE} to a file with a token; `quorate token` makes one"
         )),
         Err(error) if error.kind() == ErrorKind::InvalidData && credentials.tls.is_some() => {
-            tell_once(&format!("TLS with {admin} failed: {error}"));
+            warn_once(&format!("TLS with {admin} failed: {error}"));
         }
-        Err(error) if error.kind() == ErrorKind::InvalidData => tell_once(&format!(
+        Err(error) if error.kind() == ErrorKind::InvalidData => warn_once(&format!(
             "{admin} does not answer plain HTTP: if it uses TLS, set {CA} to its authority's certificate"
         )),
         _ => {}
@@ -144,9 +144,9 @@ pub fn is_closed(error: &io::Error) -> bool {
     )
 }
 
-fn tell_once(text: &str) {
-    static TOLD: Once = Once::new();
-    TOLD.call_once(|| say(text));
+fn warn_once(text: &str) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| say(text));
 }
 
 /// Extracts a string field from a JSON body. Returns the whole body if the field is missing.

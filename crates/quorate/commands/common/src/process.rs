@@ -71,7 +71,7 @@ pub struct Stop(Arc<AtomicBool>);
 
 impl Stop {
     /// Installs signal handlers that set the flag instead of terminating the process.
-    pub fn heed(signals: [i32; 2]) -> io::Result<Self> {
+    pub fn install_handlers(signals: [i32; 2]) -> io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         for signal in signals {
             signal_hook::flag::register(signal, stop.clone())?;

@@ -58,24 +58,27 @@ impl Export {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let Self::Redis(Redis { admin, from, instance, to, json }) = self;
-        let (what, aside) = (format!("write {}", to.display()), to.with_extension("unfinished"));
+        let (what, temporary) =
+            (format!("write {}", to.display()), to.with_extension("unfinished"));
         if let Some(name) = instance.filter(|name| name != DEFAULT) {
-            let written = write_instance(&Cluster::find(admin.as_deref())?, &name, &aside, &to);
+            let written = write_instance(&Cluster::find(admin.as_deref())?, &name, &temporary, &to);
             return written
-                .inspect_err(|_| _ = std::fs::remove_file(&aside))
+                .inspect_err(|_| _ = std::fs::remove_file(&temporary))
                 .map(|it| it.report(&to, json));
         }
         let backup = match from {
-            Some(from) if is_same_file(&from, &to) || is_same_file(&from, &aside) => {
+            Some(from) if is_same_file(&from, &to) || is_same_file(&from, &temporary) => {
                 let cause = "that would overwrite the backup";
                 return Err(Failure::new(Kind::Usage, what, cause, "give another name with --to"));
             }
             Some(from) => Contents::read(&from)?,
-            None => Contents::download(&quorate_cli::target::one_admin(admin.as_deref())?, &aside)?,
+            None => {
+                Contents::download(&quorate_cli::target::one_admin(admin.as_deref())?, &temporary)?
+            }
         };
         let store = backup.redis.unwrap_or_default();
-        let bytes = write(&store, &aside, &to).map_err(|error| {
-            _ = std::fs::remove_file(&aside);
+        let bytes = write(&store, &temporary, &to).map_err(|error| {
+            _ = std::fs::remove_file(&temporary);
             unwritable(&to, error)
         })?;
         Ok(Written { keys: count_keys(&store), bytes }.report(&to, json))
@@ -100,7 +103,7 @@ impl Written {
 fn write_instance(
     cluster: &Cluster,
     name: &str,
-    aside: &Path,
+    temporary: &Path,
     to: &Path,
 ) -> Result<Written, Failure> {
     let what = format!("export the Redis instance {name}");
@@ -116,8 +119,8 @@ fn write_instance(
         return Err(refused("its import or restore is unfinished"));
     }
     let failed = |error| unwritable(to, error);
-    let file =
-        create_private(aside).and_then(|_| File::options().read(true).write(true).open(aside));
+    let file = create_private(temporary)
+        .and_then(|_| File::options().read(true).write(true).open(temporary));
     let mut merge = file.and_then(rdb::Merge::new).map_err(failed)?;
     let mut keys = 0;
     for shard in 0..instance.shards {
@@ -130,7 +133,7 @@ fn write_instance(
             ));
         }
     }
-    let bytes = merge.finish().and_then(|file| publish(&file, aside, to)).map_err(failed)?;
+    let bytes = merge.finish().and_then(|file| publish(&file, temporary, to)).map_err(failed)?;
     Ok(Written { keys, bytes })
 }
 
@@ -138,16 +141,16 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
 }
 
-/// Writes the RDB data to the temporary file `aside`, and atomically renames it to `to`. Returns
+/// Writes the RDB data to the temporary file `temporary`, and atomically renames it to `to`. Returns
 /// the file's size.
-fn write(store: &Store, aside: &Path, to: &Path) -> io::Result<u64> {
-    let mut file = create_private(aside)?;
+fn write(store: &Store, temporary: &Path, to: &Path) -> io::Result<u64> {
+    let mut file = create_private(temporary)?;
     rdb::write(store.keyspace(), &mut file)?;
-    publish(&file, aside, to)
+    publish(&file, temporary, to)
 }
 
-fn publish(file: &File, aside: &Path, to: &Path) -> io::Result<u64> {
+fn publish(file: &File, temporary: &Path, to: &Path) -> io::Result<u64> {
     file.sync_all()?;
-    rename_durably(aside, to)?;
+    rename_durably(temporary, to)?;
     Ok(file.metadata()?.len())
 }

@@ -77,7 +77,7 @@ async fn take(client: &Client, wanted: &Wanted, lease: i64) -> Result<(String, i
         Wanted::Lock(name) => {
             let request = v3lockpb::LockRequest { name: name.clone().into(), lease };
             let locked: v3lockpb::LockResponse =
-                patiently(client, "/v3lockpb.Lock/Lock", &request).await?;
+                with_retries(client, "/v3lockpb.Lock/Lock", &request).await?;
             let own = pb::RangeRequest { key: locked.key.clone(), ..Default::default() };
             let own = client.range(own).await?;
             let revision = own.kvs.first().map_or(0, |kv| kv.create_revision);
@@ -87,7 +87,7 @@ async fn take(client: &Client, wanted: &Wanted, lease: i64) -> Result<(String, i
             let (name, value) = (election.clone().into(), value.clone().into());
             let request = v3electionpb::CampaignRequest { name, lease, value };
             let elected: v3electionpb::CampaignResponse =
-                patiently(client, "/v3electionpb.Election/Campaign", &request).await?;
+                with_retries(client, "/v3electionpb.Election/Campaign", &request).await?;
             let own = elected.leader.unwrap_or_default();
             Ok((shown(&own.key), own.rev))
         }
@@ -96,7 +96,7 @@ async fn take(client: &Client, wanted: &Wanted, lease: i64) -> Result<(String, i
 
 /// Makes a call, and retries it if the server becomes unavailable. The client keeps its position in
 /// the queue, because the position is tied to the lease.
-async fn patiently<M: Message + Default>(
+async fn with_retries<M: Message + Default>(
     client: &Client,
     method: &str,
     request: &impl Message,
@@ -129,20 +129,20 @@ pub(super) async fn observe(
     let request = v3electionpb::LeaderRequest { name: election.to_string().into() };
     if !follow {
         let told = client.once("/v3electionpb.Election/Leader", &request).await?;
-        tell_leader(&told, json);
+        print_leader(&told, json);
         return Ok(());
     }
     loop {
         let method = "/v3electionpb.Election/Observe";
         let mut leaders = client.begin::<v3electionpb::LeaderResponse>(method, &request).await?;
         while let Some(Ok(told)) = leaders.next().await {
-            tell_leader(&told, json);
+            print_leader(&told, json);
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-fn tell_leader(told: &v3electionpb::LeaderResponse, json: bool) {
+fn print_leader(told: &v3electionpb::LeaderResponse, json: bool) {
     let kv = told.kv.clone().unwrap_or_default();
     print(json, &key_value(&kv), &format!("{} {}", shown(&kv.key), shown(&kv.value)));
 }

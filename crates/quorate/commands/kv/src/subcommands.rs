@@ -25,17 +25,17 @@ impl Action {
                 let lease = lease.unwrap_or(0);
                 let (key, value) = (key.into(), value.into());
                 let put = pb::PutRequest { key, value, lease, prev_kv: prev, ..Default::default() };
-                client.put(put).await.map(|reply| tell_put(&reply, json)).map_err(explain)?;
+                client.put(put).await.map(|reply| print_put(&reply, json)).map_err(explain)?;
             }
             Self::Get(get) => {
                 let count_only = get.count_only;
                 let reply = client.range(get.request()).await.map_err(explain)?;
-                tell_range(&reply, count_only, json);
+                print_range(&reply, count_only, json);
             }
             Self::Del { key, prefix, prev } => {
                 let range_end = range_end(&key, prefix);
                 let request = pb::DeleteRangeRequest { key: key_of(key), range_end, prev_kv: prev };
-                tell_deleted(&client.delete_range(request).await.map_err(explain)?, json);
+                print_deleted(&client.delete_range(request).await.map_err(explain)?, json);
             }
             Self::Txn { compare, then, otherwise } => {
                 let request = txn::parse(&compare, &then, &otherwise).map_err(|cause| {
@@ -43,7 +43,7 @@ impl Action {
                 })?;
                 let succeeded = match client.txn(request).await {
                     Ok(reply) => {
-                        tell_txn(&reply, json);
+                        print_txn(&reply, json);
                         reply.succeeded
                     }
                     // The original reply was lost, so the values that the transaction read are
@@ -122,7 +122,7 @@ fn revision(header: Option<pb::ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-fn tell_put(reply: &pb::PutResponse, json: bool) {
+fn print_put(reply: &pb::PutResponse, json: bool) {
     let revision = revision(reply.header);
     let before = reply.prev_kv.as_ref();
     let value = json!({ "revision": revision, "prev_kv": before.map(key_value) });
@@ -130,7 +130,7 @@ fn tell_put(reply: &pb::PutResponse, json: bool) {
     print(json, &value, &format!("revision {revision}{was}"));
 }
 
-fn tell_range(reply: &pb::RangeResponse, count_only: bool, json: bool) {
+fn print_range(reply: &pb::RangeResponse, count_only: bool, json: bool) {
     if json {
         let kvs: Vec<Value> = reply.kvs.iter().map(key_value).collect();
         let value = json!({
@@ -141,7 +141,7 @@ fn tell_range(reply: &pb::RangeResponse, count_only: bool, json: bool) {
     if count_only {
         tell(&reply.count.to_string());
     }
-    reply.kvs.iter().for_each(|kv| quorate_cli::terminal::tell_value(&line(kv)));
+    reply.kvs.iter().for_each(|kv| quorate_cli::terminal::print_value(&line(kv)));
 }
 
 fn line(kv: &KeyValue) -> String {
@@ -151,7 +151,7 @@ fn line(kv: &KeyValue) -> String {
     }
 }
 
-fn tell_deleted(reply: &pb::DeleteRangeResponse, json: bool) {
+fn print_deleted(reply: &pb::DeleteRangeResponse, json: bool) {
     let before: Vec<Value> = reply.prev_kvs.iter().map(key_value).collect();
     let value = json!({
         "revision": revision(reply.header), "deleted": reply.deleted, "prev_kvs": before,
@@ -160,7 +160,7 @@ fn tell_deleted(reply: &pb::DeleteRangeResponse, json: bool) {
     print(json, &value, &format!("{} deleted{lines}", reply.deleted));
 }
 
-fn tell_txn(reply: &pb::TxnResponse, json: bool) {
+fn print_txn(reply: &pb::TxnResponse, json: bool) {
     if json {
         let did: Vec<Value> = reply.responses.iter().map(did).collect();
         let revision = revision(reply.header);
@@ -171,9 +171,9 @@ fn tell_txn(reply: &pb::TxnResponse, json: bool) {
     tell(outcome);
     for response in &reply.responses {
         match &response.response {
-            Some(Response::ResponseRange(range)) => tell_range(range, false, false),
-            Some(Response::ResponsePut(put)) => tell_put(put, false),
-            Some(Response::ResponseDeleteRange(deleted)) => tell_deleted(deleted, false),
+            Some(Response::ResponseRange(range)) => print_range(range, false, false),
+            Some(Response::ResponsePut(put)) => print_put(put, false),
+            Some(Response::ResponseDeleteRange(deleted)) => print_deleted(deleted, false),
             _ => {}
         }
     }

@@ -173,7 +173,7 @@ impl Action {
                 let reply: pb::MemberAddResponse =
                     client.once(&format!("{METHOD}Add"), &request).await?;
                 if !json {
-                    tell_next_step(&reply);
+                    print_next_step(&reply);
                 }
                 reply.members
             }
@@ -200,7 +200,7 @@ fn url(address: &str) -> String {
     if address.contains("://") { address.to_string() } else { format!("http://{address}") }
 }
 
-fn tell_next_step(reply: &pb::MemberAddResponse) {
+fn print_next_step(reply: &pb::MemberAddResponse) {
     let id = reply.member.as_ref().map_or(0, |member| member.id);
     let cluster = reply.header.as_ref().map_or(0, |header| header.cluster_id);
     say(&format!(

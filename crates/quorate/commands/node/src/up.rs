@@ -138,7 +138,7 @@ impl Up {
         }
         layout.moves.iter().for_each(|moved| say(moved));
         let mut playground = self.open_playground(&directory, &cluster, &layout)?;
-        let stop = heed_signals()?;
+        let stop = handle_signals()?;
         let mut children = Children::default();
         for entry in &mut cluster.nodes {
             let child = start(&directory, entry.id, None)?;
@@ -305,8 +305,8 @@ impl Up {
     }
 }
 
-fn heed_signals() -> Result<Stop, Failure> {
-    Stop::heed([SIGINT, SIGTERM]).map_err(|error| {
+fn handle_signals() -> Result<Stop, Failure> {
+    Stop::install_handlers([SIGINT, SIGTERM]).map_err(|error| {
         Failure::new(Kind::Data, "listen for Ctrl-C", error, "is there enough memory?")
     })
 }

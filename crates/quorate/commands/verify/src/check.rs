@@ -214,7 +214,7 @@ impl Check {
                 return Err(self
                     .unreadable(&format!("`{promise}` is about transactions, this is a {name}")));
             }
-            done.push(self.tell_kept(promise, &keeps(model, &history, promise)));
+            done.push(self.print_promise(promise, &keeps(model, &history, promise)));
         }
         Ok(strictest(&done))
     }
@@ -236,7 +236,7 @@ impl Check {
                 }
             };
             let kept = self.with_limits(|limits| serializable(&history, promise, limits));
-            done.push(self.tell_kept(promise, &kept));
+            done.push(self.print_promise(promise, &kept));
         }
         if self.html.is_some() {
             let verdict = self.with_limits(|limits| quorate_checker::check(&Txn, &history, limits));
@@ -281,7 +281,7 @@ impl Check {
         write(path, &Picture::of(&title, model, history, verdict).to_html())
     }
 
-    fn tell_kept(&self, promise: Promise, kept: &Kept) -> Done {
+    fn print_promise(&self, promise: Promise, kept: &Kept) -> Done {
         let (done, answer, ways) = match kept {
             Kept::Yes => (Done::Yes, "kept", vec![]),
             Kept::No(broken) => (Done::No, "broken", broken.iter().map(in_words).collect()),
@@ -295,7 +295,7 @@ impl Check {
             tell(&line.to_string());
         } else {
             tell(&format!("{}: {promise} {answer}", self.file.display()));
-            ways.iter().take(BREACHES_TOLD).for_each(|way| tell(&format!("  {way}")));
+            ways.iter().take(BREACHES_SHOWN).for_each(|way| tell(&format!("  {way}")));
         }
         done
     }
@@ -336,7 +336,7 @@ struct Report<'r, M: HistoryFormat> {
 }
 
 /// The number of violations to print in full.
-const BREACHES_TOLD: usize = 5;
+const BREACHES_SHOWN: usize = 5;
 
 impl<M: HistoryFormat> Report<'_, M> {
     fn text(&self) -> String {
@@ -404,14 +404,14 @@ impl<M: HistoryFormat> Report<'_, M> {
 /// Describes each violation, with a small diagram of the conflicting operations.
 pub fn breach_lines<M: Model>(model: &M, history: &HistoryOf<M>, verdict: &Verdict) -> Vec<String> {
     let mut lines = Vec::new();
-    for (part, breach) in verdict.breaches().take(BREACHES_TOLD) {
+    for (part, breach) in verdict.breaches().take(BREACHES_SHOWN) {
         lines.push(String::new());
         lines.push(format!("{}{}", of_key(part), breach.why));
         let core = breach.core.as_deref().filter(|core| core.len() <= OPERATIONS_DRAWN);
         lines.push(String::new());
         lines.extend(timeline(model, history, core.unwrap_or(&[breach.stuck])));
     }
-    let more = verdict.breaches().count().saturating_sub(BREACHES_TOLD);
+    let more = verdict.breaches().count().saturating_sub(BREACHES_SHOWN);
     lines.extend((more > 0).then(|| format!("and {more} more keys break")));
     lines
 }

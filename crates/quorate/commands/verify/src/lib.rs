@@ -8,5 +8,5 @@ pub use verify::Verify;
 // The playground runs the same workload.
 pub use check::breach_lines;
 pub use verify::grpc::{Answer, KvClient, Unanswered};
-pub use verify::keys::{Client, ended, told};
-pub use verify::record::{By, End, tell};
+pub use verify::keys::{Client, ended, history_value};
+pub use verify::record::{AnsweredBy, End, tell};

@@ -265,7 +265,7 @@ impl Command {
                 if json {
                     print(json, &value, "")
                 } else {
-                    quorate_cli::terminal::tell_value(&text)
+                    quorate_cli::terminal::print_value(&text)
                 }
             }
             Self::Set { path, data, version } => {

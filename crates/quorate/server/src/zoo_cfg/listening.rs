@@ -190,7 +190,7 @@ mod tests {
             let found = [own.port(PORT), own.port(TLS_PORT)].map(|at| at.map(|at| at.to_string()));
             assert_eq!(found, [plain, tls].map(|at| at.map(str::to_owned)), "{text}");
         }
-        for (text, told) in [
+        for (text, expected) in [
             (
                 "clientPort=2181\nserver.1=localhost:2888:3888;2182\n",
                 "line 3: server.1=localhost:2888:3888;2182: conflicts with the client address 0.0.0.0:2181",
@@ -204,7 +204,7 @@ mod tests {
             ("tickTime=2000\n", "no client could connect"),
         ] {
             let refused = refusal(&format!("dataDir=HERE\n{text}"));
-            assert!(refused.contains(told), "{text:?} gives {refused}");
+            assert!(refused.contains(expected), "{text:?} gives {refused}");
         }
     }
 

@@ -230,7 +230,7 @@ mod tests {
     /// and suggests an alternative.
     #[test]
     fn unsupported_security_settings_prevent_startup() {
-        for (ports, demand, told) in [
+        for (ports, demand, expected) in [
             (PLAIN, "sslQuorum=True", "`sslQuorum=true` needs `ssl.quorum.keyStore.location`"),
             (PLAIN, "sslQuorum=", "line 3: sslQuorum=: write `true` or `false`"),
             (
@@ -277,7 +277,7 @@ mod tests {
             ),
         ] {
             let refused = refusal(&format!("dataDir=HERE\n{ports}{demand}\n"));
-            assert!(refused.contains(told), "{ports}{demand} gives {refused}");
+            assert!(refused.contains(expected), "{ports}{demand} gives {refused}");
         }
     }
 

@@ -9,7 +9,7 @@ use quorate_management::roles::{End, RestartProgress, RestartRequest};
 use serde_json::{Value, json};
 
 use super::by_hand::{check_downtime, order};
-use super::{POLL, STOPPED, Survey, Upgrade, request, run_command, tell_back};
+use super::{POLL, STOPPED, Survey, Upgrade, print_return, request, run_command};
 
 const WHAT: &str = "restart the nodes";
 /// The leader stops a restart that has stalled. The command waits this much longer for that.
@@ -50,7 +50,7 @@ impl Upgrade {
                 }
                 for &node in restart.done.iter().skip(shown.done) {
                     shown.restart(node);
-                    tell_back(Survey::take(&admins).as_ref().unwrap_or(first), node);
+                    print_return(Survey::take(&admins).as_ref().unwrap_or(first), node);
                     shown.done += 1;
                     changed_at = Instant::now();
                 }

@@ -9,11 +9,11 @@ use quorate_management::roles::Restarter;
 use quorate_server::NodeStatus;
 use quorate_server::health::assess_gathered;
 
-use super::{POLL, STOPPED, Survey, Upgrade, hold, run_command, tell_back};
+use super::{POLL, STOPPED, Survey, Upgrade, hold, print_return, run_command};
 
 /// The cluster must be whole in this many polls in a row. The nodes need a moment to report what a
 /// restarted node has missed.
-const CALM_POLLS: usize = 3;
+const STABLE_POLLS: usize = 3;
 /// With fewer voters, a restart leaves no majority.
 const VOTERS_MIN: usize = 3;
 
@@ -46,7 +46,7 @@ impl Upgrade {
             }
             let restarted = Some((id, before.unix_ms));
             survey = watch.until_whole(&format!("go on after n{id}"), restarted)?;
-            tell_back(&survey, id);
+            print_return(&survey, id);
             if self.hold && !is_held {
                 is_held = hold::set(&survey)?;
             }
@@ -130,7 +130,7 @@ impl Watch {
         let (began, mut calm, mut told) = (Instant::now(), 0, String::new());
         loop {
             match self.look(restarted) {
-                Ok(survey) if calm + 1 == CALM_POLLS => return Ok(survey),
+                Ok(survey) if calm + 1 == STABLE_POLLS => return Ok(survey),
                 Ok(_) => calm += 1,
                 Err(cause) if began.elapsed() >= self.timeout => {
                     return Err(Failure::new(Kind::Refused, what, cause, STOPPED));

@@ -120,7 +120,7 @@ fn request<T: DeserializeOwned>(
     }
 }
 
-fn tell_back(survey: &Survey, id: u64) {
+fn print_return(survey: &Survey, id: u64) {
     let version = survey.nodes().find(|node| node.id == id).map_or("", |it| &it.version);
     tell(&format!("n{id} is back, with version {version}"));
 }

@@ -85,10 +85,10 @@ impl Credentials {
         }
         let answer = request(Some(token_only))?;
         if answer.status != 401 {
-            static TOLD: Once = Once::new();
+            static WARNED: Once = Once::new();
             let fault =
                 self.fault.get_or_init(|| "the cluster refuses the folder's certificate".into());
-            TOLD.call_once(|| {
+            WARNED.call_once(|| {
                 say(&format!("note: {fault}, so the token is used alone; {}", how_to_renew()));
             });
         }

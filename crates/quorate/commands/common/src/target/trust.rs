@@ -10,7 +10,7 @@ use crate::cluster::NODE_CONFIG;
 
 const ROOT: u32 = 0;
 /// Debian and Red Hat give lower ids to system accounts.
-const FIRST_PERSON: u32 = 1_000;
+const FIRST_USER_ID: u32 = 1_000;
 
 /// The user who runs the command.
 pub(super) struct Caller {
@@ -93,7 +93,7 @@ fn is_service_account(user: u32) -> bool {
                 || entry.ends_with(b"/false"),
         )
     };
-    user < FIRST_PERSON || has_no_shell() == Some(true)
+    user < FIRST_USER_ID || has_no_shell() == Some(true)
 }
 
 #[cfg(test)]

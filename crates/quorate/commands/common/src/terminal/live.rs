@@ -43,7 +43,7 @@ pub trait View {
     const KEYS: &str;
 
     /// Stores new data.
-    fn take(&mut self, news: Self::Update);
+    fn take(&mut self, update: Self::Update);
 
     /// Renders the view to fit a height of roughly `lines` rows.
     fn text(&self, colours: bool, lines: usize) -> String;
@@ -53,7 +53,7 @@ pub trait View {
 }
 
 /// How often to check for key presses and newly fetched data.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The view's height if stdout is not a terminal.
 const LINES: usize = 60;
 
@@ -63,10 +63,10 @@ pub fn watch<V: View>(
     pace: Pace,
     ask: impl FnMut() -> V::Update + Send + 'static,
 ) -> Result<(), Failure> {
-    let news = ask_in_turn(pace, ask);
+    let update = ask_in_turn(pace, ask);
     let shown = match io::stdin().is_terminal() && io::stdout().is_terminal() {
-        true => on_a_screen(view, &news),
-        false => below_each_other(view, &news),
+        true => on_a_screen(view, &update),
+        false => below_each_other(view, &update),
     };
     match shown {
         // Exit normally if the reading process has closed the pipe.
@@ -82,7 +82,7 @@ fn ask_in_turn<N: Send + 'static>(
     pace: Pace,
     mut ask: impl FnMut() -> N + Send + 'static,
 ) -> Receiver<N> {
-    let (sender, news) = sync_channel(1);
+    let (sender, update) = sync_channel(1);
     std::thread::spawn(move || {
         for _ in 0..pace.rounds.unwrap_or(u64::MAX) {
             let next = Instant::now() + Duration::from_secs_f64(pace.interval);
@@ -92,30 +92,30 @@ fn ask_in_turn<N: Send + 'static>(
             std::thread::sleep(next.saturating_duration_since(Instant::now()));
         }
     });
-    news
+    update
 }
 
-fn below_each_other<V: View>(mut view: V, news: &Receiver<V::Update>) -> io::Result<()> {
-    for news in news {
-        view.take(news);
+fn below_each_other<V: View>(mut view: V, update: &Receiver<V::Update>) -> io::Result<()> {
+    for update in update {
+        view.take(update);
         writeln!(io::stdout(), "{}\n", harmless(&view.text(colours(), LINES), colours()))?;
     }
     Ok(())
 }
 
-fn on_a_screen<V: View>(mut view: V, news: &Receiver<V::Update>) -> io::Result<()> {
+fn on_a_screen<V: View>(mut view: V, update: &Receiver<V::Update>) -> io::Result<()> {
     let screen = Screen::open()?;
     while !screen.stop.is_wanted() {
         let mut changed = false;
-        match news.try_recv() {
-            Ok(news) => {
-                view.take(news);
+        match update.try_recv() {
+            Ok(update) => {
+                view.take(update);
                 changed = true;
             }
             Err(TryRecvError::Empty) => {}
             Err(TryRecvError::Disconnected) => return Ok(()),
         }
-        if event::poll(LOOK)? {
+        if event::poll(POLL_INTERVAL)? {
             match event::read()? {
                 Event::Key(key) if ends(key) => return Ok(()),
                 Event::Key(KeyEvent { code: KeyCode::Char(key), .. }) => view.press(key),
@@ -149,7 +149,8 @@ struct Screen {
 
 impl Screen {
     fn open() -> io::Result<Self> {
-        let stop = Stop::heed([signal_hook::consts::SIGTERM, signal_hook::consts::SIGHUP])?;
+        let stop =
+            Stop::install_handlers([signal_hook::consts::SIGTERM, signal_hook::consts::SIGHUP])?;
         terminal::enable_raw_mode()?;
         // Create the guard now, so that the terminal is restored if a later step fails.
         let screen = Self { stop };

@@ -72,7 +72,7 @@ pub fn redraw(line: &str) {
 }
 
 /// Prints stored data. It is escaped only on a terminal, so that a script gets the value itself.
-pub fn tell_value(text: &str) {
+pub fn print_value(text: &str) {
     use std::io::{IsTerminal, Write, stdout};
     if stdout().is_terminal() {
         return crate::failure::tell(&harmless(text, false));

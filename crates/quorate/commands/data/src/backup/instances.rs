@@ -8,7 +8,7 @@ use quorate_cli::failure::{Failure, Kind, say};
 use quorate_redis::Store;
 use serde_json::json;
 
-use super::nodes::Miss;
+use super::nodes::RequestError;
 use super::options::unreadable;
 use super::restore::{Report, Restoring, not_in_backup};
 use super::saved::state_of;
@@ -25,7 +25,7 @@ impl Restoring {
         let names = self.manifest.parts.iter().filter_map(|part| part.name.strip_prefix(PREFIX));
         let names = Vec::from_iter(names.filter(|name| !name.contains('/')));
         for name in &names {
-            if let Err(Miss::Refused(409, cause)) = self.cluster.check_name_is_free(name) {
+            if let Err(RequestError::Refused(409, cause)) = self.cluster.check_name_is_free(name) {
                 say(&format!("{PREFIX}{name}: {cause}"));
                 continue;
             }

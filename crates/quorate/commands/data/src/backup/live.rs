@@ -8,14 +8,14 @@ use quorate_cli::failure::say;
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Extent};
 
-use super::nodes::{Cluster, Miss, SNAPSHOT_TIMEOUT, successful};
+use super::nodes::{Cluster, RequestError, SNAPSHOT_TIMEOUT, successful};
 
-impl From<Miss> for Fault {
-    fn from(miss: Miss) -> Self {
+impl From<RequestError> for Fault {
+    fn from(miss: RequestError) -> Self {
         match miss {
-            Miss::Transient(cause) => Self::Unavailable(cause),
-            Miss::Refused(status, cause) => Self::Refused(status, cause),
-            Miss::Local(failure) => Self::Unavailable(failure.cause().into()),
+            RequestError::Transient(cause) => Self::Unavailable(cause),
+            RequestError::Refused(status, cause) => Self::Refused(status, cause),
+            RequestError::Local(failure) => Self::Unavailable(failure.cause().into()),
         }
     }
 }
@@ -32,7 +32,7 @@ impl LiveCluster for Cluster {
             let mut response = successful(admin::request(node, &request, SNAPSHOT_TIMEOUT))?;
             let received = if response.status == 204 { Ok(()) } else { receive(&mut response) };
             if let Err(Fault::Unavailable(cause)) = received {
-                return Err(Miss::Transient(cause));
+                return Err(RequestError::Transient(cause));
             }
             if let Some(text) = response.header("quorate-omitted") {
                 say(&format!("{part}: {text}"));

@@ -40,7 +40,7 @@ use quorate_cli::failure::{Done, Failure};
 use quorate_cli::units::parse_size;
 
 pub use new_cluster::{FirstStates, Source};
-pub(crate) use nodes::{Cluster, Miss};
+pub(crate) use nodes::{Cluster, RequestError};
 use options::Location;
 pub use options::{Password, RevisionOptions};
 pub use restore::Restore;

@@ -68,7 +68,10 @@ impl Cluster {
     }
 
     /// Downloads a snapshot, and loads it. A state that was never used is empty.
-    pub(crate) fn snapshot<S: StateMachine + Default>(&self, request: &str) -> Result<S, Miss> {
+    pub(crate) fn snapshot<S: StateMachine + Default>(
+        &self,
+        request: &str,
+    ) -> Result<S, RequestError> {
         self.members.retry(|node| {
             match successful(admin::request(node, request, SNAPSHOT_TIMEOUT))? {
                 response if response.status == 204 => Ok(S::default()),
@@ -78,14 +81,14 @@ impl Cluster {
     }
 
     /// The names of a service's items.
-    pub(super) fn items(&self, service: &str) -> Result<Vec<String>, Miss> {
+    pub(super) fn items(&self, service: &str) -> Result<Vec<String>, RequestError> {
         let list = self.members.call(&format!("GET /backup/{service}"), &[])?.unwrap_or_default();
         Ok(serde_json::from_slice(&list).map_err(io::Error::from)?)
     }
 }
 
 /// Why an attempt has failed.
-pub(crate) enum Miss {
+pub(crate) enum RequestError {
     /// Another attempt may succeed.
     Transient(String),
     /// The status and the cause of a refusal.
@@ -94,19 +97,19 @@ pub(crate) enum Miss {
     Local(Failure),
 }
 
-impl From<io::Error> for Miss {
+impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> Self {
         Self::Transient(error.to_string())
     }
 }
 
-impl From<Failure> for Miss {
+impl From<Failure> for RequestError {
     fn from(failure: Failure) -> Self {
         Self::Local(failure)
     }
 }
 
-impl Miss {
+impl RequestError {
     pub(crate) fn into_failure(self, what: &str) -> Failure {
         match self {
             Self::Transient(cause) => Failure::new(
@@ -123,13 +126,13 @@ impl Miss {
     }
 }
 
-pub(super) fn successful(response: io::Result<Response>) -> Result<Response, Miss> {
+pub(super) fn successful(response: io::Result<Response>) -> Result<Response, RequestError> {
     let response = response?;
     let cause = |response: Response| response.text().map(|body| admin::text_of(&body, "error"));
     match response.status {
         200..300 => Ok(response),
-        421 | 500.. => Err(Miss::Transient(cause(response)?)),
-        status => Err(Miss::Refused(status, cause(response)?)),
+        421 | 500.. => Err(RequestError::Transient(cause(response)?)),
+        status => Err(RequestError::Refused(status, cause(response)?)),
     }
 }
 
@@ -158,26 +161,26 @@ impl Nodes {
 
     pub(super) fn retry<T>(
         &self,
-        mut attempt: impl FnMut(Address) -> Result<T, Miss>,
-    ) -> Result<T, Miss> {
+        mut attempt: impl FnMut(Address) -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
         let mut deadline = None;
         loop {
             let (at, node) = self.choose();
             let cause = match attempt(node.clone()) {
-                Err(Miss::Transient(cause)) => cause,
+                Err(RequestError::Transient(cause)) => cause,
                 result => return result,
             };
             let now = Instant::now();
             lock(&self.all)[at].1 = now + self.retry_for;
             if now >= *deadline.get_or_insert(now + self.retry_for) {
-                return Err(Miss::Transient(format!("{node}: {cause}")));
+                return Err(RequestError::Transient(format!("{node}: {cause}")));
             }
             std::thread::sleep(PAUSE);
         }
     }
 
     /// Returns the body of the reply, or `None` for status 204.
-    pub(crate) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, Miss> {
+    pub(crate) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, RequestError> {
         self.retry(|node| {
             let mut response = successful(admin::send(node, request, body, TIMEOUT))?;
             let length = response.header("content-length").and_then(|it| it.parse().ok());

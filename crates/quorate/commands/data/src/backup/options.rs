@@ -8,7 +8,7 @@ use quorate_backup::{Fault, StoreError};
 use quorate_cli::failure::{Failure, Kind};
 use quorate_runtime::catalog::RevisionGap;
 
-use super::nodes::Miss;
+use super::nodes::RequestError;
 use crate::repository::{self, Access, Repository};
 
 #[derive(Args)]
@@ -117,8 +117,8 @@ pub(super) fn unreadable(error: io::Error) -> Failure {
 /// `what` is the action that has failed, unless the fault names a more exact one.
 pub(super) fn explain(what: &str, fault: Fault) -> Failure {
     match fault {
-        Fault::Unavailable(cause) => Miss::Transient(cause).into_failure(what),
-        Fault::Refused(status, cause) => Miss::Refused(status, cause).into_failure(what),
+        Fault::Unavailable(cause) => RequestError::Transient(cause).into_failure(what),
+        Fault::Refused(status, cause) => RequestError::Refused(status, cause).into_failure(what),
         Fault::Unreadable(error) => unreadable(error),
         Fault::Unwritable(error) => {
             let help =

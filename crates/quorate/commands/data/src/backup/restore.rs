@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::instances::is_of_instance;
 use super::new_cluster::{FirstStates, Source};
-use super::nodes::{Cluster, Miss};
+use super::nodes::{Cluster, RequestError};
 use super::options::{Password, RevisionOptions, unreadable};
 use super::paused;
 use super::saved::select;
@@ -255,7 +255,7 @@ impl Restoring {
         {
             match self.put_item(part, &part.name) {
                 Ok(()) => count += 1,
-                Err(Miss::Refused(409, cause)) if self.has_item(&part.name) => {
+                Err(RequestError::Refused(409, cause)) if self.has_item(&part.name) => {
                     say(&format!("{}: {cause}", part.name))
                 }
                 Err(miss) => report.left_out.push(format!(
@@ -275,7 +275,7 @@ impl Restoring {
         self.cluster.items(service).is_ok_and(|items| items.iter().any(|it| it == item))
     }
 
-    fn put_item(&self, part: &Part, name: &str) -> Result<(), Miss> {
+    fn put_item(&self, part: &Part, name: &str) -> Result<(), RequestError> {
         let body = self.repository.joined(&part.pieces).map_err(unreadable)?;
         self.cluster.members.call(&format!("PUT /backup/{name}"), &body).map(drop)
     }

@@ -21,7 +21,7 @@ use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
 use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 
-use super::nodes::{Miss, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
+use super::nodes::{RequestError, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
 use super::options::unreadable;
 use super::restore::{Report, Restoring, not_in_backup};
 use super::saved::{namespace_of, not_loaded};
@@ -287,7 +287,12 @@ impl Restoring {
         Ok(progress.moved.into_inner())
     }
 
-    fn send(&self, writes: &[Write], damaged: &Damaged, progress: &Progress) -> Result<(), Miss> {
+    fn send(
+        &self,
+        writes: &[Write],
+        damaged: &Damaged,
+        progress: &Progress,
+    ) -> Result<(), RequestError> {
         let length = writes.iter().map(|write| write.head().len() as u64 + write.length()).sum();
         let is_unread = Cell::new(false);
         let store_error = OnceCell::new();

@@ -12,7 +12,7 @@ use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
 use quorate_server::CATALOG;
 
-use super::nodes::{Cluster, Miss};
+use super::nodes::{Cluster, RequestError};
 use super::options::explain;
 use super::single_file::has_users;
 use super::{Backup, FILES, RECORDS, list};
@@ -62,7 +62,7 @@ fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>,
         cluster.members.call("POST /backup/records", &[]).map_err(|it| it.into_failure(what))?;
     let records = from_backup(&mut file.as_deref().unwrap_or_default());
     let records =
-        records.map_err(|error| Miss::from(error).into_failure(what))?.unwrap_or_default();
+        records.map_err(|error| RequestError::from(error).into_failure(what))?.unwrap_or_default();
     let is_allowed = options.password.is_set() || options.unencrypted_secrets;
     if has_users(&records) && !is_allowed {
         let help = "encrypt the repository with --password-file, or add --unencrypted-secrets";

@@ -22,16 +22,16 @@ use serde_json::json;
 use super::new_cluster::{FirstStates, service};
 use super::nodes::{Cluster, SNAPSHOT_TIMEOUT};
 use super::{Backup, Restore, file_writer};
-use crate::import::{Founded, count_keys};
+use crate::import::{NewCluster, count_keys};
 
 impl Backup {
     pub(super) fn save_file(&self, to: &Path) -> Result<Done, Failure> {
         let admin = quorate_cli::target::one_admin(self.admin.as_deref())?;
         let what = format!("back up {admin}");
-        let aside = to.with_added_extension("unfinished");
-        let backup = Contents::download(&admin, &aside)?;
+        let temporary = to.with_added_extension("unfinished");
+        let backup = Contents::download(&admin, &temporary)?;
         if backup.records.as_ref().is_some_and(has_users) && !self.unencrypted_secrets {
-            _ = std::fs::remove_file(&aside);
+            _ = std::fs::remove_file(&temporary);
             let help = "use --repository with --password-file, or add --unencrypted-secrets";
             return Err(Failure::new(
                 Kind::Usage,
@@ -40,7 +40,7 @@ impl Backup {
                 help,
             ));
         }
-        rename_durably(&aside, to).map_err(|error| {
+        rename_durably(&temporary, to).map_err(|error| {
             Failure::new(Kind::Data, &what, error, "is the directory writable?")
         })?;
         let status =
@@ -235,7 +235,7 @@ impl Restore {
         let backup = Contents::read(from)?;
         let (found, read) = (backup.json(), backup.text());
         let (sessions, ephemerals) = (backup.tree.sessions().len(), backup.tree.ephemerals());
-        let mut founded = Founded {
+        let mut founded = NewCluster {
             cluster: 0,
             zxid: StartPosition::after(backup.tree.last_zxid()).zxid,
             directories: self.to.iter().map(|path| absolute(path)).collect(),

@@ -8,9 +8,9 @@ use quorate_cli::failure::{Done, Failure, tell};
 use quorate_etcd::store::Store;
 use serde_json::{Value, json};
 
+use super::bootstrap_cluster;
 use super::complete::Completeness;
 use super::etcd_files::{self, Found};
-use super::found_cluster;
 use super::redis::RedisData;
 use super::report::founded_line;
 
@@ -58,7 +58,7 @@ impl Etcd {
         let founded = match &self.to[..] {
             directories if complete.is_ok() && !directories.is_empty() => {
                 let redis = redis.as_mut().map(|data| &mut data.store);
-                Some(found_cluster(directories, None, Some(&mut found.store), redis)?)
+                Some(bootstrap_cluster(directories, None, Some(&mut found.store), redis)?)
             }
             _ => None,
         };

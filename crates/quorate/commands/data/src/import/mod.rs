@@ -31,7 +31,7 @@ use complete::Completeness;
 use report::Report;
 
 pub(crate) use redis::{NAMED_KEYS_MAX, RedisData, count_keys, summary};
-pub(crate) use report::Founded;
+pub(crate) use report::NewCluster;
 
 /// Create a cluster from ZooKeeper, etcd or Redis data
 #[derive(Subcommand)]
@@ -237,16 +237,16 @@ impl Zookeeper {
         imported: &ImportedTree,
         store: Option<Store>,
         redis: Option<quorate_redis::Store>,
-    ) -> Result<Founded, Failure> {
+    ) -> Result<NewCluster, Failure> {
         let start_position = StartPosition::after(imported.last_zxid);
         let tree = Tree::bootstrap(imported, start_position).map_err(|flaw| {
             Failure::new(Kind::BadInput, "import this tree", flaw, "nothing was written")
         })?;
-        Founded::create(&self.to, tree, start_position.zxid, store, redis)
+        NewCluster::create(&self.to, tree, start_position.zxid, store, redis)
     }
 }
 
-impl Founded {
+impl NewCluster {
     /// Creates a cluster whose tree starts at `zxid`.
     pub(crate) fn create(
         to: &[PathBuf],
@@ -255,7 +255,7 @@ impl Founded {
         mut store: Option<Store>,
         mut redis: Option<quorate_redis::Store>,
     ) -> Result<Self, Failure> {
-        let cluster = found_cluster(to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
+        let cluster = bootstrap_cluster(to, Some(&mut tree), store.as_mut(), redis.as_mut())?;
         let directories = to.iter().map(|path| absolute(path)).collect();
         let keys = store.as_ref().map_or(0, Store::keys);
         Ok(Self { cluster, zxid, directories, znodes: tree.znodes(), keys })
@@ -273,7 +273,7 @@ fn directories(zoo_cfg: &Path) -> Result<(Option<PathBuf>, Option<PathBuf>), Fai
 
 /// Creates data directories for nodes 1, 2, ... and initializes them with the given states. Returns
 /// the new cluster's id.
-fn found_cluster(
+fn bootstrap_cluster(
     directories: &[PathBuf],
     tree: Option<&mut Tree>,
     store: Option<&mut Store>,

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::redis_instance::file_input;
 use super::report::founded_line;
-use super::{found_cluster, redis_aof, redis_follow, redis_sync};
+use super::{bootstrap_cluster, redis_aof, redis_follow, redis_sync};
 use crate::backup::Cluster;
 use crate::instance::{Load, Origin, Size, instance_name};
 
@@ -95,7 +95,7 @@ impl Redis {
                 return Err(Failure::new(Kind::Usage, "import them", cause, "add --instance NAME"));
             }
         };
-        let found = || found_cluster(&self.to, None, None, Some(&mut data.store));
+        let found = || bootstrap_cluster(&self.to, None, None, Some(&mut data.store));
         let cluster = (!self.to.is_empty()).then(found).transpose()?.map(|id| format!("{id:x}"));
         if self.json {
             let report = json!({

@@ -32,7 +32,7 @@ pub(super) fn start(server: &Endpoints, follows: bool) -> io::Result<Source> {
     let runtime = quorate_cli::process::runtime()?;
     let connection = wait(&runtime, TIMEOUT, request(server, follows))?;
     let download =
-        Download { connection, runtime, patience: TIMEOUT, heard_at: Instant::now(), report: None };
+        Download { connection, runtime, wait_max: TIMEOUT, heard_at: Instant::now(), report: None };
     let (mut input, mut offset) = (BufReader::with_capacity(64 << 10, download), 0);
     loop {
         let mut line = String::new();
@@ -76,10 +76,10 @@ pub(super) fn last_offset(server: &Endpoints) -> io::Result<u64> {
 
 fn wait<T>(
     runtime: &Runtime,
-    patience: Duration,
+    wait_max: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    runtime.block_on(async { timeout(patience, work).await? })
+    runtime.block_on(async { timeout(wait_max, work).await? })
 }
 
 impl Source {
@@ -94,10 +94,10 @@ impl Source {
     pub(super) fn next_command(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
         let download = self.input.get_mut();
         download.report.iter_mut().for_each(|(offset, _)| *offset = self.offset);
-        download.patience = POLL;
+        download.wait_max = POLL;
         let arrived = self.input.fill_buf().map(|bytes| bytes.first().copied());
         let download = self.input.get_mut();
-        download.patience = TIMEOUT;
+        download.wait_max = TIMEOUT;
         match arrived {
             Err(error)
                 if error.kind() == ErrorKind::TimedOut && download.heard_at.elapsed() < TIMEOUT =>
@@ -147,7 +147,7 @@ impl Read for Source {
 struct Download {
     connection: Connection,
     runtime: Runtime,
-    patience: Duration,
+    wait_max: Duration,
     heard_at: Instant,
     /// The offset to acknowledge, and when to do so next.
     report: Option<(u64, Instant)>,
@@ -159,7 +159,7 @@ impl Read for Download {
             self.connection.output.extend(encode(&["REPLCONF", "ACK", &offset.to_string()]));
             *at = Instant::now() + ACKNOWLEDGE_EVERY;
         }
-        let length = wait(&self.runtime, self.patience, self.connection.read_raw(buffer))?;
+        let length = wait(&self.runtime, self.wait_max, self.connection.read_raw(buffer))?;
         self.heard_at = Instant::now();
         Ok(length)
     }

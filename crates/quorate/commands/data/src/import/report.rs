@@ -24,12 +24,12 @@ pub(super) struct Report {
     pub(super) keys: Option<String>,
     /// The differences between the imported tree and a running ensemble, if `--check` was given.
     pub(super) differences: Option<Vec<Difference>>,
-    pub(super) founded: Option<Founded>,
+    pub(super) founded: Option<NewCluster>,
 }
 
 /// A new cluster.
 #[derive(Debug)]
-pub(crate) struct Founded {
+pub(crate) struct NewCluster {
     pub(crate) cluster: u64,
     pub(crate) zxid: Zxid,
     pub(crate) directories: Vec<PathBuf>,
@@ -65,7 +65,7 @@ impl Report {
             let shown = differences.iter().take(DIFFERENCES_SHOWN);
             lines.extend(shown.map(|difference| format!("          {difference}")));
         }
-        lines.extend(self.founded.as_ref().map(Founded::text));
+        lines.extend(self.founded.as_ref().map(NewCluster::text));
         lines.join("\n")
     }
 
@@ -79,7 +79,7 @@ impl Report {
             "last_zxid": format!("0x{:x}", s.last_zxid.0), "containers": s.containers, "ttl": s.ttl,
             "etcd": self.keys, "restricted": s.restricted, "quotas": s.quotas, "ephemerals_dropped": s.ephemerals,
             "differences": self.differences.as_ref().map(told),
-            "founded": self.founded.as_ref().map(Founded::json),
+            "founded": self.founded.as_ref().map(NewCluster::json),
         })
     }
 }
@@ -90,7 +90,7 @@ pub(super) fn founded_line(cluster: &str, directories: &[PathBuf]) -> String {
     format!("founded   cluster {cluster} in {}", paths.join(", "))
 }
 
-impl Founded {
+impl NewCluster {
     /// The last lines of a report.
     pub(crate) fn text(&self) -> String {
         let directories: Vec<String> =

@@ -22,7 +22,7 @@ use quorate_keyspace::Keyspace;
 use quorate_keyspace::rdb::{Record, Rewrite};
 use serde_json::{Value, json};
 
-use crate::backup::{Cluster, Miss};
+use crate::backup::{Cluster, RequestError};
 use crate::import::summary;
 use census::Census;
 use loader::Loader;
@@ -100,7 +100,7 @@ impl Load<'_> {
         // Nothing may be evicted, so the policy comes last.
         let policy = self.options["policy"].take();
         self.options["loading"] = true.into();
-        let failed = |miss: Miss| miss.into_failure(&what);
+        let failed = |miss: RequestError| miss.into_failure(&what);
         if let Some(unfinished) = cluster.delete_unfinished(self.name).map_err(failed)? {
             loader.wait_until_deleted(unfinished.options["password"].as_str())?;
         }

@@ -5,7 +5,7 @@ use std::io;
 use serde_json::Value;
 
 use super::DEFAULT;
-use crate::backup::{Cluster, Miss};
+use crate::backup::{Cluster, RequestError};
 
 /// An instance as a backup sees it.
 #[derive(PartialEq)]
@@ -45,9 +45,9 @@ pub(crate) fn instance_name(text: &str) -> Result<String, &'static str> {
 
 impl Cluster {
     /// The named instances. A cluster of an older build has none.
-    pub(crate) fn instances(&self) -> Result<Vec<Listed>, Miss> {
+    pub(crate) fn instances(&self) -> Result<Vec<Listed>, RequestError> {
         let list = match self.json("GET /backup/redis", None) {
-            Err(Miss::Refused(404, _)) => return Ok(Vec::new()),
+            Err(RequestError::Refused(404, _)) => return Ok(Vec::new()),
             list => list?,
         };
         let all =
@@ -56,35 +56,43 @@ impl Cluster {
     }
 
     /// Fails with status 409 if the name belongs to anything but an unfinished load.
-    pub(crate) fn check_name_is_free(&self, name: &str) -> Result<(), Miss> {
+    pub(crate) fn check_name_is_free(&self, name: &str) -> Result<(), RequestError> {
         let is_taken = |it: &Listed| it.name == name && !it.is_loading();
         if name == DEFAULT || self.instances()?.iter().any(is_taken) {
-            return Err(Miss::Refused(409, "an instance with this name exists".into()));
+            return Err(RequestError::Refused(409, "an instance with this name exists".into()));
         }
         Ok(())
     }
 
     /// Deletes what an unfinished load has left under this name, and returns it.
-    pub(super) fn delete_unfinished(&self, name: &str) -> Result<Option<Listed>, Miss> {
+    pub(super) fn delete_unfinished(&self, name: &str) -> Result<Option<Listed>, RequestError> {
         let found = self.instances()?.into_iter().find(|it| it.name == name && it.is_loading());
         let Some(instance) = found else { return Ok(None) };
         match self.json(&format!("DELETE /redis/instances/{name}"), None) {
-            Ok(_) | Err(Miss::Refused(404, _)) => Ok(Some(instance)),
+            Ok(_) | Err(RequestError::Refused(404, _)) => Ok(Some(instance)),
             Err(miss) => Err(miss),
         }
     }
 
     /// Returns the fields `instance` and `password`.
-    pub(super) fn create_instance(&self, name: &str, options: &Value) -> Result<Value, Miss> {
+    pub(super) fn create_instance(
+        &self,
+        name: &str,
+        options: &Value,
+    ) -> Result<Value, RequestError> {
         self.json(&format!("POST /redis/instances/{name}"), Some(options))
     }
 
     /// Returns the instance's description.
-    pub(super) fn change_instance(&self, name: &str, options: &Value) -> Result<Value, Miss> {
+    pub(super) fn change_instance(
+        &self,
+        name: &str,
+        options: &Value,
+    ) -> Result<Value, RequestError> {
         Ok(self.json(&format!("PATCH /redis/instances/{name}"), Some(options))?["instance"].take())
     }
 
-    fn json(&self, request: &str, body: Option<&Value>) -> Result<Value, Miss> {
+    fn json(&self, request: &str, body: Option<&Value>) -> Result<Value, RequestError> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let Some(reply) = self.members.call(request, body.as_bytes())? else {
             return Ok(Value::Null);

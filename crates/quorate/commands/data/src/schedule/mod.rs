@@ -97,8 +97,11 @@ impl Schedule {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
         match &self.action {
             Action::Set { options, wait } => {
-                let wish = json!(options.wish()?);
-                self.begin(self.change("schedule backups", "PUT /backup/schedule", &wish)?, *wait)
+                let schedule_request = json!(options.schedule_request()?);
+                self.begin(
+                    self.change("schedule backups", "PUT /backup/schedule", &schedule_request)?,
+                    *wait,
+                )
             }
             Action::Show => self.print(&self.read()?),
             Action::Run { wait } => {

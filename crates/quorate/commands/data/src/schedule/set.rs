@@ -60,7 +60,7 @@ fn second_of_day(text: &str) -> Result<u64, &'static str> {
 }
 
 impl Options {
-    pub(super) fn wish(&self) -> Result<ScheduleRequest, Failure> {
+    pub(super) fn schedule_request(&self) -> Result<ScheduleRequest, Failure> {
         let keep = Keep {
             last: self.keep_last.unwrap_or(0),
             daily: self.keep_daily.unwrap_or(0),

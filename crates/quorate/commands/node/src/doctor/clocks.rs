@@ -8,7 +8,7 @@ use quorate_server::{DataDir, NodeStatus, ServeConfig, ServicesStatus, unix_ms};
 use super::Findings;
 
 /// The largest skew at which two clocks are still considered synchronized.
-const APART_MS: u64 = 500;
+const SKEW_MAX_MS: u64 = 500;
 /// Clock sources that are slow because every read requires at least a system call.
 const SLOW_SOURCES: [&str; 3] = ["hpet", "acpi_pm", "jiffies"];
 
@@ -83,7 +83,7 @@ fn others(config: &ServeConfig) -> (Vec<NodeStatus>, bool) {
 /// between `began` and `ended`, so only a reading outside that interval indicates skew.
 fn compare(found: &mut Findings, node: &NodeStatus, began: u64, ended: u64) {
     let apart = began.saturating_sub(node.unix_ms).max(node.unix_ms.saturating_sub(ended));
-    if apart > APART_MS {
+    if apart > SKEW_MAX_MS {
         let what = format!("the clock of node {} differs by at least {} ms", node.id, apart);
         found.warn(what, "synchronize both clocks (`timedatectl set-ntp true`, chrony)");
     } else {

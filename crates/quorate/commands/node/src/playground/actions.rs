@@ -17,13 +17,13 @@ pub(crate) struct NodeAction {
     pub(crate) node: u64,
     /// The action.
     #[serde(rename = "do")]
-    pub(crate) what: What,
+    pub(crate) what: ActionKind,
 }
 
 /// The kinds of action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum What {
+pub(crate) enum ActionKind {
     /// Graceful shutdown: SIGTERM.
     Stop,
     /// Crash: SIGKILL.
@@ -79,16 +79,18 @@ impl Nodes<'_> {
         allowed(act, state)?;
         let id = node.id;
         Ok(match act.what {
-            What::Stop => {
+            ActionKind::Stop => {
                 // Send SIGCONT as well, because a paused process cannot handle SIGTERM.
                 send(&node, Signal::TERM).and(send(&node, Signal::CONT))?;
                 format!("stopping n{id}")
             }
-            What::Kill => send(&node, Signal::KILL).map(|()| format!("killed n{id} (-9)"))?,
-            What::Pause => send(&node, Signal::STOP).map(|()| format!("n{id} is paused"))?,
-            What::Resume => send(&node, Signal::CONT).map(|()| format!("n{id} has resumed"))?,
-            What::Start => start(id).map(|pid| format!("started n{id}, as process {pid}"))?,
-            What::Slow(ms) => {
+            ActionKind::Kill => send(&node, Signal::KILL).map(|()| format!("killed n{id} (-9)"))?,
+            ActionKind::Pause => send(&node, Signal::STOP).map(|()| format!("n{id} is paused"))?,
+            ActionKind::Resume => {
+                send(&node, Signal::CONT).map(|()| format!("n{id} has resumed"))?
+            }
+            ActionKind::Start => start(id).map(|pid| format!("started n{id}, as process {pid}"))?,
+            ActionKind::Slow(ms) => {
                 self.delay(id, ms)?;
                 match ms {
                     0 => format!("the disk of n{id} is fast again"),
@@ -114,14 +116,14 @@ impl Nodes<'_> {
 fn allowed(act: NodeAction, state: State) -> Result<(), String> {
     let id = act.node;
     match (act.what, state) {
-        (What::Slow(ms), _) if ms > DELAY_MAX_MS => {
+        (ActionKind::Slow(ms), _) if ms > DELAY_MAX_MS => {
             Err(format!("a disk can be slowed by {DELAY_MAX_MS} ms at most"))
         }
-        (What::Slow(_), _) | (What::Start, State::Stopped) => Ok(()),
-        (What::Start, _) => Err(format!("n{id} runs")),
+        (ActionKind::Slow(_), _) | (ActionKind::Start, State::Stopped) => Ok(()),
+        (ActionKind::Start, _) => Err(format!("n{id} runs")),
         (_, State::Stopped) => Err(format!("n{id} is not running")),
-        (What::Pause, State::Paused) => Err(format!("n{id} is already paused")),
-        (What::Resume, State::Runs) => Err(format!("n{id} is not paused")),
+        (ActionKind::Pause, State::Paused) => Err(format!("n{id} is already paused")),
+        (ActionKind::Resume, State::Runs) => Err(format!("n{id} is not paused")),
         _ => Ok(()),
     }
 }
@@ -152,18 +154,18 @@ mod tests {
         let told =
             |what, state| allowed(NodeAction { node: 2, what }, state).err().unwrap_or_default();
         for (what, state, expected) in [
-            (What::Kill, State::Runs, ""),
-            (What::Kill, State::Paused, ""),
-            (What::Kill, State::Stopped, "n2 is not running"),
-            (What::Stop, State::Stopped, "n2 is not running"),
-            (What::Pause, State::Runs, ""),
-            (What::Pause, State::Paused, "n2 is already paused"),
-            (What::Resume, State::Paused, ""),
-            (What::Resume, State::Runs, "n2 is not paused"),
-            (What::Start, State::Stopped, ""),
-            (What::Start, State::Paused, "n2 runs"),
-            (What::Slow(100), State::Stopped, ""),
-            (What::Slow(1 << 20), State::Runs, "a disk can be slowed by 10000 ms at most"),
+            (ActionKind::Kill, State::Runs, ""),
+            (ActionKind::Kill, State::Paused, ""),
+            (ActionKind::Kill, State::Stopped, "n2 is not running"),
+            (ActionKind::Stop, State::Stopped, "n2 is not running"),
+            (ActionKind::Pause, State::Runs, ""),
+            (ActionKind::Pause, State::Paused, "n2 is already paused"),
+            (ActionKind::Resume, State::Paused, ""),
+            (ActionKind::Resume, State::Runs, "n2 is not paused"),
+            (ActionKind::Start, State::Stopped, ""),
+            (ActionKind::Start, State::Paused, "n2 runs"),
+            (ActionKind::Slow(100), State::Stopped, ""),
+            (ActionKind::Slow(1 << 20), State::Runs, "a disk can be slowed by 10000 ms at most"),
         ] {
             assert_eq!(told(what, state), expected, "{what:?} of one that is {state:?}");
         }
@@ -174,9 +176,9 @@ mod tests {
         let read = |text: &str| serde_json::from_str::<NodeAction>(text).ok();
         assert_eq!(
             read(r#"{"node":1,"do":"kill"}"#),
-            Some(NodeAction { node: 1, what: What::Kill })
+            Some(NodeAction { node: 1, what: ActionKind::Kill })
         );
-        let slow = NodeAction { node: 3, what: What::Slow(200) };
+        let slow = NodeAction { node: 3, what: ActionKind::Slow(200) };
         assert_eq!(read(r#"{"node":3,"do":{"slow":200}}"#), Some(slow));
         for wrong in [r#"{"node":1}"#, r#"{"node":1,"do":"melt"}"#, r#"{"node":-1,"do":"kill"}"#] {
             assert_eq!(read(wrong), None, "{wrong}");

@@ -77,16 +77,17 @@ impl Batches {
     }
 
     /// Returns the batches that are ready for their first check, and marks them as checked.
-    pub(super) fn ripe(&mut self, now: Nanos) -> Vec<(Number, HistoryOf<Kv>)> {
+    pub(super) fn take_ready(&mut self, now: Nanos) -> Vec<(Number, HistoryOf<Kv>)> {
         let now = Number::at(now);
         let is_ripe =
             |number: &Number, batch: &Batch| *number < now && batch.open == 0 && !batch.judged;
-        let ripe = self.0.iter_mut().filter(|(number, batch)| is_ripe(number, batch));
-        ripe.map(|(number, batch)| {
-            batch.judged = true;
-            (*number, batch.history.clone())
-        })
-        .collect()
+        let take_ready = self.0.iter_mut().filter(|(number, batch)| is_ripe(number, batch));
+        take_ready
+            .map(|(number, batch)| {
+                batch.judged = true;
+                (*number, batch.history.clone())
+            })
+            .collect()
     }
 
     /// The oldest batch that is due for its final reads.
@@ -136,8 +137,8 @@ mod tests {
         batches.invoke(Number::at(now), ClientId(1), now, "r0", Input::Write(1.into()))
     }
 
-    fn numbers(ripe: &[(Number, HistoryOf<Kv>)]) -> Vec<u64> {
-        ripe.iter().map(|(number, _)| number.0).collect()
+    fn numbers(take_ready: &[(Number, HistoryOf<Kv>)]) -> Vec<u64> {
+        take_ready.iter().map(|(number, _)| number.0).collect()
     }
 
     /// A slow operation delays the check of batch 0, but not of batch 1. Each batch is checked,
@@ -148,12 +149,12 @@ mod tests {
         let slow = write(&mut batches, 0);
         let quick = write(&mut batches, 1);
         batches.end(quick, second(1), &End::Returned(Output::Done));
-        assert!(batches.ripe(second(1)).is_empty(), "batch 1 is not full");
-        assert_eq!(numbers(&batches.ripe(second(2))), [1]);
+        assert!(batches.take_ready(second(1)).is_empty(), "batch 1 is not full");
+        assert_eq!(numbers(&batches.take_ready(second(2))), [1]);
         batches.end(slow, second(3), &End::Unknown);
-        let ripe = batches.ripe(second(3));
-        assert_eq!(numbers(&ripe), [0], "batch 1 was judged");
-        assert_eq!(counted(&ripe[0].1), (1, 1));
+        let take_ready = batches.take_ready(second(3));
+        assert_eq!(numbers(&take_ready), [0], "batch 1 was judged");
+        assert_eq!(counted(&take_ready[0].1), (1, 1));
         assert_eq!(batches.due(second(10)), None);
         assert_eq!(batches.due(second(11)), Some(Number(0)));
         assert_eq!(batches.forget(Number(0)).operations().len(), 1);
@@ -166,7 +167,7 @@ mod tests {
         let open = write(&mut batches, 0);
         batches.forget(Number(0));
         batches.end(open, second(9), &End::Returned(Output::Done));
-        assert!(batches.ripe(second(9)).is_empty());
+        assert!(batches.take_ready(second(9)).is_empty());
     }
 
     /// If the final reads of a batch keep failing for a minute, the batch is discarded to keep

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{ClientId, Nanos, Value};
-use quorate_cli_verify::{Answer, Client, End, KvClient, ended, told};
+use quorate_cli_verify::{Answer, Client, End, KvClient, ended, history_value};
 use quorate_contracts::Random;
 use quorate_server::unix_ms;
 
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a refused request.
 const REFUSED_REST: Duration = Duration::from_millis(200);
 /// How often to poll for batches to check.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The prefix of all keys. Each run appends its own name, which sorts after the names of earlier
 /// runs.
 const PLACE: &str = "quorate-playground/";
@@ -92,8 +92,8 @@ impl Load {
     /// Sends completed batches to the checker.
     async fn submit(self, cases: Sender<Case>) {
         loop {
-            tokio::time::sleep(LOOK).await;
-            for (number, history) in self.hold().ripe(self.now()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            for (number, history) in self.hold().take_ready(self.now()) {
                 if cases.send(Case { number, history, last: false }).is_err() {
                     return;
                 }
@@ -106,7 +106,7 @@ impl Load {
     async fn read_a_last_time(self, mut cleaner: KvClient, cases: &Sender<Case>) {
         let mut reader = Worker::new(&self, CLIENTS + 1);
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let (due, late) = {
                 let batches = self.hold();
                 (batches.due(self.now()), batches.is_late())
@@ -176,9 +176,9 @@ impl Worker {
         let open = self.invoke(number, key, Input::Read);
         let answer = self.client.get(&self.path(number, key), false).await;
         // Record a failed read as refused, because it reveals nothing about the key.
-        let end = answer
-            .as_ref()
-            .map_or(End::Refused, |found| End::Returned(Output::Value(told(found.result))));
+        let end = answer.as_ref().map_or(End::Refused, |found| {
+            End::Returned(Output::Value(history_value(found.result)))
+        });
         self.end(open, &end);
         if let Ok(found) = &answer {
             self.see(number, key, found.result);
@@ -199,7 +199,7 @@ impl Worker {
 
     async fn swap(&mut self, number: Number, key: u64) -> bool {
         let (from, to) = (self.seen.1[key as usize], self.new_value());
-        let open = self.invoke(number, key, Input::Cas(told(from), Value::Int(to)));
+        let open = self.invoke(number, key, Input::Cas(history_value(from), Value::Int(to)));
         let answer = self.client.swap(&self.path(number, key), from, to).await;
         self.end(open, &ended(&answer, |swapped| Output::Swapped(*swapped)));
         match answer {

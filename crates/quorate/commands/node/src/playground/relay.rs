@@ -88,7 +88,7 @@ async fn relay(listener: TcpListener, to: u64, member: SocketAddr, cuts: Cuts) {
 async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) -> io::Result<()> {
     let mut hello = [0; HELLO_BYTES];
     tokio::time::timeout(HELLO_TIMEOUT, dials.read_exact(&mut hello)).await??;
-    let link = Link::between(who_dials(&hello), to);
+    let link = Link::between(dialler_of(&hello), to);
     if cuts.are(link) {
         // The link is cut, so do not forward even the hello message.
         cuts.until(link, false).await;
@@ -107,7 +107,7 @@ async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) ->
 }
 
 /// The id of the member that sent this hello.
-fn who_dials(hello: &[u8; HELLO_BYTES]) -> u64 {
+fn dialler_of(hello: &[u8; HELLO_BYTES]) -> u64 {
     let mut id = [0; 8];
     id.copy_from_slice(&hello[16..24]);
     u64::from_be_bytes(id)
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn the_hello_identifies_the_dialling_node() {
-        assert_eq!(who_dials(&hello(3)), 3);
+        assert_eq!(dialler_of(&hello(3)), 3);
     }
 
     /// An intact link forwards data. A cut link forwards nothing, and its connections stay open

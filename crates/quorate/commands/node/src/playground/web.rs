@@ -54,13 +54,13 @@ pub(super) struct Web {
     key: Arc<str>,
     shared: Shared,
     orders: mpsc::Sender<ActionRequest>,
-    seen: Arc<Mutex<Option<(Instant, ClusterSeen)>>>,
+    seen: Arc<Mutex<Option<(Instant, ObservedCluster)>>>,
 }
 
 /// The cluster state that `quorate up` collects from the nodes. A partitioned node still reports
 /// its own view of the cluster.
 #[derive(Clone, Serialize)]
-struct ClusterSeen {
+struct ObservedCluster {
     #[serde(flatten)]
     cluster: ClusterStatus,
     processes: BTreeMap<u64, Process>,
@@ -76,7 +76,7 @@ struct Process {
 #[derive(Serialize)]
 struct StateReply<'a> {
     #[serde(flatten)]
-    seen: &'a ClusterSeen,
+    seen: &'a ObservedCluster,
     cuts: Vec<[u64; 2]>,
     tally: super::judge::Tally,
     story: Vec<Done>,
@@ -124,7 +124,7 @@ impl Web {
     }
 
     /// Fetches the cluster's state on demand.
-    async fn look(&self) -> ClusterSeen {
+    async fn look(&self) -> ObservedCluster {
         let mut seen = self.seen.lock().await;
         if let Some((at, seen)) = &*seen
             && at.elapsed() < FRESH
@@ -151,7 +151,7 @@ impl Web {
             let delay_ms = delay_ms(&self.directory, node.id);
             processes.insert(node.id, Process { pid: node.pid, state, delay_ms });
         }
-        let now = ClusterSeen { cluster: found, processes };
+        let now = ObservedCluster { cluster: found, processes };
         *seen = Some((Instant::now(), now.clone()));
         now
     }
@@ -194,10 +194,10 @@ async fn act(State(web): State<Web>, request: Request) -> Response {
     };
     let (answers, answered) = oneshot::channel();
     if web.orders.send(ActionRequest { act: order, answer: answers }).await.is_err() {
-        return told(&web, Err("`quorate up` is stopping".to_owned())).await;
+        return respond_to_action(&web, Err("`quorate up` is stopping".to_owned())).await;
     }
     let done = answered.await.unwrap_or_else(|_| Err("`quorate up` is stopping".to_owned()));
-    told(&web, done).await
+    respond_to_action(&web, done).await
 }
 
 async fn tie(State(web): State<Web>, request: Request) -> Response {
@@ -207,17 +207,18 @@ async fn tie(State(web): State<Web>, request: Request) -> Response {
     };
     let known = web.look().await.processes;
     if a == b || !known.contains_key(&a) || !known.contains_key(&b) {
-        return told(&web, Err(format!("there is no link between n{a} and n{b}"))).await;
+        return respond_to_action(&web, Err(format!("there is no link between n{a} and n{b}")))
+            .await;
     }
     let (cuts, link) = (&web.shared.cuts, Link::between(a, b));
     let (changed, word) =
         if cut { (cuts.cut(link), "cut") } else { (cuts.heal(link), "whole again") };
     let text = format!("the link between n{a} and n{b} is {word}");
-    told(&web, if changed { Ok(text) } else { Err(format!("{text} already")) }).await
+    respond_to_action(&web, if changed { Ok(text) } else { Err(format!("{text} already")) }).await
 }
 
 /// Responds with an action's result, records the action, and invalidates the cached state.
-async fn told(web: &Web, done: Result<String, String>) -> Response {
+async fn respond_to_action(web: &Web, done: Result<String, String>) -> Response {
     match done {
         Ok(text) => {
             web.shared.tell(&text);

@@ -18,7 +18,7 @@ use quorate_server::{DataDir, NewNode, NodeStatus, OFFSET_MAX};
 
 use super::enrolment::Enrolment;
 use super::{
-    Children, Late, POLL, TIMEOUT, Up, announce, did_not_start, heed_signals, start, stop_all,
+    Children, Late, POLL, TIMEOUT, Up, announce, did_not_start, handle_signals, start, stop_all,
     watch_over,
 };
 use crate::serve::read_config;
@@ -35,7 +35,7 @@ pub(super) fn run(
     note: Option<&str>,
 ) -> Result<Done, Failure> {
     let mut cluster = plan(up, directory, stored)?;
-    let stop = heed_signals()?;
+    let stop = handle_signals()?;
     let mut enrolment = Enrolment::new(directory, cluster.nodes.len(), up.edit);
     if !is_enrolled(directory, 1) {
         enrolment.init(&cluster.nodes[0], up.nodes)?;

@@ -144,7 +144,7 @@ impl Campaign {
 
     fn failed(&self, mut report: Box<Report>, one: &Scenario<'_>, total: &mut Total) {
         if total.failures == 0 {
-            report = self.look_closer(report, one);
+            report = self.investigate(report, one);
         }
         self.print(&mut report);
         if total.failures == 0 {
@@ -176,7 +176,7 @@ impl Campaign {
     }
 
     /// Reruns a failed seed with full recording, shrinks the failure, and writes the output files.
-    fn look_closer(&self, report: Box<Report>, one: &Scenario<'_>) -> Box<Report> {
+    fn investigate(&self, report: Box<Report>, one: &Scenario<'_>) -> Box<Report> {
         let Report { scenario, seed, failure, .. } = &*report;
         say(&format!(
             "{scenario}, seed {seed}: {}; running it again to write its files",
@@ -363,7 +363,7 @@ mod tests {
 
         let again = fails_from_3_on(3, &RunOptions::default()).expect_err("it fails");
         assert!(again.trace.is_empty(), "nothing was kept at first");
-        let report = campaign.look_closer(again, &fails_from_3_on);
+        let report = campaign.investigate(again, &fails_from_3_on);
         let files = ["trace.jsonl", "trace.html", "history.jsonl"];
         let files = files.map(|name| folder.join("raft-nodes-3-3").join(name));
         for file in &files {

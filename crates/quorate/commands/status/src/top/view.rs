@@ -49,8 +49,8 @@ impl View for Samples {
 
     const KEYS: &str = "clients by: r requests   w waiting   l latency   a watches";
 
-    fn take(&mut self, news: Self::Update) {
-        if let Ok(before) = std::mem::replace(&mut self.now, news) {
+    fn take(&mut self, update: Self::Update) {
+        if let Ok(before) = std::mem::replace(&mut self.now, update) {
             self.before = before;
         }
     }

@@ -31,7 +31,7 @@ pub(crate) struct Running {
 /// The minimum and maximum time between two faults.
 const REST_MS: (u64, u64) = (300, 1500);
 /// The minimum and maximum time for which a node stays down or paused.
-const HURT_MS: (u64, u64) = (200, 2500);
+const DOWNTIME_MS: (u64, u64) = (200, 2500);
 
 impl Faults {
     /// Checks that the cluster exists and that all of its nodes are running.
@@ -66,7 +66,7 @@ impl Faults {
         while rest(stopped, self.between(REST_MS)) && Instant::now() < end {
             let nodes = ClusterFile::read(&self.directory)?.nodes;
             let node = &nodes[self.random.below(nodes.len() as u64) as usize];
-            let hurt = self.between(HURT_MS);
+            let hurt = self.between(DOWNTIME_MS);
             made += 1;
             if self.random.below(2) == 0 {
                 send(node, Signal::KILL)?;

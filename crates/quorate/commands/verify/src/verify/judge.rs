@@ -159,7 +159,7 @@ mod tests {
     use quorate_checker::Value;
     use quorate_checker::models::txn::Micro;
 
-    use super::super::record::{By, End, Recorder};
+    use super::super::record::{AnsweredBy, End, Recorder};
     use super::*;
 
     fn broken(recorder: &Recorder) -> Vec<String> {
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn etcd_revision_and_transaction_violations_are_reported() {
         let recorder = Recorder::new();
-        let at = |position| By { server: None, position: Some(position) };
+        let at = |position| AnsweredBy { server: None, position: Some(position) };
         let open = recorder.invoke(ClientId(1), "r0", Input::Write(1.into()), false);
         recorder.end(&open, &End::Returned(Output::Done), at(5));
         let open = recorder.invoke(ClientId(1), "r1", Input::Write(2.into()), false);

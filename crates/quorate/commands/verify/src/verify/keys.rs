@@ -13,7 +13,7 @@ use quorate_cli::servers::Endpoints;
 use quorate_contracts::Random;
 
 use super::grpc::{Answer, Unanswered};
-use super::record::{By, End, Recorder};
+use super::record::{AnsweredBy, End, Recorder};
 use super::workload::{REST_MAX_US, Workload, unreachable};
 
 /// The number of keys that transactions use. It is kept small to cause conflicts between
@@ -87,7 +87,7 @@ pub(super) async fn work<C: Client>(
 }
 
 /// Reads the final values, after all faults have ended.
-pub(super) async fn look_at_the_end<C: Client>(
+pub(super) async fn read_final_values<C: Client>(
     workload: &Workload,
     recorder: &Recorder,
 ) -> Result<(), Failure> {
@@ -113,7 +113,7 @@ impl<C: Client> Worker<C> {
             place: workload.place("").into(),
             keys: workload.keys,
             recorder: recorder.clone(),
-            random: workload.dice(id),
+            random: workload.random(id),
             values: Arc::new(AtomicI64::new(1)),
             seen: vec![None; workload.keys as usize],
         }
@@ -147,7 +147,7 @@ impl<C: Client> Worker<C> {
         let open = self.recorder.invoke(self.id, &name(key), Input::Read, serializable);
         let answer = self.client.get(&self.key(key), serializable).await;
         let end = match &answer {
-            Ok(found) => End::Returned(Output::Value(told(found.result))),
+            Ok(found) => End::Returned(Output::Value(history_value(found.result))),
             // Record a failed read as refused, because it reveals nothing about the key.
             Err(_) => End::Refused,
         };
@@ -172,7 +172,7 @@ impl<C: Client> Worker<C> {
 
     async fn swap(&mut self, key: u64) -> bool {
         let (from, to) = (self.seen[key as usize], self.new_value());
-        let cas = Input::Cas(told(from), Value::Int(to));
+        let cas = Input::Cas(history_value(from), Value::Int(to));
         let open = self.recorder.invoke(self.id, &name(key), cas, false);
         let answer = self.client.swap(&self.key(key), from, to).await;
         self.recorder.end(
@@ -206,7 +206,7 @@ impl<C: Client> Worker<C> {
         let answer = self.client.transact(reads, writes).await;
         let end = match &answer {
             Err(_) if writes.is_empty() => End::Refused,
-            answer => ended(answer, |seen| seen.iter().copied().map(told).collect()),
+            answer => ended(answer, |seen| seen.iter().copied().map(history_value).collect()),
         };
         self.recorder.transacted(op, &end, self.by(&answer));
         answer.is_err()
@@ -228,10 +228,10 @@ impl<C: Client> Worker<C> {
         (0..ACCOUNTS).map(|number| self.account(number)).collect()
     }
 
-    fn by<T>(&self, answer: &Result<Answer<T>, Unanswered>) -> By<'_> {
+    fn by<T>(&self, answer: &Result<Answer<T>, Unanswered>) -> AnsweredBy<'_> {
         let position =
             answer.as_ref().ok().filter(|_| C::HAS_REVISIONS).map(|answer| answer.revision);
-        By { server: Some(self.client.server()), position }
+        AnsweredBy { server: Some(self.client.server()), position }
     }
 }
 
@@ -245,7 +245,7 @@ pub fn ended<T, O>(answer: &Result<Answer<T>, Unanswered>, output: impl FnOnce(&
 }
 
 /// Converts the result of a read to a history value.
-pub fn told(found: Option<i64>) -> Value {
+pub fn history_value(found: Option<i64>) -> Value {
     found.map_or(Value::Nil, Value::Int)
 }
 

@@ -109,12 +109,12 @@ pub enum End<O> {
 
 /// The server that answered, and the reply's revision or zxid if known.
 #[derive(Clone, Copy, Default)]
-pub struct By<'a> {
+pub struct AnsweredBy<'a> {
     pub(crate) server: Option<&'a str>,
     pub(crate) position: Option<u64>,
 }
 
-impl<'a> From<Option<&'a str>> for By<'a> {
+impl<'a> From<Option<&'a str>> for AnsweredBy<'a> {
     fn from(server: Option<&'a str>) -> Self {
         Self { server, position: None }
     }
@@ -138,7 +138,12 @@ impl Recorder {
         Open { all: recorded.all.invoke(client, now, input), strict }
     }
 
-    pub(crate) fn end<'a>(&self, open: &Open, end: &End<register::Output>, by: impl Into<By<'a>>) {
+    pub(crate) fn end<'a>(
+        &self,
+        open: &Open,
+        end: &End<register::Output>,
+        by: impl Into<AnsweredBy<'a>>,
+    ) {
         let ((now, mut recorded), by) = (self.hold(), by.into());
         tell(&mut recorded.all, open.all, now, end, by);
         if let Some(strict) = open.strict {
@@ -151,7 +156,7 @@ impl Recorder {
         recorded.transactions.invoke(client, now, input)
     }
 
-    pub(crate) fn transacted(&self, op: OpId, end: &End<txn::Output>, by: By<'_>) {
+    pub(crate) fn transacted(&self, op: OpId, end: &End<txn::Output>, by: AnsweredBy<'_>) {
         let (now, mut recorded) = self.hold();
         tell(&mut recorded.transactions, op, now, end, by);
     }
@@ -195,7 +200,7 @@ pub fn tell<I, O: Clone>(
     op: OpId,
     now: Nanos,
     end: &End<O>,
-    by: By<'_>,
+    by: AnsweredBy<'_>,
 ) {
     match end {
         End::Returned(output) => history.returned(op, now, output.clone()),

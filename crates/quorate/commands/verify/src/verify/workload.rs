@@ -42,7 +42,7 @@ impl Workload {
         let made = faults.map(|faults| faults.finish()).transpose();
         done?;
         let made = made?.unwrap_or(0);
-        runtime.block_on(self.look_at_the_end(&recorder))?;
+        runtime.block_on(self.read_final_values(&recorder))?;
         recorder.with(|recorded| recorded.faults = made);
         Ok(recorder.take())
     }
@@ -56,17 +56,17 @@ impl Workload {
         }
     }
 
-    async fn look_at_the_end(&self, recorder: &Recorder) -> Result<(), Failure> {
+    async fn read_final_values(&self, recorder: &Recorder) -> Result<(), Failure> {
         match self.api {
-            Api::Zookeeper => zookeeper::look_at_the_end(self, recorder).await,
-            Api::Etcd => keys::look_at_the_end::<KvClient>(self, recorder).await,
-            Api::Redis => keys::look_at_the_end::<RedisClient>(self, recorder).await,
-            Api::S3 => keys::look_at_the_end::<S3Client>(self, recorder).await,
+            Api::Zookeeper => zookeeper::read_final_values(self, recorder).await,
+            Api::Etcd => keys::read_final_values::<KvClient>(self, recorder).await,
+            Api::Redis => keys::read_final_values::<RedisClient>(self, recorder).await,
+            Api::S3 => keys::read_final_values::<S3Client>(self, recorder).await,
         }
     }
 
     /// The random generator of one client.
-    pub(super) fn dice(&self, client: u64) -> Random {
+    pub(super) fn random(&self, client: u64) -> Random {
         Random::new(self.seed).derive(&format!("client {client}"))
     }
 

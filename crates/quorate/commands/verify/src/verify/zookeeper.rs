@@ -50,7 +50,7 @@ pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<(),
             root: root.clone(),
             keys: workload.keys,
             recorder: recorder.clone(),
-            random: workload.dice(id),
+            random: workload.random(id),
             values: values.clone(),
             seen: vec![None; workload.keys as usize],
         });
@@ -65,7 +65,7 @@ pub(super) async fn work(workload: &Workload, recorder: &Recorder) -> Result<(),
 }
 
 /// After all faults have ended, looks for lost znodes and reads the final values.
-pub(super) async fn look_at_the_end(
+pub(super) async fn read_final_values(
     workload: &Workload,
     recorder: &Recorder,
 ) -> Result<(), Failure> {

@@ -224,7 +224,7 @@ impl Side for Local {
         self.delete(path)
     }
 
-    fn settle(&self, directory: &str, names: &BTreeSet<String>) -> Result<()> {
+    fn sync_directory(&self, directory: &str, names: &BTreeSet<String>) -> Result<()> {
         // A directory that cannot be read, such as a drop box, can be neither listed nor synced.
         let Ok(opened) = File::open(directory) else { return Ok(()) };
         let mut partials = self.names(directory)?;

@@ -157,7 +157,7 @@ impl<'a> Transfer<'a> {
             self.each(plan, level, &|item, _| self.finish_directory(plan, item))?;
         }
         for (directory, names) in plan.loose_files().into_iter().filter(|_| !self.options.dry_run) {
-            self.problems.tolerate(self.destination().settle(directory, &names))?;
+            self.problems.tolerate(self.destination().sync_directory(directory, &names))?;
         }
         Ok(progress)
     }
@@ -251,7 +251,7 @@ impl<'a> Transfer<'a> {
         if self.options.dry_run {
             return Ok(());
         }
-        side.settle(&item.to, item.names.as_ref().unwrap_or(&BTreeSet::new()))?;
+        side.sync_directory(&item.to, item.names.as_ref().unwrap_or(&BTreeSet::new()))?;
         let published = plan.staged.iter().find(|(staged, _)| item.is_top && *staged == item.to);
         published.map_or(Ok(()), |(staged, to)| self.publish(staged, to))?;
         let path = published.map_or(&item.to, |(_, to)| to);
@@ -270,7 +270,7 @@ impl<'a> Transfer<'a> {
             Err(error) if is_fatal(&error) => Err(error),
             renamed => renamed.and(side.discard(parent(staged))),
         }?;
-        side.settle(parent(to), &BTreeSet::new())
+        side.sync_directory(parent(to), &BTreeSet::new())
     }
 
     fn copy(&self, item: &Item, progress: &Progress) -> Result<()> {

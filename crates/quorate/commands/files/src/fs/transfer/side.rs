@@ -33,7 +33,7 @@ pub(crate) trait Side: Sync {
     /// Deletes a staging directory for good.
     fn discard(&self, path: &str) -> Result<()>;
     /// Makes a directory's entries durable, and removes the outdated partial copies of these names.
-    fn settle(&self, _directory: &str, _names: &BTreeSet<String>) -> Result<()> {
+    fn sync_directory(&self, _directory: &str, _names: &BTreeSet<String>) -> Result<()> {
         Ok(())
     }
 }
