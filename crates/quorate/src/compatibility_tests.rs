@@ -13,7 +13,8 @@ mod list;
 
 #[test]
 fn released_subcommands_and_flags_are_stable() {
-    let (mut found, mut command) = (BTreeSet::new(), Arguments::command());
+    let mut found = BTreeSet::new();
+    let mut command = Arguments::command();
     // This propagates global flags to subcommands.
     command.build();
     add(&mut found, "quorate", &command);

@@ -81,7 +81,8 @@ fn report(complaints: &[String]) {
 
 #[test]
 fn every_crate_has_a_row_with_its_folder_and_its_scope() {
-    let (workspace, page) = (Workspace::load(), Architecture::load());
+    let workspace = Workspace::load();
+    let page = Architecture::load();
     let mut complaints = Vec::new();
     for (name, krate) in &workspace.crates {
         let listed = page.folders.get(entry_of(name));
@@ -102,7 +103,8 @@ fn every_crate_has_a_row_with_its_folder_and_its_scope() {
 
 #[test]
 fn dependencies_follow_the_layers_of_the_architecture_diagram() {
-    let (workspace, page) = (Workspace::load(), Architecture::load());
+    let workspace = Workspace::load();
+    let page = Architecture::load();
     let mut complaints = Vec::new();
     for (name, krate) in &workspace.crates {
         if page.row_of(name).is_none() {
@@ -161,7 +163,8 @@ fn no_service_depends_on_the_io_of_another() {
 
 #[test]
 fn no_two_public_traits_share_a_name() {
-    let (mut seen, mut complaints) = (std::collections::BTreeMap::new(), Vec::new());
+    let mut seen = std::collections::BTreeMap::new();
+    let mut complaints = Vec::new();
     for path in Workspace::load().crates.values().flat_map(|krate| krate.files("src")) {
         let file = Source::read(&path);
         for line in file.text.lines().filter_map(|line| line.strip_prefix("pub trait ")) {

@@ -56,7 +56,8 @@ fn main() {
 fn calls(times: u64) {
     let limits =
         Limits { streams: 100, stream_window_bytes: 65_535, connection_window_bytes: 1 << 20 };
-    let (mut client, mut server) = (Connection::client(limits), Connection::server(limits));
+    let mut client = Connection::client(limits);
+    let mut server = Connection::server(limits);
     carry(&mut client, &mut server);
     carry(&mut server, &mut client);
     let body = Bytes::from_static(&VALUE);
@@ -88,7 +89,8 @@ fn sets(times: u64) {
     let paths: Vec<String> = (0..ENTRIES).map(|number| format!("/znode-{number}")).collect();
     for path in &paths {
         let acl = vec![AclEntry { perms: perms::ALL, identity: anyone() }];
-        let (data, mode) = (Some(&VALUE[..]), CreateMode::Persistent);
+        let data = Some(&VALUE[..]);
+        let mode = CreateMode::Persistent;
         znodes.write(Op::Create { path, data, acl, mode });
     }
     for path in paths.iter().cycle().take(times as usize) {
@@ -106,7 +108,9 @@ struct Znodes {
 impl Znodes {
     fn new() -> Self {
         let mut znodes = Self { tree: Tree::new(), entries: 0 };
-        let (server, nonce, password) = (NodeId(1), RequestId(1), [1; 16]);
+        let server = NodeId(1);
+        let nonce = RequestId(1);
+        let password = [1; 16];
         znodes.apply(Body::CreateSession { server, nonce, password, timeout_ms: 4_000 });
         znodes
     }
@@ -119,9 +123,11 @@ impl Znodes {
     }
 
     fn write(&mut self, op: Op<'_>) -> Outcome {
-        let (session, attachment) = (SessionId(1 << 56 | 1), Attachment(1));
+        let session = SessionId(1 << 56 | 1);
+        let attachment = Attachment(1);
         // Entry 1 created the session, so the first write has sequence number 1.
-        let (sequence, identities) = (self.entries, Vec::new());
+        let sequence = self.entries;
+        let identities = Vec::new();
         self.apply(Body::Write { session, attachment, sequence, identities, op })
     }
 }

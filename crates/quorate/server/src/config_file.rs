@@ -140,7 +140,8 @@ fn take_aliases<'i>(
     for (outside, inside) in service.aliases {
         let Some((key, value)) = file.remove_entry(*outside) else { continue };
         if let Some((twin, _)) = table.get_key_value(*inside) {
-            let (line, twin) = (line_of(text, key.span().start), line_of(text, twin.span().start));
+            let line = line_of(text, key.span().start);
+            let twin = line_of(text, twin.span().start);
             let name = service.name;
             return Err(format!(
                 "`{outside}` in line {line} is the same as `{inside}` of `[{name}]` in line {twin}: leave one of them out"

@@ -60,7 +60,8 @@ impl Key {
 
 /// Every declared key of a file.
 pub fn declared_keys() -> Vec<Key> {
-    let (defaults, mut keys) = (with_defaults(ServeConfig::default(), false), Vec::new());
+    let defaults = with_defaults(ServeConfig::default(), false);
+    let mut keys = Vec::new();
     for (table, values) in defaults.tables() {
         keys.extend(values.settings().iter().map(|&setting| Key {
             name: table.into_iter().chain([setting.name]).collect::<Vec<_>>().join("."),

@@ -111,7 +111,8 @@ impl InUse {
 pub(crate) fn apply_stored(file: &ServeConfig) -> (ServeConfig, Settings) {
     let mut in_use = InUse { file: file.clone(), values: Values::new() };
     let (config, _) = in_use.take_up(&settings::stored(file), |_| true);
-    let (file, in_use) = (file.clone(), Mutex::new(in_use));
+    let file = file.clone();
+    let in_use = Mutex::new(in_use);
     let check = Arc::new(move |before: &Values, after: &Values| check_change(&file, before, after));
     let update = Arc::new(move |facts: &Facts| {
         let (config, status) = lock(&in_use).take_up(facts, Key::applies_at_once);

@@ -57,13 +57,15 @@ const STALE: &str = r#"{"client":1,"f":"write","key":"x","value":1,"call":0,"ret
 fn hard() -> String {
     let mut lines = String::new();
     for client in 0..40 {
-        let (value, ret) = (client % 3, 1000 + client);
+        let value = client % 3;
+        let ret = 1000 + client;
         writeln!(
             lines,
             r#"{{"client":{client},"f":"write","value":{value},"call":{client},"return":{ret}}}"#
         )
         .expect("a String takes everything");
-        let (reader, call) = (100 + client, 500 + client);
+        let reader = 100 + client;
+        let call = 500 + client;
         writeln!(
             lines,
             r#"{{"client":{reader},"f":"cas","value":[{value},{}],"call":{call},"return":{ret}}}"#,

@@ -17,7 +17,8 @@ const QUOTES: &str = "\"\"\"";
 
 /// Reports each id that is cited but not defined, and each promise that no test cites.
 pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
-    let (defined, shown) = (defined(), shown(workspace));
+    let defined = defined();
+    let shown = shown(workspace);
     let cited = cited().into_iter().filter(|(id, _)| !defined.contains(id));
     let undefined = cited.map(|(id, path)| {
         format!(

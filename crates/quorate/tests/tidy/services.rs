@@ -72,7 +72,8 @@ pub(crate) fn coupled(workspace: &Workspace) -> Vec<String> {
 }
 
 fn all_used_by<'a>(workspace: &'a Workspace, name: &'a str) -> BTreeSet<&'a str> {
-    let (mut found, mut unvisited) = (BTreeSet::new(), vec![name]);
+    let mut found = BTreeSet::new();
+    let mut unvisited = vec![name];
     while let Some(name) = unvisited.pop() {
         let used = workspace.crates[name].uses.iter().map(String::as_str);
         unvisited.extend(used.filter(|used| found.insert(*used)));

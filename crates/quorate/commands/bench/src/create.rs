@@ -98,7 +98,8 @@ impl Count {
         }
         tell(&format!("{} in {:.1} s: {per_second:.0} a second", self.count, took.as_secs_f64()));
         if !self.pids.is_empty() {
-            let (before, after) = (before >> 20, after >> 20);
+            let before = before >> 20;
+            let after = after >> 20;
             tell(&format!(
                 "the largest server grew from {before} to {after} MiB: {each} B for each"
             ));

@@ -105,7 +105,8 @@ impl Failover {
     }
 
     async fn measure_kv(&self, servers: Endpoints) -> std::io::Result<(Observations, Vec<u64>)> {
-        let (mut writer, mut seen) = (KvWriter::new(servers), Observations::default());
+        let mut writer = KvWriter::new(servers);
+        let mut seen = Observations::default();
         let start = Instant::now();
         let mut last = start;
         for number in 0.. {

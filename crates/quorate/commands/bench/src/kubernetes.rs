@@ -13,7 +13,8 @@ use quorate_etcd::messages::etcdserverpb::watch_request::RequestUnion;
 const PREFIX: &str = "quorate-bench/registry/pods/";
 
 pub(super) fn key(number: u64) -> Bytes {
-    let (namespace, pod) = (number / 500, number % 500);
+    let namespace = number / 500;
+    let pod = number % 500;
     format!("{PREFIX}production-team-{namespace:03}/storefront-deployment-5c689d88bb-{pod:05}")
         .into()
 }

@@ -116,7 +116,8 @@ pub(super) async fn fill(
     keys: u64,
     size: usize,
 ) -> io::Result<()> {
-    let (each, value) = (channels.len().min(FILLERS), Bytes::from(vec![b'x'; size]));
+    let each = channels.len().min(FILLERS);
+    let value = Bytes::from(vec![b'x'; size]);
     let fillers = channels.iter_mut().take(each).enumerate().map(|(first, channel)| {
         let mut numbers = (first as u64..keys).step_by(each);
         let value = value.clone();
@@ -223,7 +224,8 @@ impl Client {
     /// Handles `came` and any other events that have already arrived, before the client sends more
     /// requests. Returns whether all completed calls succeeded.
     fn take(&mut self, came: StreamEvent, measured: &RefCell<Measured>) -> io::Result<bool> {
-        let (mut came, mut good) = (Some(came), true);
+        let mut came = Some(came);
+        let mut good = true;
         while let Some(one) = came {
             if let StreamEvent::End(stream, outcome) = one
                 && let Some(due) = self.sent.remove(&stream)

@@ -25,7 +25,8 @@ pub(super) const KEYS_MAX: u64 = 10_u64.pow(KEY_DIGITS as u32);
 /// Builds the key with the given number. This avoids `format!`, which would take a tenth of the
 /// load generator's CPU time.
 pub(super) fn key(number: u64) -> [u8; 22] {
-    let (mut key, mut rest) = (*b"quorate-bench/00000000", number);
+    let mut key = *b"quorate-bench/00000000";
+    let mut rest = number;
     for digit in key.iter_mut().rev().take(KEY_DIGITS) {
         *digit += (rest % 10) as u8;
         rest /= 10;
@@ -342,7 +343,8 @@ mod tests {
     fn an_open_loop_keeps_its_schedule_when_it_falls_behind() {
         let load = load(Some(10));
         let period = load.period();
-        let (mut first, second) = (load.pace(0, 2, period), load.pace(1, 2, period));
+        let mut first = load.pace(0, 2, period);
+        let second = load.pace(1, 2, period);
         let began = first.next().expect("it is paced");
         let apart = second.next().expect("it is paced").duration_since(began);
         assert!(apart >= Duration::from_millis(100), "{apart:?}");

@@ -128,7 +128,8 @@ struct Template {
 
 impl Template {
     fn new(words: &[&[u8]]) -> Self {
-        let (bytes, key_end) = (encode(words), encode(&words[..2]).len() - "\r\n".len());
+        let bytes = encode(words);
+        let key_end = encode(&words[..2]).len() - "\r\n".len();
         Self {
             before_key: bytes[..key_end - words[1].len()].into(),
             after_key: bytes[key_end..].into(),
@@ -233,7 +234,8 @@ impl Client {
 
     /// Records the completed pipelines. If any of them failed, returns an error message.
     fn take_replies(&mut self, measured: &RefCell<Measured>) -> io::Result<Option<String>> {
-        let (work, mut error) = (&self.work, None);
+        let work = &self.work;
+        let mut error = None;
         while let Some(reply) = self.connection.take_token()? {
             self.error = self.error.take().or_else(|| work.error(self.replies, &reply));
             self.replies += 1;

@@ -137,8 +137,10 @@ impl Sessions {
     }
 
     async fn measure(&self, nodes: &[NodeEntry]) -> Result<Storm, Failure> {
-        let (addresses, tls) = (self.servers(nodes)?, quorate_cli::admin::tls(self.tls)?);
-        let (servers, census) = (Rc::new(Endpoints { addresses, tls }), Shared::default());
+        let addresses = self.servers(nodes)?;
+        let tls = quorate_cli::admin::tls(self.tls)?;
+        let servers = Rc::new(Endpoints { addresses, tls });
+        let census = Shared::default();
         let leader = leader(nodes)?;
         let first = nodes.iter().position(|node| node.id == leader.id).filter(|_| self.at_leader);
         let began = Instant::now();

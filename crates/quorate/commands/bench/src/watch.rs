@@ -88,18 +88,21 @@ impl Watch {
 
     async fn drive(&self, servers: &Endpoints, load: &Load) -> io::Result<(Measured, u64)> {
         let mut channels = connect_all(servers, self.connections as usize).await?;
-        let (count, each) = (channels.len(), self.watchers / channels.len());
+        let count = channels.len();
+        let each = self.watchers / channels.len();
         for (number, channel) in channels.iter_mut().enumerate() {
             watch(channel, each + usize::from(number < self.watchers % count)).await?;
         }
         let mut writer = connect(servers, 0).await?;
-        let (period, start) = (load.period(), Instant::now());
+        let period = load.period();
+        let start = Instant::now();
         let measured = Rc::new(RefCell::new(Measured::new(period)?));
         let heard = Rc::new(RefCell::new(0));
         let watchers: Vec<_> = channels
             .into_iter()
             .map(|channel| {
-                let (heard, measured) = (heard.clone(), measured.clone());
+                let heard = heard.clone();
+                let measured = measured.clone();
                 tokio::task::spawn_local(listen(channel, start, heard, measured))
             })
             .collect();
@@ -142,7 +145,8 @@ async fn write(
     period: Period,
     start: Instant,
 ) -> io::Result<u64> {
-    let (mut pace, mut written) = (load.pace(0, 1, period), 0);
+    let mut pace = load.pace(0, 1, period);
+    let mut written = 0;
     while pace.wait().await.is_some() {
         let now = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let value = Bytes::copy_from_slice(&now.to_be_bytes());

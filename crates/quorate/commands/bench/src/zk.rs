@@ -65,7 +65,8 @@ impl Zk {
 
     async fn measure(&self, servers: &Endpoints) -> io::Result<Measured> {
         fill(servers, self.keys, self.size).await?;
-        let (reads_ppm, keys) = (self.load.reads * 10_000, self.keys.max(1));
+        let reads_ppm = self.load.reads * 10_000;
+        let keys = self.keys.max(1);
         let mut clients = Vec::new();
         for number in 0..self.load.clients {
             let work = Work::Mixed { random: Random::new(number as u64), reads_ppm, keys };
@@ -90,7 +91,8 @@ pub(super) async fn fill(servers: &Endpoints, keys: u64, size: usize) -> io::Res
     for first in 0..FILLERS {
         let work = Work::Create { next: first, step: FILLERS, until: keys };
         let client = Client::connect(servers, first as usize, work, FILL_IN_FLIGHT, size).await?;
-        let (pace, measured) = (Pace::at_once(period), measured.clone());
+        let pace = Pace::at_once(period);
+        let measured = measured.clone();
         tasks.push(tokio::task::spawn_local(client.run(pace, measured)));
     }
     for task in tasks {
@@ -150,7 +152,8 @@ impl Work {
 
 fn create(path: &str, data: &[u8], packet: &mut JuteWriter) {
     packet.int(opcode::CREATE);
-    let (acl, mode) = (Acl::open().0, CreateMode::Persistent);
+    let acl = Acl::open().0;
+    let mode = CreateMode::Persistent;
     Op::Create { path, data: Some(data), acl, mode }.encode_request(packet);
 }
 

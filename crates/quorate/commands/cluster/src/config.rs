@@ -89,7 +89,8 @@ impl Config {
             Action::Set { pairs } => match pairs.as_chunks() {
                 (pairs, []) => pairs.iter().map(|it| parse(it, what)).collect::<Result<_, _>>()?,
                 (_, [key, ..]) => {
-                    let (what, help) = (format!("set {key}"), "write KEY VALUE for each setting");
+                    let what = format!("set {key}");
+                    let help = "write KEY VALUE for each setting";
                     return Err(Failure::new(Kind::Usage, what, "its value is missing", help));
                 }
             },
@@ -176,7 +177,8 @@ fn refusals(nodes: &[(u64, &SettingsStatus)]) -> impl Iterator<Item = String> {
 
 /// Says which keys are in use, and whether waiting would change nothing.
 fn outcome(keys: &[&Key], stored: &Values, nodes: &[(u64, &SettingsStatus)]) -> (String, bool) {
-    let (mut lines, mut is_final) = (Vec::new(), true);
+    let mut lines = Vec::new();
+    let mut is_final = true;
     for key in keys {
         let Setting { value, source, others } = setting(&key.name, &key.default, stored, nodes);
         let is_behind = |(id, node): &&(u64, &SettingsStatus)| {

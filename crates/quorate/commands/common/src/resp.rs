@@ -152,7 +152,8 @@ impl Connection {
     /// Waits for the next reply.
     pub async fn receive(&mut self) -> io::Result<Reply> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (mut values, mut missing) = (Vec::new(), 1_usize);
+        let mut values = Vec::new();
+        let mut missing = 1_usize;
         while missing > 0 {
             match self.take_token()? {
                 Some(Token::Text(bytes)) => values.push(Ok(Some(text(bytes)))),

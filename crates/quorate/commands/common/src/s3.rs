@@ -113,8 +113,8 @@ impl Connection {
         body: &[u8],
     ) -> io::Result<Reply> {
         self.open().await?;
-        let (mut stream, head) =
-            (self.stream.take().expect("it is open"), self.head(method, path, header, body.len())?);
+        let mut stream = self.stream.take().expect("it is open");
+        let head = self.head(method, path, header, body.len())?;
         let (first, rest) = body.split_at(body.len().min(KEPT_BYTES));
         stream.write_all(&[&head, first].concat()).await?;
         stream.write_all(rest).await?;

@@ -185,7 +185,8 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
         lines.extend(served("etcd", "etcd").map(|_| "etcdctl endpoint health".into()));
         lines.extend(served("redis", "redis").and_then(|all| {
             let (host, port) = all.first()?.rsplit_once(':')?;
-            let (host, port) = (quoted(host.trim_matches(['[', ']'])), quoted(port));
+            let host = quoted(host.trim_matches(['[', ']']));
+            let port = quoted(port);
             Some(format!("redis-cli --tls --cacert {} -h {host} -p {port} ping", file("ca.pem")))
         }));
         let zookeeper = served("zookeeper", "zookeeper_tls");

@@ -249,8 +249,8 @@ fn list(cluster: &Connection) -> Output {
 
 /// Ends all credentials but one. An empty `id` means the newest.
 fn keep(cluster: &Connection, name: &str, id: &str) -> Output {
-    let (what, request) =
-        (format!("end the old credentials of {name}"), format!("POST /users/{name}/keep"));
+    let what = format!("end the old credentials of {name}");
+    let request = format!("POST /users/{name}/keep");
     let user = change(cluster, &what, &request, json!({ "id": id }))?.user;
     Ok((json!(user), format!("only the newest credentials of {name} are valid")))
 }
@@ -258,8 +258,8 @@ fn keep(cluster: &Connection, name: &str, id: &str) -> Output {
 impl Grants {
     fn run(&self, cluster: &Connection, verb: &str) -> Output {
         let Self { name, grants } = self;
-        let (what, request) =
-            (format!("change the grants of {name}"), format!("POST /users/{name}/{verb}"));
+        let what = format!("change the grants of {name}");
+        let request = format!("POST /users/{name}/{verb}");
         let user =
             change(cluster, &what, &request, json!({ "grants": grants }))?.user.unwrap_or_default();
         Ok((json!(user), format!("the grants of {name}: {}", user.grants())))

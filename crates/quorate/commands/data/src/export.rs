@@ -58,8 +58,8 @@ impl Export {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         let Self::Redis(Redis { admin, from, instance, to, json }) = self;
-        let (what, temporary) =
-            (format!("write {}", to.display()), to.with_extension("unfinished"));
+        let what = format!("write {}", to.display());
+        let temporary = to.with_extension("unfinished");
         if let Some(name) = instance.filter(|name| name != DEFAULT) {
             let written = write_instance(&Cluster::find(admin.as_deref())?, &name, &temporary, &to);
             return written

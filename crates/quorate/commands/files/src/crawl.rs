@@ -105,7 +105,8 @@ fn interval(rate: &str) -> Result<Duration, &'static str> {
 impl Crawl {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let (endpoints, settings) = (self.servers.zookeeper()?, self.settings());
+        let endpoints = self.servers.zookeeper()?;
+        let settings = self.settings();
         let files = fs::client(&self.files, endpoints.tls.is_some(), None)?;
         let usual = format!("/crawls/{}", self.url.authority().replace(':', "-"));
         let path = files::resolve(self.output.as_ref().unwrap_or(&usual), files.user());
@@ -123,8 +124,8 @@ impl Crawl {
         // Name the crawl after the output file's id, so that deleting the file starts a new crawl.
         let name = format!("file-{}", file.id);
         say(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
-        let (servers, options) =
-            (endpoints.addresses, Options { tls: endpoints.tls, ..Options::default() });
+        let servers = endpoints.addresses;
+        let options = Options { tls: endpoints.tls, ..Options::default() };
         let crawl =
             quorate_crawler::Crawl { name, settings, servers, options, output: pages.clone() };
         let ended = crawl.run(self.workers.into());

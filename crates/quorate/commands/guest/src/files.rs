@@ -16,7 +16,8 @@ pub(super) fn read(top: &Path) -> io::Result<Tree> {
 fn add(top: &Path, below: &Path, tree: &mut Tree, room: &mut u64) -> io::Result<()> {
     for entry in fs::read_dir(top.join(below))? {
         let entry = entry?;
-        let (name, metadata) = (below.join(entry.file_name()), entry.metadata()?);
+        let name = below.join(entry.file_name());
+        let metadata = entry.metadata()?;
         *room = room
             .checked_sub(metadata.len())
             .ok_or_else(|| io::Error::other("the files exceed 256 MiB"))?;

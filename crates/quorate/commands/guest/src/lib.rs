@@ -157,7 +157,8 @@ fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
     let from_start = || target.call("read the logs of", ("GET", "/logs/0"), &[]);
     let (mut node, mut answer) = from_start()?;
     loop {
-        let (mut out, text) = (std::io::stdout(), answer["text"].as_str().unwrap_or_default());
+        let mut out = std::io::stdout();
+        let text = answer["text"].as_str().unwrap_or_default();
         let text = if out.is_terminal() { harmless(text, false) } else { text.into() };
         let is_read = out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok();
         let ended =

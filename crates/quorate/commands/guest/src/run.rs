@@ -217,7 +217,8 @@ impl Run {
     }
 
     fn judge(&self, guest: &GuestSurvey<'_>, is_alone: bool) -> Option<Result<String, Failure>> {
-        let (record, name) = (guest.record, &self.target.name);
+        let record = guest.record;
+        let name = &self.target.name;
         let logs = format!("`quorate guest logs {name}` shows its output");
         match record.ended.as_deref() {
             Some(EXITED_WELL) => return Some(Ok(format!("{name} has finished; {logs}"))),

@@ -52,7 +52,8 @@ pub(super) fn no_node(what: &str) -> Failure {
 
 /// Describes where a guest runs.
 pub(super) fn placement(guest: &GuestSurvey<'_>) -> String {
-    let (name, primary) = (&guest.record.name, guest.record.primary.unwrap_or_default());
+    let name = &guest.record.name;
+    let primary = guest.record.primary.unwrap_or_default();
     let backup = guest
         .record
         .backup
@@ -113,7 +114,8 @@ impl Target {
         let has_hosts = rows.iter().any(|row| is_host(row) == Some(true));
         let rows = rows.into_iter().filter(|row| is_host(row) == Some(has_hosts));
         let nodes: Vec<Address> = rows.filter_map(|row| row.admin).collect();
-        let (began, mut may_have_happened) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut may_have_happened = false;
         for node in nodes.iter().cycle() {
             let (kind, cause) = match ask(node) {
                 Ok(answer) => return Ok((node.clone(), answer)),
@@ -150,7 +152,8 @@ impl Target {
         (method, path): Request<'_>,
         body: &[u8],
     ) -> Result<Vec<u8>, (Kind, String)> {
-        let (request, mut bytes) = (format!("{method} /guests/{}{path}", self.name), Vec::new());
+        let request = format!("{method} /guests/{}{path}", self.name);
+        let mut bytes = Vec::new();
         let refusal =
             admin::send(node.clone(), &request, body, CALL_TIMEOUT).and_then(|mut answer| {
                 answer.read_to_end(&mut bytes)?;

@@ -28,8 +28,9 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let (target, name, (id, module)) =
-            (&self.target, &self.target.name, read_module(&self.module)?);
+        let target = &self.target;
+        let name = &self.target.name;
+        let (id, module) = read_module(&self.module)?;
         target.call(
             "upgrade",
             ("PUT", &format!("/module/{id}")),

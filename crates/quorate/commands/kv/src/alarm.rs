@@ -60,7 +60,8 @@ async fn ask(
     action: AlarmAction,
     of: pb::AlarmMember,
 ) -> Result<Vec<pb::AlarmMember>, KvError> {
-    let (member_id, alarm) = (of.member_id, of.alarm);
+    let member_id = of.member_id;
+    let alarm = of.alarm;
     let request = pb::AlarmRequest { action: action.into(), member_id, alarm };
     Ok(client.alarm(request).await?.alarms)
 }

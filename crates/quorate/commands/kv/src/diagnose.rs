@@ -42,7 +42,8 @@ pub(super) async fn diagnose(failure: Failure, servers: &[String], options: &Opt
 async fn statuses(servers: &[String], options: &Options) -> Vec<pb::StatusResponse> {
     let mut asked = JoinSet::new();
     for server in servers {
-        let (server, options) = (server.clone(), options.clone());
+        let server = server.clone();
+        let options = options.clone();
         asked.spawn(
             async move { tokio::time::timeout(TIMEOUT, status_of(&server, &options)).await },
         );

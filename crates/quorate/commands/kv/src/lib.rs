@@ -266,7 +266,8 @@ enum Lease {
 impl Kv {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let ((servers, options), json) = (self.reach.find()?, self.reach.json);
+        let (servers, options) = self.reach.find()?;
+        let json = self.reach.json;
         Reach::connect((servers.clone(), options.clone()), async move |client| {
             self.act.run(&client, (&servers, &options), json).await
         })

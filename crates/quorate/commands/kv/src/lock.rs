@@ -84,7 +84,8 @@ async fn take(client: &Client, wanted: &Wanted, lease: i64) -> Result<(String, i
             Ok((shown(&locked.key), revision))
         }
         Wanted::Lead { election, value } => {
-            let (name, value) = (election.clone().into(), value.clone().into());
+            let name = election.clone().into();
+            let value = value.clone().into();
             let request = v3electionpb::CampaignRequest { name, lease, value };
             let elected: v3electionpb::CampaignResponse =
                 with_retries(client, "/v3electionpb.Election/Campaign", &request).await?;

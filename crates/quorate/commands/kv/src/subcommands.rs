@@ -23,7 +23,8 @@ impl Action {
         match self {
             Self::Put { key, value, lease, prev } => {
                 let lease = lease.unwrap_or(0);
-                let (key, value) = (key.into(), value.into());
+                let key = key.into();
+                let value = value.into();
                 let put = pb::PutRequest { key, value, lease, prev_kv: prev, ..Default::default() };
                 client.put(put).await.map(|reply| print_put(&reply, json)).map_err(explain)?;
             }
@@ -346,7 +347,8 @@ async fn members(client: &Client, json: bool) -> Result<(), KvError> {
             "id": member.id, "name": member.name, "peers": member.peer_ur_ls,
             "clients": member.client_ur_ls, "learner": member.is_learner,
         });
-        let (peers, clients) = (member.peer_ur_ls.join(","), member.client_ur_ls.join(","));
+        let peers = member.peer_ur_ls.join(",");
+        let clients = member.client_ur_ls.join(",");
         print(json, &value, &format!("{}  members {peers}  clients {clients}", member.name));
     }
     Ok(())

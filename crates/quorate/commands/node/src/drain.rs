@@ -78,7 +78,8 @@ impl Drain {
 
     /// Polls until the node is drained. Nodes may restart and leaders may change in the meantime.
     fn wait(&self, mut progress: DrainProgress) -> Result<DrainProgress, Failure> {
-        let (mut moved_at, mut shown) = (Instant::now(), None::<(Instant, String)>);
+        let mut moved_at = Instant::now();
+        let mut shown = None::<(Instant, String)>;
         let mut error = None;
         while !progress.drained {
             let is_stalled = moved_at.elapsed().as_secs() >= self.stall_timeout;
@@ -106,7 +107,8 @@ impl Drain {
 
     /// Fails if waiting is pointless.
     fn check(&self, progress: &DrainProgress, is_stalled: bool) -> Result<(), Failure> {
-        let (node, left) = (progress.node, progress.left());
+        let node = progress.node;
+        let left = progress.left();
         let stays = format!("the node stays draining until `quorate node drain {node} --cancel`");
         let (kind, cause, help) = match &progress.obstacle {
             _ if !progress.draining => {
@@ -115,7 +117,8 @@ impl Drain {
             Some(obstacle) => (Kind::Refused, obstacle.clone(), stays),
             None if !is_stalled => return Ok(()),
             None => {
-                let (seconds, others) = (self.stall_timeout, progress.other_nodes);
+                let seconds = self.stall_timeout;
+                let others = progress.other_nodes;
                 let down = if progress.up { "" } else { "; the node is down" };
                 let cause = format!("nothing has moved for {seconds} s; it holds {left}{down}");
                 let help = format!(

@@ -165,8 +165,10 @@ fn verdict(target: &Target, logs: &[Inspected]) -> Result<Done, Failure> {
         return Err(Failure::new(Kind::Data, what, causes.join("\n         "), help));
     }
     for Inspected { dir, found, .. } in logs.iter().filter(|_| !target.json) {
-        let (dir, (batches, entries)) = (dir.display(), totals(&found.segments));
-        let (segments, snapshots) = (found.segments.len(), found.snapshots.len());
+        let dir = dir.display();
+        let (batches, entries) = totals(&found.segments);
+        let segments = found.segments.len();
+        let snapshots = found.snapshots.len();
         tell(&format!(
             "{dir} is whole: {entries} entries in {batches} batches in {segments} segments, {snapshots} snapshots"
         ));

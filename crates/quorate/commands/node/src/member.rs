@@ -109,7 +109,8 @@ pub(crate) fn remove(node: &Subject, what: &str) -> Result<Done, Failure> {
 }
 
 pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
-    let (id, help) = (node.id(), "nothing was changed");
+    let id = node.id();
+    let help = "nothing was changed";
     let body = node.send(&format!("POST /demote/{id}"), &format!("demote member {id}"), help)?;
     tell(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });
     Ok(Done::Yes)
@@ -223,7 +224,8 @@ fn print(member: &pb::Member, json: bool) {
     }
     let role = if member.is_learner { "learner" } else { "voter" };
     let state = if member.name.is_empty() { "not started" } else { "started" };
-    let (peers, clients) = (member.peer_ur_ls.join(","), member.client_ur_ls.join(","));
+    let peers = member.peer_ur_ls.join(",");
+    let clients = member.client_ur_ls.join(",");
     tell(&format!("{:<4} {role:<8} {state:<12} members {peers}  clients {clients}", member.id));
 }
 

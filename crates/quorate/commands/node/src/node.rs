@@ -124,7 +124,8 @@ impl Node {
 
 /// Any voter forwards the request to the leaders.
 fn lead(node: &Subject) -> Result<Done, Failure> {
-    let (id, help) = (node.id(), "`quorate status` shows who leads");
+    let id = node.id();
+    let help = "`quorate status` shows who leads";
     let body = node.send_to_member(
         &format!("POST /lead/{id}"),
         &format!("make node {id} the leader"),

@@ -61,7 +61,8 @@ impl Recover {
         let explained = |error| explain(config, error);
         if let Some(cluster) = self.join {
             let done = rejoin(config, CATALOG, cluster).map_err(explained)?;
-            let (node, cluster) = (config.node, format!("{:x}", cluster.0));
+            let node = config.node;
+            let cluster = format!("{:x}", cluster.0);
             let value =
                 json!({ "node": node, "new_cluster": cluster, "old_files": done.old_files });
             print(

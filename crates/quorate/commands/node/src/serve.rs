@@ -116,7 +116,8 @@ impl Serve {
         install_panic_hook(|_| false);
         continue_after_restart();
         let began = Instant::now();
-        let (restart, is_signalled) = (Restart::prepare(), Arc::new(AtomicBool::new(false)));
+        let restart = Restart::prepare();
+        let is_signalled = Arc::new(AtomicBool::new(false));
         let ended =
             quorate_server::serve(&config, restart.check(source), stop(parent, &is_signalled));
         flush_backtraces();

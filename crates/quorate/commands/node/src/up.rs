@@ -555,7 +555,8 @@ fn watch_over(
     })?;
     runtime.block_on(async {
         let mut tick = tokio::time::interval(Duration::from_millis(100));
-        let (mut adopted, mut roles) = (Adopted::default(), roles::RoleWatch::default());
+        let mut adopted = Adopted::default();
+        let mut roles = roles::RoleWatch::default();
         while !stop.is_wanted() {
             tokio::select! {
                 Some(order) = next(playground) => {

@@ -293,8 +293,10 @@ impl Storm {
         history: Option<&Path>,
         scenario: &Scenario<'_>,
     ) -> Result<Done, Failure> {
-        let (first, folder) = (self.seeds.seed, files::FOLDER.into());
-        let (trace, shrink_runs) = (self.files.are_wanted(), self.shrink);
+        let first = self.seeds.seed;
+        let folder = files::FOLDER.into();
+        let trace = self.files.are_wanted();
+        let shrink_runs = self.shrink;
         let checker_steps = self.seeds.checker_steps;
         let options = RunOptions { trace, history: history.is_some(), shrink_runs, checker_steps };
         let campaign =

@@ -42,7 +42,8 @@ impl Dashboard {
             return Err(failed(Kind::Refused, text_of(&body, "error")));
         }
         let link: Value = serde_json::from_str(&body).unwrap_or_default();
-        let (code, user) = (text_of(&body, "code"), text_of(&body, "user"));
+        let code = text_of(&body, "code");
+        let user = text_of(&body, "user");
         tell(&format!("{site}/dashboard/login#link={code}"));
         let minutes = link["seconds"].as_u64().unwrap_or_default() / 60;
         say(&format!("The link logs in as {user}. It works once, within {minutes} minutes."));

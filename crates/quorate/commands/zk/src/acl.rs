@@ -44,7 +44,8 @@ impl FromStr for Acl {
     /// Parses an access control list. A comma counts as a separator only after a complete entry,
     /// because an `x509` id may itself contain commas.
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut entries, mut start) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut start = 0;
         for (comma, _) in text.match_indices(',') {
             let piece = &text[start..comma];
             match entry(piece) {

@@ -164,7 +164,8 @@ pub(super) fn warnings(settings: &Settings, data_dir: &Path) -> Vec<String> {
 }
 
 fn difference(setting: &Setting) -> Option<String> {
-    let (key, shown) = (&setting.key, setting.shown());
+    let key = &setting.key;
+    let shown = setting.shown();
     if let Some((_, value, instead)) = DIFFERENT.iter().find(|(known, ..)| matches(known, key)) {
         let differs = *value == "*" || value.eq_ignore_ascii_case(&setting.text);
         return differs.then(|| format!("{shown} has no effect: {instead}"));

@@ -130,7 +130,8 @@ fn take_client_address(
     everywhere: IpAddr,
 ) -> Result<Option<SocketAddr>, ConfigError> {
     let address_key = format!("{key}Address");
-    let (port, host) = (settings.take_number(key)?, settings.take(&address_key));
+    let port = settings.take_number(key)?;
+    let host = settings.take(&address_key);
     match (port, host) {
         (None, None) => Ok(None),
         (None, Some(host)) => Err(host.refused(&format!("`{key}` is missing"))),

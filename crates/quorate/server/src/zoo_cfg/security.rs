@@ -16,8 +16,8 @@ pub(super) fn read(
     config: &mut ServeConfig,
     warnings: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
-    let (clients, members) =
-        (Stores::read(settings, "ssl")?, Stores::read(settings, "ssl.quorum")?);
+    let clients = Stores::read(settings, "ssl")?;
+    let members = Stores::read(settings, "ssl.quorum")?;
     let client_certificate = take_client_auth(settings)?;
     settings.take("ssl.quorum.clientAuth"); // members always present a certificate
     let listens = config.own_address().is_some_and(|own| own.port(TLS_PORT).is_some());
@@ -62,12 +62,14 @@ impl Stores {
 
     /// Returns the TLS settings for a listener, or `None` if no key store is configured.
     pub(super) fn server(&self, client_certificate: ClientCertificate) -> Option<ClientTls> {
-        let (certificate, key) = (self.key.clone()?, self.key.clone()?);
+        let certificate = self.key.clone()?;
+        let key = self.key.clone()?;
         Some(ClientTls { certificate, key, ca: self.auth.clone(), crl: None, client_certificate })
     }
 
     fn members(&self) -> Option<MemberTls> {
-        let (certificate, key) = (self.key.clone()?, self.key.clone()?);
+        let certificate = self.key.clone()?;
+        let key = self.key.clone()?;
         Some(MemberTls { certificate, key, ca: self.auth.clone()? })
     }
 }
@@ -199,7 +201,8 @@ fn refuse_anonymous_members(
     warnings: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
     let mut demand = |key: &str| settings.take_if_true(&format!("quorum.auth.{key}"));
-    let (server, learner) = (demand("serverRequireSasl")?, demand("learnerRequireSasl")?);
+    let server = demand("serverRequireSasl")?;
+    let learner = demand("learnerRequireSasl")?;
     let offered = demand("enableSasl")?;
     if config.member_tls.is_some() {
         return Ok(());

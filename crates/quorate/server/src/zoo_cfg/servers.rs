@@ -90,7 +90,8 @@ fn weigh(
 impl Server {
     /// Creates the standalone server that is used when the file has no `server.N` lines.
     pub(super) fn alone(id: u64) -> Self {
-        let (host, port) = ("127.0.0.1".to_owned(), MEMBER_PORT_DEFAULT);
+        let host = "127.0.0.1".to_owned();
+        let port = MEMBER_PORT_DEFAULT;
         Self { id, host, port, is_observer: false, plain: None, tls: None, line: None }
     }
 

@@ -61,7 +61,8 @@ impl Directory {
     }
 
     fn up_with(&self, nodes: u64, offset: u16, more: &[&str]) -> Up {
-        let (stdout, stderr) = (self.file("stdout"), self.file("stderr"));
+        let stdout = self.file("stdout");
+        let stderr = self.file("stderr");
         let child = quorate()
             .args(["up", "--nodes", &nodes.to_string(), "--port-offset", &offset.to_string()])
             .arg("--dir")
@@ -143,7 +144,8 @@ impl Cluster {
     /// Like `start`, with extra arguments for `up`.
     pub(crate) fn start_with(size: u64, more: &[&str]) -> Self {
         for _ in 0..5 {
-            let (directory, offset) = (Directory::new(), free_offset(size));
+            let directory = Directory::new();
+            let offset = free_offset(size);
             let up = directory.up_with(size, offset, more);
             let mut cluster = Self { up, directory, offset, size };
             if cluster.comes_up() {

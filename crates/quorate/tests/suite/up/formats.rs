@@ -29,7 +29,8 @@ fn formats() -> Vec<Format> {
 fn formats_in(folder: &str) -> Vec<Format> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let formats = std::fs::read_dir(folder).unwrap().map(|entry| {
-        let (entry, files) = (entry.unwrap(), Directory::new());
+        let entry = entry.unwrap();
+        let files = Directory::new();
         unpack(&entry.path(), &files.path);
         Format { name: entry.file_name().into_string().unwrap(), files }
     });
@@ -40,7 +41,8 @@ fn formats_in(folder: &str) -> Vec<Format> {
 
 fn unpack(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let (path, to) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let to = to.join(entry.file_name());
         if path.is_dir() {
             std::fs::create_dir(&to).unwrap();
             unpack(&path, &to);
@@ -311,8 +313,8 @@ async fn keys(cluster: &Cluster) {
     };
     let told = |kvs: &[mvccpb::KeyValue]| -> Vec<String> {
         let text = |kv: &mvccpb::KeyValue| {
-            let (key, value) =
-                (String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value));
+            let key = String::from_utf8_lossy(&kv.key);
+            let value = String::from_utf8_lossy(&kv.value);
             format!(
                 "{key}={value} at {} of {}, version {}",
                 kv.mod_revision, kv.create_revision, kv.version

@@ -165,7 +165,8 @@ fn http_methods_and_unnormalised_paths_get_the_expected_status() {
 #[test]
 fn idle_connections_stay_open_and_half_closed_ones_are_answered() {
     let cluster = Cluster::start(1);
-    let (mut asked, mut silent) = (Client::new(&cluster), Client::new(&cluster));
+    let mut asked = Client::new(&cluster);
+    let mut silent = Client::new(&cluster);
     assert_eq!(asked.ask("GET", "/version", "").code, 200);
     for body in ["", r#"{"key":"YQ=="}"#] {
         for _ in 0..20 {

@@ -26,7 +26,8 @@ fn told(ran: &Ran) -> Value {
 /// ZK-19: a separate `dataLogDir` is not skipped silently.
 #[test]
 fn a_separate_log_directory_is_reported_missing_until_it_is_given() {
-    let (data, logs) = (files("zookeeper/data"), files("zookeeper/logs"));
+    let data = files("zookeeper/data");
+    let logs = files("zookeeper/logs");
     let refused = import(&["zookeeper", "--from", &data]);
     assert_eq!(refused.code, 65, "{refused:?}");
     assert!(refused.stderr.contains("acknowledged writes may be missing"), "{refused:?}");

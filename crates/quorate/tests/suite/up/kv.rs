@@ -134,7 +134,8 @@ fn an_alarm_is_listed_and_disarmed() {
     assert!(quiet.0.is_empty() && quiet.1.contains("no alarm"), "{quiet:?}");
     run(async {
         let kv = client(std::slice::from_ref(&server));
-        let (action, alarm) = (AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
+        let action = AlarmAction::Activate.into();
+        let alarm = pb::AlarmType::Nospace.into();
         kv.alarm(pb::AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
         assert_eq!(kv.put(put("k", "v")).await, Err(KvError::Refused(Refusal::NoSpace)));
     });
@@ -178,7 +179,8 @@ fn a_large_range_is_read_at_a_single_revision() {
         // A range in descending key order is also sent in pieces. A range sorted by value is sent
         // all at once.
         let sorted = async |sort_order: SortOrder, sort_target: SortTarget| {
-            let (sort_order, sort_target) = (sort_order.into(), sort_target.into());
+            let sort_order = sort_order.into();
+            let sort_target = sort_target.into();
             kv.range(pb::RangeRequest { sort_order, sort_target, ..all.clone() }).await.unwrap().kvs
         };
         let up = sorted(SortOrder::None, SortTarget::Key).await;

@@ -48,7 +48,8 @@ async fn lock(kv: Kv, name: &'static str, lease: i64) -> Result<v3lockpb::LockRe
 
 /// The keys in a lock's queue.
 async fn queue(kv: &Kv, name: &str) -> Vec<quorate_client::kv::mvccpb::KeyValue> {
-    let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
+    let key = format!("{name}/").into();
+    let range_end = format!("{name}0").into();
     kv.range(pb::RangeRequest { key, range_end, ..Default::default() }).await.unwrap().kvs
 }
 
@@ -96,7 +97,8 @@ fn only_cancelling_the_latest_lock_call_removes_its_queue_entry() {
         let clients: Vec<Kv> =
             cluster.nodes().iter().map(|node| client(&[endpoint(node)])).collect();
         let kv = &clients[0];
-        let (holder, other) = (lease(kv).await, lease(kv).await);
+        let holder = lease(kv).await;
+        let other = lease(kv).await;
         lock(kv.clone(), "l", holder).await.unwrap();
 
         let waiting = tokio::spawn(lock(kv.clone(), "l", other));
@@ -180,7 +182,8 @@ fn status_needs_credentials_when_auth_is_enabled() {
     let servers = endpoint(&cluster.nodes()[0]);
     run(async {
         let kv = client(std::slice::from_ref(&servers));
-        let (name, password) = ("root".to_string(), "secret".to_string());
+        let name = "root".to_string();
+        let password = "secret".to_string();
         let add = pb::AuthUserAddRequest { name, password, ..Default::default() };
         let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
         for change in [

@@ -66,7 +66,8 @@ fn three_nodes_serve_and_stop_cleanly() {
 /// Ctrl-C during startup stops the nodes, and `up` exits cleanly.
 #[test]
 fn ctrl_c_stops_nodes_that_are_still_starting() {
-    let (directory, offset) = (Directory::new(), cluster::free_offset(3));
+    let directory = Directory::new();
+    let offset = cluster::free_offset(3);
     let mut up = directory.up(3, offset);
     let file = directory.path.join("cluster.json");
     until("the nodes are started", || file.exists());
@@ -170,7 +171,8 @@ fn up_refuses_the_data_directory_of_a_node() {
 /// the offset.
 #[test]
 fn a_port_in_use_is_an_error_with_an_explicit_offset() {
-    let (first, second) = (Cluster::start(1), Directory::new());
+    let first = Cluster::start(1);
+    let second = Directory::new();
     let up = second.up(1, first.offset).wait();
     assert_eq!((up.code, up.stdout.as_str()), (69, ""), "{up:?}");
     assert!(up.stderr.contains(&format!("cannot listen on {}", first.servers())), "{up:?}");

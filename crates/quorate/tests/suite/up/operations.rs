@@ -99,8 +99,8 @@ fn a_backup_that_may_lack_writes_is_refused() {
     let cluster = Cluster::start(3);
     let nodes = cluster.nodes();
     nodes[1..].iter().for_each(|node| kill(node["pid"].as_u64().unwrap()));
-    let (admin, file) =
-        (nodes[0]["admin"].as_str().unwrap(), cluster.directory.path.join("backup"));
+    let admin = nodes[0]["admin"].as_str().unwrap();
+    let file = cluster.directory.path.join("backup");
     let refused =
         cluster.directory.run(&["backup", "--admin", admin, "--to", &file.display().to_string()]);
     assert_eq!(refused.code, 69, "{refused:?}");

@@ -100,7 +100,8 @@ async fn one_of_many_is_chosen(cluster: &Cluster) {
                 .map(|choice| (name, choice))
         });
     }
-    let (mut won, mut told) = (Vec::new(), BTreeSet::new());
+    let mut won = Vec::new();
+    let mut told = BTreeSet::new();
     while let Some(chosen) = choosing.join_next().await {
         match chosen.unwrap().unwrap() {
             (name, Choice::Won(held)) => won.push((name, held)),
@@ -213,7 +214,8 @@ async fn a_hundred_contenders_count(cluster: &Cluster) {
             counter.add(1).await.unwrap()
         });
     }
-    let (mut values, mut collisions) = (BTreeSet::new(), Vec::new());
+    let mut values = BTreeSet::new();
+    let mut collisions = Vec::new();
     while let Some(added) = adding.join_next().await {
         let added = added.unwrap();
         values.insert(added.value);
@@ -256,7 +258,8 @@ fn a_lagging_server_does_not_let_a_client_through_a_closed_barrier() {
         }
     };
     run(async {
-        let (ahead, behind) = (connect_to(&at(leader)).await, connect_to(&at(follower)).await);
+        let ahead = connect_to(&at(leader)).await;
+        let behind = connect_to(&at(follower)).await;
         let closed = Barrier::new(&ahead, "/late");
         let waiting = Barrier::new(&behind, "/late");
         waiting.wait().await.unwrap();
@@ -326,7 +329,8 @@ where
     let (holds, mut holding) = mpsc::unbounded_channel();
     let mut waiting = JoinSet::new();
     for client in &clients[1..] {
-        let (acquiring, holds) = (acquire(client), holds.clone());
+        let acquiring = acquire(client);
+        let holds = holds.clone();
         waiting.spawn(async move {
             let _ = holds.send(acquiring.await); // fails once the measurement is over
         });
@@ -424,7 +428,8 @@ async fn locked_sum(servers: &str) {
     let highest = Arc::new(AtomicI64::new(0));
     let mut working = JoinSet::new();
     for _ in 0..4 {
-        let (client, highest) = (connect_to(servers).await, highest.clone());
+        let client = connect_to(servers).await;
+        let highest = highest.clone();
         working.spawn(async move {
             let lock = Lock::new(&client, "/locks/sum");
             for _ in 0..40 {
@@ -498,7 +503,8 @@ async fn queued(servers: &str) {
     }
     let (took, mut taken) = mpsc::unbounded_channel();
     for _ in 0..2 {
-        let (client, took) = (connect_to(servers).await, took.clone());
+        let client = connect_to(servers).await;
+        let took = took.clone();
         working.spawn(async move {
             let mut queue = Queue::open(&client, "/queue").await.unwrap();
             while took.send(queue.take().await.unwrap()).is_ok() {}

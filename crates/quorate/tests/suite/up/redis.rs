@@ -97,7 +97,8 @@ fn the_middle_replaces_a_killed_head() {
 #[test]
 fn an_unused_chain_is_neither_shown_nor_saved() {
     let cluster = Cluster::start(1);
-    let (place, admin) = (&cluster.directory, address(&cluster, 1, "admin"));
+    let place = &cluster.directory;
+    let admin = address(&cluster, 1, "admin");
     assert_eq!(
         json(place, &format!("backup --admin {admin} --to DIR/backup"), 0)["redis_keys"],
         Value::Null

@@ -27,7 +27,8 @@ impl Served {
 
     /// Initializes a node's data directory.
     pub(crate) fn format(&self, node: u16) {
-        let (data, id) = (self.data_dir(node), node.to_string());
+        let data = self.data_dir(node);
+        let id = node.to_string();
         let made = self.directory.run(&["format", "--dir", &data, "--node", &id, "--cluster", "7"]);
         assert_eq!(made.code, 0, "{made:?}");
     }

@@ -20,7 +20,8 @@ impl Drop for Node {
 /// port that ZooKeeper would leave closed.
 #[test]
 fn only_the_configured_ports_are_open() {
-    let (place, offset) = (Directory::new(), free_offset(1));
+    let place = Directory::new();
+    let offset = free_offset(1);
     let path = |name: &str| place.path.join(name).display().to_string();
     let made = place.run(&["certs", "--dir", &path("")]);
     assert_eq!(made.code, 0, "{made:?}");
@@ -52,9 +53,11 @@ fn only_the_configured_ports_are_open() {
 /// ZK-18: without a client address, the port accepts IPv4 and IPv6. An IPv4 client keeps its address.
 #[test]
 fn a_port_without_an_address_accepts_both_families() {
-    let (place, offset) = (Directory::new(), free_offset(1));
+    let place = Directory::new();
+    let offset = free_offset(1);
     let [port, admin, member] = [2181, 8080, 7400].map(|port: u16| port + offset);
-    let (data, file) = (place.path.join("data"), place.path.join("zoo.cfg").display().to_string());
+    let data = place.path.join("data");
+    let file = place.path.join("zoo.cfg").display().to_string();
     let text = format!(
         "dataDir={}\nserver.1=localhost:{member}:1\nclientPort={port}\nadmin.serverPort={admin}\n4lw.commands.whitelist=*\n",
         data.display()

@@ -94,7 +94,8 @@ pub(super) fn order(survey: &Survey, only: &[u64]) -> Result<Vec<u64>, Failure> 
     let mut ids: Vec<u64> =
         survey.cluster.workers.keys().chain(survey.cluster.members.keys()).copied().collect();
     if let Some(id) = only.iter().find(|id| !ids.contains(id)) {
-        let (what, help) = (format!("restart n{id}"), "`quorate status` lists the nodes");
+        let what = format!("restart n{id}");
+        let help = "`quorate status` lists the nodes";
         return Err(Failure::new(Kind::Refused, what, "the cluster has no such node", help));
     }
     ids.retain(|id| only.is_empty() || only.contains(id));
@@ -127,7 +128,9 @@ impl Watch {
     /// Waits until any one node can stop. `restarted` is a node, and a time on its clock after which
     /// it must have started.
     fn until_whole(&self, what: &str, restarted: Option<(u64, u64)>) -> Result<Survey, Failure> {
-        let (began, mut calm, mut told) = (Instant::now(), 0, String::new());
+        let began = Instant::now();
+        let mut calm = 0;
+        let mut told = String::new();
         loop {
             match self.look(restarted) {
                 Ok(survey) if calm + 1 == STABLE_POLLS => return Ok(survey),

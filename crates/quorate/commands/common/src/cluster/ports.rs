@@ -146,7 +146,9 @@ impl Layout {
         let highest = u16::MAX - (nodes - 1);
         let fixed = |port: &Port| shape.member_port.filter(|_| port.name == MEMBER);
         let taken = |first: u16| (first..=first + (nodes - 1)).find(|port| is_taken(*port));
-        let (mut ports, mut moves, mut conflict) = (Vec::new(), Vec::new(), None);
+        let mut ports = Vec::new();
+        let mut moves = Vec::new();
+        let mut conflict = None;
         for port in PORTS.iter().filter(|port| (port.is_used)(shape)) {
             let first = fixed(port).or(port.first.checked_add(shape.offset.unwrap_or(0)));
             ports.push((port, first.filter(|first| *first <= highest)?));

@@ -62,7 +62,8 @@ impl Target {
 impl<S: Default + DeserializeOwned> Survey<S> {
     /// Asks the admin ports in turn, until one answers.
     pub fn take(admins: &[Address]) -> Result<Self, Failure> {
-        let (mut kind, mut causes) = (Kind::Unreachable, Vec::new());
+        let mut kind = Kind::Unreachable;
+        let mut causes = Vec::new();
         for via in admins {
             match Self::ask(via) {
                 Ok(survey) => return Ok(survey),
@@ -80,7 +81,8 @@ impl<S: Default + DeserializeOwned> Survey<S> {
 
     fn ask(via: &Address) -> io::Result<Self> {
         let answer = admin::request(via.clone(), "GET /cluster", TIMEOUT)?;
-        let (status, body) = (answer.status, answer.text()?);
+        let status = answer.status;
+        let body = answer.text()?;
         let cluster = match status {
             200 => serde_json::from_str(&body).ok(),
             401 | 403 => {
@@ -201,7 +203,8 @@ mod tests {
 
     #[test]
     fn only_ports_that_a_client_on_this_machine_can_use_together_are_found() {
-        let (here, there) = ("127.0.0.1:8080", "192.0.2.1:8080");
+        let here = "127.0.0.1:8080";
+        let there = "192.0.2.1:8080";
         for (via, api, expected) in [
             (there, Api::Etcd, Ok("a:1")),
             (there, Api::ZooKeeper, Ok("b:4")),

@@ -154,7 +154,8 @@ impl Screen {
         terminal::enable_raw_mode()?;
         // Create the guard now, so that the terminal is restored if a later step fails.
         let screen = Self { stop };
-        let (alone, unwrapped) = (terminal::EnterAlternateScreen, terminal::DisableLineWrap);
+        let alone = terminal::EnterAlternateScreen;
+        let unwrapped = terminal::DisableLineWrap;
         execute!(io::stdout(), alone, unwrapped, cursor::Hide)?;
         Ok(screen)
     }
@@ -163,7 +164,8 @@ impl Screen {
     fn draw<V: View>(&self, view: &V) -> io::Result<()> {
         let (_, height) = terminal::size()?;
         let room = usize::from(height).saturating_sub(2);
-        let (colours, mut out) = (colours(), io::stdout().lock());
+        let colours = colours();
+        let mut out = io::stdout().lock();
         queue!(out, terminal::BeginSynchronizedUpdate, cursor::MoveTo(0, 0))?;
         for line in harmless(&view.text(colours, room), colours).lines().take(room) {
             write!(out, "{line}")?;
@@ -180,7 +182,8 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        let (wrapped, before) = (terminal::EnableLineWrap, terminal::LeaveAlternateScreen);
+        let wrapped = terminal::EnableLineWrap;
+        let before = terminal::LeaveAlternateScreen;
         let _ = execute!(io::stdout(), wrapped, cursor::Show, before); // the terminal may be gone
         let _ = terminal::disable_raw_mode();
     }

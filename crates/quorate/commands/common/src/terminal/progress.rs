@@ -36,7 +36,9 @@ impl Progress {
         threads: u8,
         work: &(dyn Fn(usize, &Self) -> Result<(), E> + Sync),
     ) -> Result<Self, E> {
-        let (progress, next, started) = (Self::default(), AtomicUsize::new(0), Instant::now());
+        let progress = Self::default();
+        let next = AtomicUsize::new(0);
+        let started = Instant::now();
         let total @ (count, _) = (lengths.len(), lengths.sum());
         let worker = || {
             while let Some(index) = Some(next.fetch_add(1, Relaxed)).filter(|&at| at < count) {

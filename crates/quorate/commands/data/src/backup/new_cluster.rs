@@ -91,7 +91,8 @@ impl Source {
         };
         manifest.omitted.iter().for_each(|it| say(&format!("not in this backup: {it}")));
         let has_more = !manifest.chunks.is_empty() || parts.len() < manifest.parts.len();
-        let (root, backup) = (root.display(), manifest.name());
+        let root = root.display();
+        let backup = manifest.name();
         let next_step = has_more.then(|| {
             format!(
                 "The contents of files, the guests and the named Redis instances are not restored yet. Once all\n\

@@ -160,7 +160,8 @@ impl Restore {
 
     /// Writes the data directories, and returns the ids of the cluster and of its nodes.
     pub(super) fn create(&self, first: &mut FirstStates) -> Result<(u64, Vec<u64>), Failure> {
-        let (what, count) = ("create a cluster", self.to.len());
+        let what = "create a cluster";
+        let count = self.to.len();
         let ids = match () {
             () if !self.ids.is_empty() => self.ids.clone(),
             () if first.voters.len() == count => first.voters.iter().map(|id| id.0).collect(),
@@ -249,7 +250,8 @@ impl Restore {
 
 impl Restoring {
     fn finish(&self) -> Result<Report, Failure> {
-        let (mut report, mut count) = (self.refill()?, 0);
+        let mut report = self.refill()?;
+        let mut count = 0;
         for part in
             self.manifest.parts.iter().filter(|part| part.is_item() && !is_of_instance(part))
         {

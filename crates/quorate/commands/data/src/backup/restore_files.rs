@@ -48,7 +48,8 @@ struct Write {
 
 impl Write {
     fn new(path: &str, change: Change) -> Self {
-        let (unix_ms, caller) = (unix_ms().cast_signed(), Caller::superuser("hdfs"));
+        let unix_ms = unix_ms().cast_signed();
+        let caller = Caller::superuser("hdfs");
         let edit = Edit { id: None, unix_ms, caller, path: path.into(), change };
         Self { edit, replication: 1, content: Vec::new(), moves: 0 }
     }
@@ -85,7 +86,9 @@ impl Batch {
 fn requests(mut writes: &[Write]) -> Vec<(&[Write], u64)> {
     let mut requests = Vec::new();
     while !writes.is_empty() {
-        let (mut count, mut bytes, mut moves) = (0, 0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut moves = 0;
         while count < writes.len().min(EDITS_PER_REQUEST)
             && bytes < BYTES_PER_REQUEST
             && moves < MOVES_PER_REQUEST
@@ -110,9 +113,12 @@ fn left_out(path: String) -> String {
 impl Restoring {
     /// Fills the files of a cluster that was created from this backup.
     pub(super) fn refill(&self) -> Result<Report, Failure> {
-        let (damaged, mut before, mut sent) = (Damaged::default(), None, 0);
+        let damaged = Damaged::default();
+        let mut before = None;
+        let mut sent = 0;
         while self.manifest.part(FILES).is_some() {
-            let (live, index) = (self.live_namespace()?, self.index(&damaged));
+            let live = self.live_namespace()?;
+            let index = self.index(&damaged);
             let first_new = self.check_origin(&live)?;
             let chunks = || live.chunks_from(ChunkId(0)).take_while(|(id, _)| *id < first_new);
             let missing: u64 = chunks().map(|(_, chunk)| chunk.live_bytes).sum();
@@ -134,7 +140,8 @@ impl Restoring {
                 let mut extents = live.live_extents(id, 0).peekable();
                 while extents.peek().is_some() {
                     let some = Vec::from_iter(extents.by_ref().take(EXTENTS_PER_EDIT));
-                    let (moves, ranges) = (some.len(), joined(some.into_iter()).into_iter());
+                    let moves = some.len();
+                    let ranges = joined(some.into_iter()).into_iter();
                     let content = Vec::from_iter(ranges.flat_map(|it| index.find(it).flatten()));
                     let ranges = joined(content.iter().map(|stored| stored.range));
                     let write = Write::new("/", Change::Refill { ranges, extents: Vec::new() });
@@ -170,15 +177,20 @@ impl Restoring {
         let entries = || saved.subtree(&format!("{from}/")).map_err(|_| not_in_backup(from));
         let staging =
             format!("/.restoring-{}-{:08x}", self.manifest.name(), crc32c::crc32c(from.as_bytes()));
-        let (top, damaged) = (format!("{staging}/top"), Damaged::default());
+        let top = format!("{staging}/top");
+        let damaged = Damaged::default();
         let mut paused_around = Vec::new();
         let mut report = loop {
-            let (entries, live, index) = (entries()?, self.live_namespace()?, self.index(&damaged));
+            let entries = entries()?;
+            let live = self.live_namespace()?;
+            let index = self.index(&damaged);
             check_destination(&live, to)?;
             paused_around.extend(self.pause_rules_around(&live, to)?);
             let resumes = live.subtree(&top).is_ok();
             let staged = resumes.then_some(live);
-            let (mut report, mut count, known) = (Report::default(), 0, lock(&damaged).len());
+            let mut report = Report::default();
+            let mut count = 0;
+            let known = lock(&damaged).len();
             let private = Write::new(&staging, Change::MakeDirectory { mode: 0o700.into() });
             self.send_all(&[private], &damaged)?;
             let mut batch = Batch::default();

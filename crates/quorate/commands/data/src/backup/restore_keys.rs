@@ -52,8 +52,8 @@ fn block_on(task: impl Future<Output = Result<Report, Failure>>) -> Result<Repor
 impl Restoring {
     pub(super) fn restore_keys(&self, from: &str, to: &str) -> Result<Report, Failure> {
         let store: Store = state_of(&self.repository, &self.manifest, "etcd")?;
-        let (key, range_end) =
-            (from.max("\0").to_owned().into(), prefix_end(from.as_bytes()).into());
+        let key = from.max("\0").to_owned().into();
+        let range_end = prefix_end(from.as_bytes()).into();
         let found = store.range(&pb::RangeRequest { key, range_end, ..Default::default() });
         let found = found.map_err(|error| failed(from, error))?.kvs;
         if found.is_empty() {
@@ -110,7 +110,8 @@ impl Restoring {
     pub(super) fn restore_znodes(&self, from: &str, to: &str) -> Result<Report, Failure> {
         let tree: Tree = state_of(&self.repository, &self.manifest, "zookeeper")?;
         tree.znode(from.max("/")).ok_or_else(|| not_in_backup(from))?;
-        let (mut znodes, mut pending) = (Vec::new(), vec![from.to_owned()]);
+        let mut znodes = Vec::new();
+        let mut pending = vec![from.to_owned()];
         while let Some(path) = pending.pop() {
             let znode = tree.znode(path.as_str().max("/")).expect("a child exists");
             if znode.mode() != CreateMode::Ephemeral && path != "/zookeeper" {
@@ -120,7 +121,8 @@ impl Restoring {
         }
         block_on(async {
             let client = self.connect().await?;
-            let (mut outcomes, mut widened) = (Vec::new(), Vec::new());
+            let mut outcomes = Vec::new();
+            let mut widened = Vec::new();
             let restored = async {
                 for batch in znodes.chunks(IN_FLIGHT) {
                     // A session's writes are applied in order, so a parent exists before its children.

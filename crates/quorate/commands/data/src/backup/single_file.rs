@@ -168,13 +168,14 @@ impl Contents {
             states.push((REDIS_CHAIN.name, Box::new(redis)));
         }
         let of_service = |(name, state)| (service(name).expect("it is in the catalog"), state);
-        let (records, services) =
-            (self.records.unwrap_or_default(), states.into_iter().map(of_service).collect());
+        let records = self.records.unwrap_or_default();
+        let services = states.into_iter().map(of_service).collect();
         FirstStates { records, services, voters: self.voters, ..FirstStates::default() }
     }
 
     fn text(&self) -> String {
-        let (znodes, zxid) = (self.tree.znodes(), self.tree.last_zxid().0);
+        let znodes = self.tree.znodes();
+        let zxid = self.tree.last_zxid().0;
         let keys = match &self.store {
             Some(store) => format!("{} keys at revision {}", store.keys(), store.revision()),
             None => {
@@ -187,8 +188,8 @@ impl Contents {
 
     fn json(&self) -> serde_json::Value {
         let zxid = format!("0x{:x}", self.tree.last_zxid().0);
-        let (keys, revision) =
-            (self.store.as_ref().map(Store::keys), self.store.as_ref().map(|s| s.revision().0));
+        let keys = self.store.as_ref().map(Store::keys);
+        let revision = self.store.as_ref().map(|s| s.revision().0);
         json!({
             "zxid": zxid, "znodes": self.tree.znodes(), "revision": revision, "keys": keys,
             "redis_keys": self.redis.as_ref().map(count_keys), "bytes": self.bytes,
@@ -199,7 +200,9 @@ impl Contents {
 /// Reads the state of every service. The znodes are stored last, so their absence reveals a
 /// truncated file.
 fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
-    let (records, mut store, mut redis) = (from_backup(&mut file)?, None, None);
+    let records = from_backup(&mut file)?;
+    let mut store = None;
+    let mut redis = None;
     loop {
         let (group, meta, mut content) = SnapshotContent::open(&mut file)?;
         match group {
@@ -233,8 +236,10 @@ fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
 impl Restore {
     pub(super) fn restore_file(&self, from: &Path) -> Result<Done, Failure> {
         let backup = Contents::read(from)?;
-        let (found, read) = (backup.json(), backup.text());
-        let (sessions, ephemerals) = (backup.tree.sessions().len(), backup.tree.ephemerals());
+        let found = backup.json();
+        let read = backup.text();
+        let sessions = backup.tree.sessions().len();
+        let ephemerals = backup.tree.ephemerals();
         let mut founded = NewCluster {
             cluster: 0,
             zxid: StartPosition::after(backup.tree.last_zxid()).zxid,

@@ -91,8 +91,11 @@ impl Etcd {
 
 /// A readable summary of a store.
 pub(super) fn summary(store: &Store) -> String {
-    let (keys, leases, users) = (store.keys(), store.leases().len(), store.auth().users().len());
-    let (revision, compacted) = (store.revision(), store.compacted().0.max(0));
+    let keys = store.keys();
+    let leases = store.leases().len();
+    let users = store.auth().users().len();
+    let revision = store.revision();
+    let compacted = store.compacted().0.max(0);
     format!(
         "{keys} keys at revision {revision}, compacted at {compacted}, {leases} leases, {users} users"
     )

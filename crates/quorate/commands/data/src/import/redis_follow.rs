@@ -29,7 +29,8 @@ pub(super) fn follow(
     std::thread::spawn(move || {
         sender.send(stdin().read_line(&mut String::new()).is_ok_and(|n| n > 0))
     });
-    let (mut db, mut end) = (0, None);
+    let mut db = 0;
+    let mut end = None;
     while end.is_none_or(|end| source.offset < end) {
         if let Some(command) = source.next_command().map_err(lost)? {
             let args: Vec<_> = command.iter().map(Vec::as_slice).collect();

@@ -33,7 +33,8 @@ pub(super) fn start(server: &Endpoints, follows: bool) -> io::Result<Source> {
     let connection = wait(&runtime, TIMEOUT, request(server, follows))?;
     let download =
         Download { connection, runtime, wait_max: TIMEOUT, heard_at: Instant::now(), report: None };
-    let (mut input, mut offset) = (BufReader::with_capacity(64 << 10, download), 0);
+    let mut input = BufReader::with_capacity(64 << 10, download);
+    let mut offset = 0;
     loop {
         let mut line = String::new();
         input.read_line(&mut line)?;

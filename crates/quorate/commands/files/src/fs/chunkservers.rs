@@ -19,7 +19,8 @@ pub(super) fn describe(servers: &[Chunkserver], all: bool) -> String {
     if !troubled.is_empty() {
         parts.push(list(troubled.iter().copied().take(ROWS_MAX)));
     }
-    let (count, total) = (troubled.len(), servers.len());
+    let count = troubled.len();
+    let total = servers.len();
     parts.push(format!("{count} of {total} chunkservers need attention; `--all` lists every one"));
     parts.join("\n\n")
 }

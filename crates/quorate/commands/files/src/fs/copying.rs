@@ -34,7 +34,8 @@ impl Copying {
 }
 
 pub(super) fn put(session: &Session, upload: &Upload<'_>, copy: &Copying) -> Result<()> {
-    let (to, started) = (session.path(&copy.destination)?, Instant::now());
+    let to = session.path(&copy.destination)?;
+    let started = Instant::now();
     let progress = if copy.sources != ["-"] {
         let sources = local_sources(&copy.sources, &session.problems)?;
         Transfer::new(upload, copy.options(), &session.problems).run(
@@ -52,16 +53,18 @@ pub(super) fn put(session: &Session, upload: &Upload<'_>, copy: &Copying) -> Res
 }
 
 pub(super) fn get(session: &Session, copy: &Copying) -> Result<()> {
-    let (sources, started) = (session.available(&copy.cluster_sources())?, Instant::now());
-    let (download, to) = (Download(&session.files), &copy.destination);
+    let sources = session.available(&copy.cluster_sources())?;
+    let started = Instant::now();
+    let download = Download(&session.files);
+    let to = &copy.destination;
     let transfer = Transfer::new(&download, copy.options(), &session.problems);
     report(session, transfer.run(sources, &absolute(to)?, to)?, started, &[]);
     Ok(())
 }
 
 pub(super) fn cp(session: &Session, copy: &Copying) -> Result<()> {
-    let (pairs, started) =
-        (session.targets(&copy.cluster_sources(), &copy.destination)?, Instant::now());
+    let pairs = session.targets(&copy.cluster_sources(), &copy.destination)?;
+    let started = Instant::now();
     Cloning::check(&pairs)?;
     let cloning = Cloning(&session.files);
     let progress = Transfer::new(&cloning, copy.options(), &session.problems).run_exactly(pairs)?;
@@ -80,8 +83,8 @@ pub(super) fn sync(session: &Session, sync: &Syncing) -> Result<()> {
     }
     let upload =
         Upload { files: &session.files, replication: None, part_bytes: Upload::PART_BYTES };
-    let (top, to) =
-        (local_sources(&[source], &session.problems)?.pop(), session.path(destination)?);
+    let top = local_sources(&[source], &session.problems)?.pop();
+    let to = session.path(destination)?;
     top.map_or(Ok(()), |top| mirror(session, sync, &upload, top, to))
 }
 
@@ -96,7 +99,8 @@ fn mirror(
         return Err(invalid(&top.path, "Is not a directory, so --delete has no meaning"));
     }
     let (&Syncing { delete, dry_run, .. }, started) = (sync, Instant::now());
-    let (threads, preserve) = (sync.flags.parallel, sync.flags.preserve);
+    let threads = sync.flags.parallel;
+    let preserve = sync.flags.preserve;
     let options = Options {
         existing: Existing::Update,
         threads,
@@ -123,9 +127,12 @@ fn report(session: &Session, progress: Progress, started: Instant, changes: &[(&
     let counts = [progress.files, progress.moved, progress.skipped];
     let [files, moved, skipped] = counts.map(|count| count.into_inner());
     let paths = |kind| Vec::from_iter(changes.iter().filter(|it| it.0 == kind).map(|it| &it.1));
-    let (copied, deleted, problems) = (paths("copy"), paths("delete"), session.problems.messages());
+    let copied = paths("copy");
+    let deleted = paths("delete");
+    let problems = session.problems.messages();
     let seconds = started.elapsed().as_secs_f64();
-    let (count, rate) = (counted(files, "file"), bytes((moved as f64 / seconds) as u64));
+    let count = counted(files, "file");
+    let rate = bytes((moved as f64 / seconds) as u64);
     let mut text = format!("{count}, {} in {seconds:.2} s ({rate}/s)", bytes(moved));
     if skipped > 0 {
         text += &format!("; {} were there already", bytes(skipped));

@@ -32,7 +32,8 @@ struct Findings {
 pub(super) fn fsck(session: &Session, path: &str, read: bool) -> Result<Done> {
     let path = session.path(path)?;
     let findings = if read { read_replicas(session, &path)? } else { Findings::default() };
-    let (found, faults) = (session.files.fsck(&path)?, findings.faults());
+    let found = session.files.fsck(&path)?;
+    let faults = findings.faults();
     let mut lines = Vec::new();
     for Problem { path, chunk, replicas, wanted, .. } in &found.problems {
         lines.push(format!("{path}: chunk {chunk} has {replicas} of {wanted} replicas"));
@@ -44,7 +45,8 @@ pub(super) fn fsck(session: &Session, path: &str, read: bool) -> Result<Done> {
         findings.unreadable.iter().map(|(path, cause)| format!("{path}: cannot be read: {cause}")),
     );
     let mut lines: Vec<String> = lines.iter().map(printable).collect();
-    let (files, chunks) = (counted(found.files, "file"), counted(found.chunks, "chunk"));
+    let files = counted(found.files, "file");
+    let chunks = counted(found.chunks, "chunk");
     let verdict = findings.verdict().unwrap_or(verdict(found.under_replicated, found.missing));
     lines.push(format!("{files}, {} in {chunks}: {verdict}", bytes(found.bytes)));
     let mut json = json!(found);

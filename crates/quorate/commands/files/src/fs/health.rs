@@ -25,7 +25,8 @@ pub(super) fn health(session: &Session, all: bool) -> Result<Done> {
         }
     }
     let mut lines = vec![chunkservers::describe(&health.servers, all), String::new()];
-    let (files, chunks) = (counted(health.files, "file"), counted(health.chunks, "chunk"));
+    let files = counted(health.files, "file");
+    let chunks = counted(health.chunks, "chunk");
     let verdict = match health.loading {
         true => Tone::Odd.paint("unknown until every chunkserver has reported", colours()),
         false => verdict(health.under_replicated, health.missing),
@@ -81,7 +82,8 @@ pub(super) fn drain(session: &Session, node: u64, cancel: bool, wait: bool) -> R
 }
 
 fn wait_until_drained(files: &Files, node: u64) -> Result<()> {
-    let (mut shown, mut unchanged) = (String::new(), 0);
+    let mut shown = String::new();
+    let mut unchanged = 0;
     loop {
         let health = files.health()?;
         redraw("");

@@ -29,7 +29,8 @@ pub(super) fn print_entries(session: &Session, entries: &[Status]) {
         Table::new([left("mode"), left("owner"), right("size"), left("modified"), left("path")]);
     for entry in entries {
         let size = if entry.is_directory { "-".to_owned() } else { bytes(entry.length) };
-        let (owner, path) = (entry.owner.clone(), entry.path.clone());
+        let owner = entry.owner.clone();
+        let path = entry.path.clone();
         table.row([letters(entry), owner, size, minute(entry.modified_ms), path].map(Cell::from));
     }
     if !entries.is_empty() {
@@ -59,7 +60,8 @@ pub(super) fn du(session: &Session, paths: &[String], summarize: bool) -> Result
 }
 
 pub(super) fn stat(session: &Session, paths: &[String]) -> Result<()> {
-    let (mut rows, mut texts) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut texts = Vec::new();
     for entry in session.existing(paths)? {
         let blocks =
             if entry.is_directory { Vec::new() } else { session.files.blocks(&entry.path)? };

@@ -133,7 +133,8 @@ impl Session {
 
     /// Pairs each source with its new path, as `mv` and `cp` do.
     pub(crate) fn targets(&self, sources: &[String], to: &str) -> Result<Vec<(Status, String)>> {
-        let (sources, path) = (self.existing(sources)?, self.path(to)?);
+        let sources = self.existing(sources)?;
+        let path = self.path(to)?;
         let is_inside = self.files.find(&path)?.is_some_and(|found| found.is_directory);
         if !is_inside && (sources.len() > 1 || to.ends_with('/')) {
             return Err(invalid(to, "Is not a directory"));

@@ -25,7 +25,8 @@ pub(super) fn pump(
     to: &mut dyn Write,
     progress: &Progress,
 ) -> io::Result<u64> {
-    let (mut buffer, mut length) = (vec![0; PIECE_BYTES], 0);
+    let mut buffer = vec![0; PIECE_BYTES];
+    let mut length = 0;
     while let count @ 1.. = from.read(&mut buffer)? {
         to.write_all(&buffer[..count])?;
         progress.advance(count);
@@ -69,7 +70,8 @@ pub(super) fn start_of_last(files: &Files, file: &Status, mut lines: usize) -> R
     // Skip the last byte, because a trailing newline does not start another line.
     let mut end = file.length.saturating_sub(1);
     while end > 0 {
-        let (start, mut piece) = (end.saturating_sub(PIECE_BYTES as u64), Vec::new());
+        let start = end.saturating_sub(PIECE_BYTES as u64);
+        let mut piece = Vec::new();
         files.open_same(file, start..end)?.read_to_end(&mut piece)?;
         for (at, _) in piece.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
             lines -= 1;
@@ -138,7 +140,9 @@ pub(super) fn append_records(files: &Files, path: &str) -> Result<u64> {
 /// After each read, passes all complete lines to `take`. Lines from a slow source are therefore
 /// delivered promptly, while lines from a fast source are batched.
 fn read_lines(from: &mut dyn Read, take: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<u64> {
-    let (mut buffer, mut held, mut length) = (vec![0; APPEND_BYTES_MAX], 0, 0);
+    let mut buffer = vec![0; APPEND_BYTES_MAX];
+    let mut held = 0;
+    let mut length = 0;
     loop {
         let count = from.read(&mut buffer[held..])?;
         let filled = held + count;

@@ -79,7 +79,8 @@ fn tail(session: &Session, path: &str, lines: usize, follow: bool) -> Result<()>
 }
 
 fn append(session: &Session, path: &str, from: Option<String>, records: bool) -> Result<()> {
-    let (files, path) = (&session.files, session.path(path)?);
+    let files = &session.files;
+    let path = session.path(path)?;
     let length = match from {
         Some(from) => streams::append_file(files, &from, &path),
         None if records => streams::append_records(files, &path),
@@ -125,7 +126,8 @@ fn trash(session: &Session, path: &str, empty: bool) -> Result<()> {
 }
 
 fn undelete(session: &Session, path: &str, id: Option<u64>, to: Option<String>) -> Result<()> {
-    let (path, to) = (session.path(path)?, to.map(|to| session.path(&to)).transpose()?);
+    let path = session.path(path)?;
+    let to = to.map(|to| session.path(&to)).transpose()?;
     session.files.undelete(&path, id, to.as_deref())?;
     report_changed(session, &[to.unwrap_or(path)]);
     Ok(())

@@ -58,7 +58,8 @@ impl Words {
             self.options.insert(flag, value);
         }
         self.operands = words.collect();
-        let (given, most) = (self.operands.len(), form.matches('<').count());
+        let given = self.operands.len();
+        let most = form.matches('<').count();
         let least = most - form.matches("[<").count();
         if given < least {
             return Err(format!("Not enough arguments: expected {least} but got {given}"));

@@ -10,7 +10,8 @@ use crate::fs::mode::Mode;
 use crate::fs::session::{exists, invalid, missing};
 
 pub(super) fn mkdir(call: &Call) -> Result<()> {
-    let (files, home) = (call.files(), call.session.path(".")?);
+    let files = call.files();
+    let home = call.session.path(".")?;
     each_name(call, &|path, found, operand| match found {
         Some(found) if !found.is_directory => Err(invalid(operand, "Is not a directory")),
         Some(_) if !call.has("-p") => Err(exists(operand)),

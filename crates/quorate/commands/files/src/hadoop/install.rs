@@ -22,8 +22,8 @@ pub(super) fn run(directory: &str) -> u8 {
             0
         }
         Err(error) => {
-            let (what, help) =
-                (format!("install into {directory}"), "name a new directory that you can write to");
+            let what = format!("install into {directory}");
+            let help = "name a new directory that you can write to";
             say(&format!("quorate: {}", Failure::new(Kind::Data, what, error, help)));
             1
         }

@@ -91,7 +91,8 @@ fn follow(
     job: JobName,
     status: JobStatus,
 ) -> Result<JobStatus, Failure> {
-    let (mut shown, mut reported) = (None, Vec::new());
+    let mut shown = None;
+    let mut reported = Vec::new();
     coordinator.follow(status, &mut |status| {
         let shares = (
             percent(status.maps),
@@ -139,7 +140,8 @@ fn counters(groups: &Counters) -> String {
 }
 
 fn report_failure(job: JobName, attempt: &AttemptStatus) {
-    let (name, failure) = (job.attempt(attempt.id), attempt.failure.clone().unwrap_or_default());
+    let name = job.attempt(attempt.id);
+    let failure = attempt.failure.clone().unwrap_or_default();
     info(&format!("Task Id : {name}, Status : FAILED\nError: {}", failure.message));
     let home = env::var_os("HADOOP_HOME").map(|home| PathBuf::from(home).join("logs"));
     let Some(logs) = env::var_os("HADOOP_LOG_DIR").map(PathBuf::from).or(home) else { return };

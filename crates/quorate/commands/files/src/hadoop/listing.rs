@@ -40,12 +40,15 @@ fn print_entries(
         entries.reverse();
     }
     let widest = |width: fn(&Status) -> usize| entries.iter().map(width).max().unwrap_or(0);
-    let (owners, groups) = (widest(|entry| entry.owner.len()), widest(|entry| entry.group.len()));
+    let owners = widest(|entry| entry.owner.len());
+    let groups = widest(|entry| entry.group.len());
     let lengths = widest(|entry| entry.length.to_string().len()).max(10);
     for entry @ Status { owner, group, .. } in &entries {
-        let (mode, length, time) =
-            (letters(entry), size(call, entry.length), minute(entry.modified_ms));
-        let (owner, group) = (printable(owner), printable(group));
+        let mode = letters(entry);
+        let length = size(call, entry.length);
+        let time = minute(entry.modified_ms);
+        let owner = printable(owner);
+        let group = printable(group);
         let copies =
             if entry.is_directory { "-".to_owned() } else { entry.replication.to_string() };
         let columns = format!(
@@ -126,7 +129,8 @@ pub(super) fn stat(call: &Call) -> Result<()> {
         paths => ("%y", paths),
     };
     call.each(paths, &|entry, _| {
-        let (mut line, mut rest) = (String::new(), format.chars());
+        let mut line = String::new();
+        let mut rest = format.chars();
         while let Some(next) = rest.next() {
             match next {
                 '%' => line.extend(rest.next().map(|letter| field(&entry, letter))),
@@ -193,7 +197,8 @@ fn size(call: &Call, count: u64) -> String {
     if power == 0 || !call.has("-h") {
         return count.to_string();
     }
-    let (unit, letter) = (1 << (10 * power), char::from(b" KMGTPE"[power as usize]));
+    let unit = 1 << (10 * power);
+    let letter = char::from(b" KMGTPE"[power as usize]);
     let decimals = usize::from(!count.is_multiple_of(unit));
     format!("{:.decimals$} {letter}", count as f64 / unit as f64)
 }

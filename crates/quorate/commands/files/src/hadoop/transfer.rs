@@ -17,7 +17,8 @@ const EXCERPT_BYTES: u64 = 1024;
 
 pub(super) fn put(call: &Call) -> Result<()> {
     let (sources, destination) = call.route();
-    let (to, replication) = (call.session.path(destination)?, call.option("dfs.replication")?);
+    let to = call.session.path(destination)?;
+    let replication = call.option("dfs.replication")?;
     let upload = Upload { files: call.files(), replication, part_bytes: Upload::PART_BYTES };
     if sources == ["-"] {
         return upload.stdin(&to, call.has("-f")).map(drop);
@@ -44,13 +45,15 @@ pub(super) fn move_from_local(call: &Call) -> Result<()> {
 
 pub(super) fn get(call: &Call) -> Result<()> {
     let (sources, to) = call.route();
-    let (sources, download) = (call.session.available(sources)?, Download(call.files()));
+    let sources = call.session.available(sources)?;
+    let download = Download(call.files());
     let transfer = Transfer::new(&download, options(call)?, &call.session.problems);
     transfer.run(sources, &transfer::absolute(local(to))?, local(to)).map(drop)
 }
 
 pub(super) fn merge(call: &Call) -> Result<()> {
-    let ((sources, to), mut parts) = (call.route(), Vec::new());
+    let (sources, to) = call.route();
+    let mut parts = Vec::new();
     for top in call.session.existing(sources)? {
         parts.extend(call.session.contents(top, false)?);
     }
@@ -104,7 +107,8 @@ pub(super) fn tail(call: &Call) -> Result<()> {
 
 pub(super) fn cp(call: &Call) -> Result<()> {
     let (sources, to) = call.route();
-    let (pairs, cloning) = (call.session.targets(sources, to)?, Cloning(call.files()));
+    let pairs = call.session.targets(sources, to)?;
+    let cloning = Cloning(call.files());
     Cloning::check(&pairs)?;
     Transfer::new(&cloning, options(call)?, &call.session.problems).run_exactly(pairs).map(drop)
 }

@@ -160,8 +160,9 @@ impl Coordinator {
         body: &[u8],
         period: Duration,
     ) -> Result<String, Failure> {
-        let (started, mut cause, mut is_reached) =
-            (Instant::now(), String::new(), self.current.get().is_some());
+        let started = Instant::now();
+        let mut cause = String::new();
+        let mut is_reached = self.current.get().is_some();
         loop {
             for at in (self.current.get().unwrap_or(0)..)
                 .take(self.nodes.len())
@@ -203,8 +204,8 @@ impl Coordinator {
 }
 
 fn exchange(node: &Address, request: &str, body: &[u8]) -> io::Result<(u16, String)> {
-    let (mut answer, mut reply) =
-        (admin::send(node.clone(), request, body, REQUEST_TIMEOUT)?, Vec::new());
+    let mut answer = admin::send(node.clone(), request, body, REQUEST_TIMEOUT)?;
+    let mut reply = Vec::new();
     answer.read_to_end(&mut reply)?;
     Ok((answer.status, String::from_utf8_lossy(&reply).into_owned()))
 }

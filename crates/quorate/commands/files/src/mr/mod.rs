@@ -71,7 +71,8 @@ enum Verb {
 impl Mr {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
-        let (coordinator, json) = (|| Coordinator::find(&self.admin), self.json);
+        let coordinator = || Coordinator::find(&self.admin);
+        let json = self.json;
         match self.verb {
             Verb::Run(run) if run.local => run::locally(&run, json),
             Verb::Run(run) => run::in_cluster(&run, &self.admin, json),

@@ -65,7 +65,9 @@ fn resolve(files: Files, mut request: Request, plain: Plain) -> Result<(Places, 
 pub(super) fn watch(coordinator: &Coordinator, status: JobStatus) -> Result<JobStatus, Failure> {
     /// Moves the cursor up to the progress line and clears it.
     const ERASE: &str = "\x1b[F\x1b[K";
-    let (is_live, mut erase, mut next_ms) = (shows_colours(&std::io::stderr()), "", 0);
+    let is_live = shows_colours(&std::io::stderr());
+    let mut erase = "";
+    let mut next_ms = 0;
     coordinator.follow(status, &mut |status| {
         if is_live {
             // Disable line wrapping, so that the progress line occupies a single row even in a

@@ -30,7 +30,8 @@ impl<'a> Prepared<'a> {
         is_detached: bool,
     ) -> Result<Self, Error> {
         interrupt::catch();
-        let (output, user) = (request.job.output.path.clone(), places.0.user());
+        let output = request.job.output.path.clone();
+        let user = places.0.user();
         if output.starts_with(LOCAL) {
             if is_detached {
                 return Err(Error::Invalid(

@@ -78,7 +78,8 @@ pub(super) fn summary(job: &JobStatus) -> String {
     }
     // The id is 0 if the job ran in this process rather than on the cluster.
     let name = if job.id == 0 { "The job".into() } else { format!("Job {}", job.id) };
-    let (time, output) = (seconds(job.elapsed_ms), printable(job.output.trim_start_matches(LOCAL)));
+    let time = seconds(job.elapsed_ms);
+    let output = printable(job.output.trim_start_matches(LOCAL));
     lines.push(match job.state {
         JobState::Succeeded => format!("{name} succeeded in {time}. Its output is in {output}"),
         JobState::Killed => format!("{name} was killed after {time}."),
@@ -148,8 +149,10 @@ pub(super) fn jobs(jobs: &[JobStatus]) -> String {
     ]);
     for job in jobs {
         let [name, user, output] = [&job.name, &job.user, &job.output].map(printable);
-        let (started, time) = (second(job.submitted_ms.cast_unsigned()), seconds(job.elapsed_ms));
-        let (id, state) = (job.id.to_string(), job.state.name().to_owned());
+        let started = second(job.submitted_ms.cast_unsigned());
+        let time = seconds(job.elapsed_ms);
+        let id = job.id.to_string();
+        let state = job.state.name().to_owned();
         table.row(
             [id, name, user, state, done(job.maps), done(job.reduces), started, time, output]
                 .map(Cell::from),
@@ -172,7 +175,8 @@ pub(super) fn attempts(job: &JobStatus, attempts: &[AttemptStatus]) -> String {
             format!("{}{}", attempt.state.name(), if attempt.is_backup { " (backup)" } else { "" });
         let time =
             seconds(attempt.ended_ms.unwrap_or(job.elapsed_ms).saturating_sub(attempt.started_ms));
-        let (id, node) = (attempt.id.to_string(), format!("n{}", attempt.node));
+        let id = attempt.id.to_string();
+        let node = format!("n{}", attempt.node);
         table.row(
             [id, node, state, seconds(attempt.started_ms), time, printable(&attempt.input)]
                 .map(Cell::from),

@@ -42,8 +42,11 @@ fn asks(tls: Option<&ClientTls>) -> bool {
 
 fn ports(config: &ServeConfig) -> Vec<Port> {
     let Some(own) = config.own_address() else { return Vec::new() };
-    let (services, of_members) = (&config.services, |key| own.port(key).filter(|_| !own.worker));
-    let (etcd, redis, files) = (&services.etcd, &services.redis, &services.files);
+    let services = &config.services;
+    let of_members = |key| own.port(key).filter(|_| !own.worker);
+    let etcd = &services.etcd;
+    let redis = &services.redis;
+    let files = &services.files;
     let member = own.member_listen.as_ref().unwrap_or(&own.member);
     let member =
         std::net::ToSocketAddrs::to_socket_addrs(member).ok().and_then(|mut all| all.next());

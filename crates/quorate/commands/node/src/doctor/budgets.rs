@@ -27,7 +27,8 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
 }
 
 fn describe(plan: &Plan, nodes_per_host: u64) -> Findings {
-    let (mut found, has) = (Findings::about("budgets"), plan.resources);
+    let mut found = Findings::about("budgets");
+    let has = plan.resources;
     let shared = match nodes_per_host {
         1 => String::new(),
         nodes => format!(" with {nodes} nodes on the host"),

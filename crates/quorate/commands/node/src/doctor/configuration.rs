@@ -21,7 +21,8 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     let config = &config;
     let roster = DataDir::roster_at(&config.data_dir);
     let roster = roster.unwrap_or_else(|| CATALOG.roster(&config.members));
-    let (members, voters) = (roster.members.len(), roster.voters().len());
+    let members = roster.members.len();
+    let voters = roster.voters().len();
     let place = if config.is_worker() { "is a worker beside" } else { "of" };
     found.ok(format!("node {} {place} {members} members, {voters} of them voting", config.node));
     if voters > 0 && voters.is_multiple_of(2) && !config.is_worker() {

@@ -90,7 +90,8 @@ fn existing(path: &Path) -> PathBuf {
 fn room(found: &mut Findings, config: &ServeConfig, directory: &Path) {
     let Ok(space) = rustix::fs::statvfs(directory) else { return };
     let free = space.f_bavail.saturating_mul(space.f_frsize);
-    let (mib, needed) = (free >> 20, config.disk_free_bytes_min + 2 * config.segment_bytes);
+    let mib = free >> 20;
+    let needed = config.disk_free_bytes_min + 2 * config.segment_bytes;
     let what = format!("{mib} MiB free at {}", directory.display());
     if free < needed {
         let remedy =
@@ -122,7 +123,8 @@ fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
     let bytes = (WRITES * BLOCK_BYTES) as u64;
     rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes)?;
     file.sync_all()?;
-    let (block, began) = ([0x5a; BLOCK_BYTES], Instant::now());
+    let block = [0x5a; BLOCK_BYTES];
+    let began = Instant::now();
     let mut times = Vec::new();
     for at in 0..WRITES {
         let one = Instant::now();
@@ -139,7 +141,8 @@ fn time_syncs(path: &Path) -> io::Result<Vec<Duration>> {
 
 fn speed(found: &mut Findings, config: &ServeConfig, times: &[Duration]) {
     let at = |share: usize| times[(times.len() * share / 100).min(times.len() - 1)];
-    let (half, worst) = (at(50), at(99));
+    let half = at(50);
+    let worst = at(99);
     let what = format!(
         "fdatasync of {BLOCK_BYTES} bytes: p50 {half:.1?}, p99 {worst:.1?} of {}",
         times.len()

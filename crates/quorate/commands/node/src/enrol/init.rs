@@ -163,11 +163,13 @@ impl Init {
         let records = std::mem::take(&mut backup.records);
         let shape = Shape { voters: self.voters.into(), services: self.services.clone() };
         let mut cluster = Founding::new(records, &authority, shape, applicant.clone())?;
-        let (admin, folder) = (self.host.admin_address(&applicant), directory.path.join(ADMIN));
+        let admin = self.host.admin_address(&applicant);
+        let folder = directory.path.join(ADMIN);
         create_private(&folder)?;
         administrator::create(&mut cluster.records, &folder, &admin, is_kept)?;
 
-        let (role, others) = (JoinRole::Auto, u32::from(self.voters) - 1);
+        let role = JoinRole::Auto;
+        let others = u32::from(self.voters) - 1;
         let next = match input.secret {
             Some(secret) => {
                 cluster.accept(&secret, Terms { role, uses: None, valid_s: None })?;
@@ -191,7 +193,8 @@ impl Init {
             self.recovery_secret_file.as_deref(),
         ];
         self.host.finish(directory, &applicant, &cluster.welcome, &secrets)?;
-        let (host, folder) = (&applicant.hosts[0], folder.display());
+        let host = &applicant.hosts[0];
+        let folder = folder.display();
         let rest: String =
             warning.iter().chain(&backup.next_step).flat_map(|it| ["\n\n", it]).collect();
         Ok(format!(

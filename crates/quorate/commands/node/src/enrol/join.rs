@@ -98,10 +98,12 @@ impl Join {
     fn ask(&self, token: &Token, key: &NodeKey) -> Result<(Applicant, Welcome), Failure> {
         let other =
             if self.replace_same_address { Replaces::SameAddress } else { Replaces::Nothing };
-        let (replaces, start) = (self.replace.map_or(other, Replaces::Node), Instant::now());
+        let replaces = self.replace.map_or(other, Replaces::Node);
+        let start = Instant::now();
         let mut told = Vec::new();
         loop {
-            let (mut refusal, mut causes) = (None, Vec::new());
+            let mut refusal = None;
+            let mut causes = Vec::new();
             for address in &token.addresses {
                 match enrolment::join(address, token, key, replaces, |it| {
                     self.host.applicant(key, it)

@@ -71,7 +71,8 @@ impl Entries {
     pub(super) fn run(self) -> Result<Done, Failure> {
         let what = &format!("list the Redis entries of {}", self.dir.display());
         let mut log = open(&self.dir, what)?;
-        let (snapshot, last) = (log.snapshot(), log.last());
+        let snapshot = log.snapshot();
+        let last = log.last();
         if !self.json {
             tell(&format!("the snapshot ends with entry {snapshot}, and the log with {last}"));
         }

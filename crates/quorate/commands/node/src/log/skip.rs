@@ -80,7 +80,8 @@ impl Skip {
         if let (Some(dir), Some(entry)) = (self.data.clone(), self.entry) {
             return RedisSkip { dir, entry, operation: self.operation }.run();
         }
-        let (group, index) = (self.group.as_deref().unwrap_or(""), self.index.unwrap_or(0));
+        let group = self.group.as_deref().unwrap_or("");
+        let index = self.index.unwrap_or(0);
         let what = &format!("skip entry {index} of {group}");
         let usage = |cause, help| Err(Failure::new(Kind::Usage, what, cause, help));
         match (&self.data, group == SYSTEM) {
@@ -138,7 +139,8 @@ impl Skip {
 
     /// Waits until the replicas that answer have caught up. Returns what keeps one from serving.
     fn wait(&self, skipped: &Skipped) -> Result<Option<String>, Failure> {
-        let (began, name) = (Instant::now(), &skipped.group);
+        let began = Instant::now();
+        let name = &skipped.group;
         loop {
             let rows: Vec<Row<Services>> = self.nodes.ask(STATUS_TIMEOUT)?;
             let nodes = rows.iter().filter(|row| !row.removed).flat_map(|row| &row.status);

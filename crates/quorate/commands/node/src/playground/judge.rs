@@ -89,8 +89,8 @@ impl Counted {
 impl Tally {
     fn add(&mut self, answer: Answer, case: &Case, before: (u64, u64)) {
         let (operations, unknown) = counted(&case.history);
-        let (operations, unknown) =
-            (operations.saturating_sub(before.0), unknown.saturating_sub(before.1));
+        let operations = operations.saturating_sub(before.0);
+        let unknown = unknown.saturating_sub(before.1);
         match answer {
             Answer::Linearizable => self.linearizable += operations,
             _ => self.undecided += operations,

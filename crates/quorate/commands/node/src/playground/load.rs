@@ -198,7 +198,8 @@ impl Worker {
     }
 
     async fn swap(&mut self, number: Number, key: u64) -> bool {
-        let (from, to) = (self.seen.1[key as usize], self.new_value());
+        let from = self.seen.1[key as usize];
+        let to = self.new_value();
         let open = self.invoke(number, key, Input::Cas(history_value(from), Value::Int(to)));
         let answer = self.client.swap(&self.path(number, key), from, to).await;
         self.end(open, &ended(&answer, |swapped| Output::Swapped(*swapped)));

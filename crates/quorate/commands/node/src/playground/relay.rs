@@ -134,11 +134,13 @@ mod tests {
     async fn a_cut_link_drops_traffic_and_closes_its_connections_when_healed() {
         let member = bind(([127, 0, 0, 1], 0).into()).unwrap();
         let listener = bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let (at, address) = (member.local_addr().unwrap(), listener.local_addr().unwrap());
+        let at = member.local_addr().unwrap();
+        let address = listener.local_addr().unwrap();
         let cuts = Cuts::default();
         tokio::spawn(relay(listener, 2, at, cuts.clone()));
 
-        let (mut said, mut one) = ([0; HELLO_BYTES], [0; 1]);
+        let mut said = [0; HELLO_BYTES];
+        let mut one = [0; 1];
         let mut first = TcpStream::connect(address).await.unwrap();
         first.write_all(&hello(1)).await.unwrap();
         let (mut heard, _) = member.accept().await.unwrap();

@@ -210,7 +210,8 @@ async fn tie(State(web): State<Web>, request: Request) -> Response {
         return respond_to_action(&web, Err(format!("there is no link between n{a} and n{b}")))
             .await;
     }
-    let (cuts, link) = (&web.shared.cuts, Link::between(a, b));
+    let cuts = &web.shared.cuts;
+    let link = Link::between(a, b);
     let (changed, word) =
         if cut { (cuts.cut(link), "cut") } else { (cuts.heal(link), "whole again") };
     let text = format!("the link between n{a} and n{b} is {word}");
@@ -293,7 +294,8 @@ mod tests {
     /// the key.
     #[tokio::test]
     async fn api_requests_need_the_key_and_a_local_host_and_origin() {
-        let (host, key) = ("Host: 127.0.0.1\r\n", "X-Quorate-Playground: k\r\n");
+        let host = "Host: 127.0.0.1\r\n";
+        let key = "X-Quorate-Playground: k\r\n";
         let with = |more: &str| format!("{host}{key}{more}");
         for (request, headers, body, expected) in [
             ("GET /", host.to_owned(), "", 200),

@@ -50,7 +50,8 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
 }
 
 fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<String> {
-    let (directory, first) = (quoted(directory), &cluster.nodes[0]);
+    let directory = quoted(directory);
+    let first = &cluster.nodes[0];
     let mut commands = Vec::from_iter(path_command());
     commands.push(format!("quorate status --cluster {directory}"));
     commands.extend(

@@ -22,7 +22,8 @@ pub(super) fn prepare(
     base: &ServeConfig,
     first: &NodeEntry,
 ) -> Result<PathBuf, Failure> {
-    let (what, files) = ("prepare the access key of S3", &base.services.files);
+    let what = "prepare the access key of S3";
+    let files = &base.services.files;
     let failed =
         |error: io::Error| Failure::new(Kind::Data, what, error, "is the directory writable?");
     let keys = files.s3.keys.clone().unwrap_or_else(|| directory.join("s3.keys"));

@@ -84,7 +84,8 @@ impl Campaign {
         std::thread::scope(|scope| {
             let (sender, outcomes) = mpsc::channel();
             for _ in 0..self.seeds.threads.max(1) {
-                let (sender, next) = (sender.clone(), &next);
+                let sender = sender.clone();
+                let next = &next;
                 scope.spawn(move || {
                     loop {
                         let nth = next.fetch_add(1, Ordering::Relaxed);
@@ -339,7 +340,8 @@ mod tests {
             (2, Done::Undecided, "1 undecided", None),
             (3, Done::No, "1 failed, 1 undecided", Some(4)),
         ] {
-            let (seeds, options) = (Seeds { first: 2, count, threads: 2 }, RunOptions::default());
+            let seeds = Seeds { first: 2, count, threads: 2 };
+            let options = RunOptions::default();
             let campaign = Campaign { seeds, options, json: false, folder: folder.clone() };
             let mut total = Total::default();
             total.merge(campaign.run(&undecided_at_3));

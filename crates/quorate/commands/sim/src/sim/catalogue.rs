@@ -35,9 +35,11 @@ impl Catalogue {
     /// Runs the tests of the named catalogue.
     pub(super) fn run<T: Test>(&self, name: &str, rows: &'static [T]) -> Result<Done, Failure> {
         let mut whole = Total::default();
-        let (trace, checker_steps) = (self.files.are_wanted(), self.seeds.checker_steps);
+        let trace = self.files.are_wanted();
+        let checker_steps = self.seeds.checker_steps;
         let options = RunOptions { trace, checker_steps, ..RunOptions::default() };
-        let (seeds, json) = (self.seeds.seeds(), self.seeds.json);
+        let seeds = self.seeds.seeds();
+        let json = self.seeds.json;
         let campaign = Campaign { seeds, options, json, folder: files::FOLDER.into() };
         for row in self.chosen(name, rows)? {
             let total = campaign.run(&|seed, options| row.run(seed, options));
@@ -83,7 +85,8 @@ impl Catalogue {
             return Ok(found);
         }
         let names: Vec<_> = rows.iter().map(|row| row.name()).collect();
-        let (what, help) = (format!("run the {kind} {name}"), names.join(", "));
+        let what = format!("run the {kind} {name}");
+        let help = names.join(", ");
         Err(Failure::new(Kind::Usage, what, "no test has this name", format!("there are {help}")))
     }
 }

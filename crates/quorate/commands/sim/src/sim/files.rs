@@ -45,7 +45,8 @@ pub(super) fn keep(report: &mut Report, folder: &Path) -> Result<(), Failure> {
     let title = format!("{}, seed {}", report.scenario, report.seed);
     let folder = folder.join(format!("{name}-{}", report.seed));
     fs::create_dir_all(&folder).map_err(|error| unwritten("a failure's files", &folder, &error))?;
-    let (trace, page) = (folder.join("trace.jsonl"), folder.join("trace.html"));
+    let trace = folder.join("trace.jsonl");
+    let page = folder.join("trace.html");
     write_trace(&trace, &report.trace)?;
     write_player(&page, &title, &report.trace)?;
     report.files.extend([trace, page].map(|file| file.display().to_string()));

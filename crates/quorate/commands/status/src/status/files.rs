@@ -21,14 +21,16 @@ fn scrub<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let scrubs = |files: &FilesStatus| files.replicas > 0 && files.scrub.period_seconds > 0;
     let nodes = nodes.filter(|node| scrubs(&node.services.files));
     let node = nodes.max_by_key(|node| node.services.files.scrub.age_seconds)?;
-    let (id, scrub) = (node.id, node.services.files.scrub);
+    let id = node.id;
+    let scrub = node.services.files.scrub;
     let age = duration(scrub.age_seconds.saturating_mul(1_000));
     let mut text = match scrub.passes {
         0 => format!("Scrub: n{id} has no whole pass after {age}"),
         _ => format!("Scrub: the oldest whole pass ended {age} ago, on n{id}"),
     };
     if scrub.left_bytes > 0 {
-        let (done, all) = (bytes(scrub.done_bytes), bytes(scrub.done_bytes + scrub.left_bytes));
+        let done = bytes(scrub.done_bytes);
+        let all = bytes(scrub.done_bytes + scrub.left_bytes);
         let late = if scrub.pass_seconds > scrub.period_seconds { ", and is late" } else { "" };
         text += &format!("; its running pass has verified {done} of {all}{late}");
     }

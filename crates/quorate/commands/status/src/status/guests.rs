@@ -49,7 +49,8 @@ pub fn table(rows: &[Row], colours: bool) -> Option<String> {
         left("durability"),
         addresses,
     ]);
-    let (all, mut notes) = (survey(rows), String::new());
+    let all = survey(rows);
+    let mut notes = String::new();
     for (name, guest) in &all {
         let record = guest.record;
         let state = guest.state(&cluster_of(rows));

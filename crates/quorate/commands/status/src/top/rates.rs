@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn client_rates_are_measured_since_the_previous_sample() {
-        let (before, now) = (look(1_000, 90), look(3_000, 190));
+        let before = look(1_000, 90);
+        let now = look(3_000, 190);
         assert_eq!(of_clients(&now, Some(&before))[0].requests_per_s, 50.0);
         assert_eq!(of_clients(&now, None)[0].requests_per_s, 0.0);
     }

@@ -83,7 +83,8 @@ impl KvClient {
     }
 
     async fn delete(&mut self, key: &str, end: Vec<u8>) -> Answered<()> {
-        let (key, range_end) = (key.to_owned().into(), end.into());
+        let key = key.to_owned().into();
+        let range_end = end.into();
         let request = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         let answer: pb::DeleteRangeResponse = self.call("DeleteRange", &request).await?;
         Ok(Answer::new(answer.header, ()))
@@ -103,8 +104,10 @@ impl KvClient {
         method: &str,
         request: &impl Message,
     ) -> Result<A, Unanswered> {
-        let (method, message) = (format!("/etcdserverpb.KV/{method}"), request.encode_to_vec());
-        let (metadata, mut why) = (Metadata::new(), "there is no server".to_owned());
+        let method = format!("/etcdserverpb.KV/{method}");
+        let message = request.encode_to_vec();
+        let metadata = Metadata::new();
+        let mut why = "there is no server".to_owned();
         for _ in 0..self.servers.len() {
             let call = self.servers[self.at].unary(&method, &metadata, &message);
             let Ok(answer) = timeout(self.time_limit, call).await else {
@@ -230,7 +233,8 @@ fn operation(request: request_op::Request) -> pb::RequestOp {
 }
 
 fn put(key: &str, value: i64) -> pb::PutRequest {
-    let (key, value) = (key.to_owned().into(), value.to_string().into());
+    let key = key.to_owned().into();
+    let value = value.to_string().into();
     pb::PutRequest { key, value, ..Default::default() }
 }
 

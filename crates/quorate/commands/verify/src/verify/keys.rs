@@ -171,7 +171,8 @@ impl<C: Client> Worker<C> {
     }
 
     async fn swap(&mut self, key: u64) -> bool {
-        let (from, to) = (self.seen[key as usize], self.new_value());
+        let from = self.seen[key as usize];
+        let to = self.new_value();
         let cas = Input::Cas(history_value(from), Value::Int(to));
         let open = self.recorder.invoke(self.id, &name(key), cas, false);
         let answer = self.client.swap(&self.key(key), from, to).await;

@@ -144,7 +144,8 @@ impl Recorder {
         end: &End<register::Output>,
         by: impl Into<AnsweredBy<'a>>,
     ) {
-        let ((now, mut recorded), by) = (self.hold(), by.into());
+        let (now, mut recorded) = self.hold();
+        let by = by.into();
         tell(&mut recorded.all, open.all, now, end, by);
         if let Some(strict) = open.strict {
             tell(&mut recorded.strict, strict, now, end, by);

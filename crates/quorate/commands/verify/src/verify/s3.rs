@@ -39,7 +39,8 @@ impl S3Client {
         header: Option<(&str, &str)>,
         body: &str,
     ) -> Result<Reply, Unanswered> {
-        let (path, connection) = (format!("/{BUCKET}/{key}"), &mut self.connection);
+        let path = format!("/{BUCKET}/{key}");
+        let connection = &mut self.connection;
         let result = match in_time(connection.open()).await {
             Ok(()) => in_time(connection.call(method, &path, header, body.as_bytes()))
                 .await

@@ -219,7 +219,8 @@ async fn read_strictly(
     let path = path(root, key);
     let open = recorder.invoke(id, &name(key), Input::Read, false);
     let server = client.server().map(str::to_owned);
-    let (synced, read) = (client.sync(&path), client.get_data(&path));
+    let synced = client.sync(&path);
+    let read = client.get_data(&path);
     let synced = synced.await;
     let answer = read.await;
     // If the session switched servers between the `sync` and the read, the result may be stale and

@@ -44,7 +44,8 @@ impl Accounts {
 fn find(lines: &[u8], key: &str) -> Option<(String, u32)> {
     String::from_utf8_lossy(lines).lines().find_map(|line| {
         let mut fields = line.split(':');
-        let (name, id) = (fields.next()?, fields.nth(1)?);
+        let name = fields.next()?;
+        let id = fields.nth(1)?;
         Some((name.to_owned(), id.parse().ok().filter(|_| name == key || id == key)?))
     })
 }

@@ -27,7 +27,8 @@ impl Side for Files {
         attributes.accessed_ms = Some(entry.accessed_ms).filter(|time| *time > 0);
         attributes.xattrs = self.xattrs(&entry.path)?;
         if entry.is_directory {
-            let (summary, control) = (self.summary(&entry.path)?, &mut attributes.control);
+            let summary = self.summary(&entry.path)?;
+            let control = &mut attributes.control;
             (control.name_quota, control.space_quota) = (summary.name_quota, summary.space_quota);
         }
         Ok(attributes)
@@ -51,7 +52,8 @@ impl Side for Files {
 
     fn access_rights(&self, file: &Status) -> Result<Attributes> {
         let acl = if file.has_acl { self.acl(&file.path)? } else { Vec::new() };
-        let (owner, group) = (Some(file.owner.clone()), Some(file.group.clone()));
+        let owner = Some(file.owner.clone());
+        let group = Some(file.group.clone());
         let control = Control { owner, group, acl, ..Control::default() };
         Ok(Attributes { mode: Some(file.permission), control, ..Attributes::default() })
     }

@@ -104,7 +104,8 @@ fn xattrs(path: &str) -> io::Result<BTreeMap<String, Vec<u8>>> {
     if matches!(listxattr(path, &mut [0_u8; 1]), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(BTreeMap::new());
     }
-    let (mut names, mut value) = (vec![0; XATTR_BYTES_MAX], vec![0; XATTR_BYTES_MAX]);
+    let mut names = vec![0; XATTR_BYTES_MAX];
+    let mut value = vec![0; XATTR_BYTES_MAX];
     let length = listxattr(path, &mut names[..])?;
     let names = names[..length].split(|byte| *byte == 0);
     let wanted =
@@ -127,8 +128,8 @@ impl Side for Local {
 
     fn attributes(&self, entry: &Status) -> Result<Attributes> {
         let path = &entry.path;
-        let (found, mut xattrs) =
-            (fs::metadata(path).map_err(at(path))?, xattrs(path).map_err(at(path))?);
+        let found = fs::metadata(path).map_err(at(path))?;
+        let mut xattrs = xattrs(path).map_err(at(path))?;
         // A file's owner can write this attribute, so another user's file cannot claim an owner.
         let is_own = [0, rustix::process::geteuid().as_raw()].contains(&found.uid());
         let parse = |json: Vec<u8>| serde_json::from_slice::<Control>(&json).ok();
@@ -191,8 +192,8 @@ impl Side for Local {
 
     fn access_rights(&self, file: &Status) -> Result<Attributes> {
         let path = &file.path;
-        let (found, mut xattrs) =
-            (fs::metadata(path).map_err(at(path))?, xattrs(path).map_err(at(path))?);
+        let found = fs::metadata(path).map_err(at(path))?;
+        let mut xattrs = xattrs(path).map_err(at(path))?;
         xattrs.retain(|name, _| name == ACL || name == CONTROL);
         let [owner, group] = [found.uid(), found.gid()].map(|id| Some(id.to_string()));
         let control = Control { owner, group, ..Control::default() };

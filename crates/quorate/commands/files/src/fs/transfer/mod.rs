@@ -275,7 +275,8 @@ impl<'a> Transfer<'a> {
 
     fn copy(&self, item: &Item, progress: &Progress) -> Result<()> {
         let existing = if item.is_staged { Existing::Skip } else { self.options.existing };
-        let (file, found) = (&item.source, self.occupant(item)?);
+        let file = &item.source;
+        let found = self.occupant(item)?;
         let is_same = |it: &Status| (it.length, it.modified_ms) == (file.length, file.modified_ms);
         match (&found, existing) {
             (Some(_), Existing::Refuse) => return Err(exists(&item.to)),

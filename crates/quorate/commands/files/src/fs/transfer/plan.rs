@@ -91,7 +91,8 @@ type Scanned = (Status, usize, Option<BTreeSet<String>>);
 
 /// Lists a tree in pre-order, without the entries that cannot be copied.
 fn scan(transfer: &Transfer<'_>, top: Status) -> Result<Vec<Scanned>> {
-    let (mut stack, mut entries) = (vec![(top, 0)], Vec::new());
+    let mut stack = vec![(top, 0)];
+    let mut entries = Vec::new();
     while let Some((entry, depth)) = stack.pop() {
         let listing = entry.is_directory.then(|| transfer.direction.source().list(&entry.path));
         let listing = transfer.problems.value(listing.transpose())?.flatten();

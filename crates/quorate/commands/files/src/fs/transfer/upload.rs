@@ -92,7 +92,8 @@ impl Upload<'_> {
         if file.length <= self.part_bytes || parent(to.path).contains(',') {
             return self.send(&file.path, 0..file.length, to.path, self.how(to), progress);
         }
-        let (staging, how) = (staging_path(to.path), Create { overwrite: true, ..self.how(to) });
+        let staging = staging_path(to.path);
+        let how = Create { overwrite: true, ..self.how(to) };
         let publish = |whole: String| match to.overwrite {
             true => self.files.replace(&whole, to.path),
             false => self.files.rename(&whole, to.path),
@@ -117,7 +118,8 @@ impl Upload<'_> {
         self.files.mkdirs(staging)?;
         let present: BTreeMap<String, u64> =
             self.files.list(staging)?.into_iter().map(|part| (part.path, part.length)).collect();
-        let (mut parts, mut start) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut start = 0;
         while start < file.length {
             let path = format!("{stem}-{start}");
             if let Some(&length @ 1..) = present.get(&path) {

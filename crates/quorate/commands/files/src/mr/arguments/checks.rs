@@ -10,7 +10,8 @@ impl Run {
     pub(super) fn check(&self) -> Result<(), Error> {
         let is = |job| self.job == Some(job);
         let sorts = self.reduces.map_or(!is(Grep), |reduces| reduces > 0);
-        let (is_csv, has_mapper) = (self.format == InputFormat::Csv, self.mapper.is_some());
+        let is_csv = self.format == InputFormat::Csv;
+        let has_mapper = self.mapper.is_some();
         let options = [
             ("pattern", self.pattern.is_some(), is(Grep)),
             ("field", self.field.is_some(), is(Wordcount) || is(Top)),
@@ -57,7 +58,8 @@ impl Run {
 
     /// Only the key is sorted and partitioned, so a field after it would always be empty.
     pub(super) fn check_inside_key(&self, option: &str, fields: &KeyFields) -> Result<(), Error> {
-        let (wanted, key_fields) = (fields.field_max(), self.key_fields.map_or(1, usize::from));
+        let wanted = fields.field_max();
+        let key_fields = self.key_fields.map_or(1, usize::from);
         if self.separator.as_deref().is_some_and(|it| it != "\t") || wanted <= key_fields {
             return Ok(());
         }
@@ -74,7 +76,8 @@ impl Run {
 
 /// Parses a separator. A shell passes `'\t'` as two characters, so the usual escapes are decoded.
 pub(super) fn separator(text: &str) -> Result<String, String> {
-    let (mut decoded, mut rest) = (String::new(), text);
+    let mut decoded = String::new();
+    let mut rest = text;
     while let Some((before, escape)) =
         rest.split_once('\\').filter(|(_, escape)| !escape.is_empty())
     {

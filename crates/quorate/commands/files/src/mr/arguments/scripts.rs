@@ -38,7 +38,9 @@ pub(super) fn ship(command: &str, folder: &Path, files: &mut Vec<SideFile>) -> S
 }
 
 fn candidates(command: &str, folder: &Path) -> Vec<String> {
-    let (mut found, mut position, mut before) = (Vec::new(), 0, String::new());
+    let mut found = Vec::new();
+    let mut position = 0;
+    let mut before = String::new();
     for word in words(command) {
         let path = match before.as_str() {
             "-m" if !word.contains('/') => format!("{}.py", word.replace('.', "/")),
@@ -83,7 +85,9 @@ fn is_script(path: &Path, position: usize) -> bool {
 
 /// The words of a shell command, without their quotes. Each operator character is a word too.
 fn words(command: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     let mut rest = command.chars();
     while let Some(c) = rest.next() {
         match (c, quote) {
