@@ -81,8 +81,8 @@ impl Batches {
         let now = Number::at(now);
         let is_ripe =
             |number: &Number, batch: &Batch| *number < now && batch.open == 0 && !batch.judged;
-        let take_ready = self.0.iter_mut().filter(|(number, batch)| is_ripe(number, batch));
-        take_ready
+        let ready = self.0.iter_mut().filter(|(number, batch)| is_ripe(number, batch));
+        ready
             .map(|(number, batch)| {
                 batch.judged = true;
                 (*number, batch.history.clone())
@@ -137,8 +137,8 @@ mod tests {
         batches.invoke(Number::at(now), ClientId(1), now, "r0", Input::Write(1.into()))
     }
 
-    fn numbers(take_ready: &[(Number, HistoryOf<Kv>)]) -> Vec<u64> {
-        take_ready.iter().map(|(number, _)| number.0).collect()
+    fn numbers(ready: &[(Number, HistoryOf<Kv>)]) -> Vec<u64> {
+        ready.iter().map(|(number, _)| number.0).collect()
     }
 
     /// A slow operation delays the check of batch 0, but not of batch 1. Each batch is checked,
@@ -152,9 +152,9 @@ mod tests {
         assert!(batches.take_ready(second(1)).is_empty(), "batch 1 is not full");
         assert_eq!(numbers(&batches.take_ready(second(2))), [1]);
         batches.end(slow, second(3), &End::Unknown);
-        let take_ready = batches.take_ready(second(3));
-        assert_eq!(numbers(&take_ready), [0], "batch 1 was judged");
-        assert_eq!(counted(&take_ready[0].1), (1, 1));
+        let ready = batches.take_ready(second(3));
+        assert_eq!(numbers(&ready), [0], "batch 1 was judged");
+        assert_eq!(counted(&ready[0].1), (1, 1));
         assert_eq!(batches.due(second(10)), None);
         assert_eq!(batches.due(second(11)), Some(Number(0)));
         assert_eq!(batches.forget(Number(0)).operations().len(), 1);
