@@ -202,7 +202,7 @@ def mistakes_are_explained(cluster: QuorateCluster) -> None:
         (["ls", "s3://bucket/a"], 1, b"supported"),
         (["chmod", "999", "/plain"], 64, b"octal"),
         (["drain", "99"], 1, b"not a chunkserver"),
-        (["ls", "--servers", cluster.host(1)], 69, b"WebHDFS ports"),
+        (["ls", "--servers", cluster.host(1)], 69, b"name one with --cluster"),
     ]:
         assert message in fs(*words, code=code), words
 
