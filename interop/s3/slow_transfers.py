@@ -248,6 +248,9 @@ def stop(options: argparse.Namespace) -> None:
         wait_until("the transfers beginning", lambda: meter(link, "connections")["used"] >= before + len(transfers))
         time.sleep(0.5)
         os.kill(pid, signal.SIGTERM)
+        # The stop begins a moment after the signal, and closes the connections that have no request in progress.
+        log = Path(link.cluster.nodes.data, "n1/node.log")
+        wait_until("the stop beginning", lambda: "waiting for uploads and downloads" in log.read_text())
         link.send("PUT", link.signed("put_object", "late"), b"late")
         for transfer in transfers:
             transfer.result()
