@@ -175,10 +175,11 @@ WARM_UP = Load("warm-up", "", 24, 32, 100, 50)
 ZK = [
     Load("write-1", "setData 100 B, 1 client", 1, 1, 100, 0),
     Load("write-100", "setData 100 B, 24 clients x 32", 24, 32, 100, 0),
-    Load("write-1k", "setData 1 KiB, 24 clients x 32", 24, 32, 1024, 0),
     Load("read-100", "getData 100 B, 24 clients x 32", 24, 32, 100, 100),
     Load("mixed-50", "half reads, 24 clients x 32", 24, 32, 100, 50),
     Load("mixed-90", "90 % reads, 24 clients x 32", 24, 32, 100, 90),
+    # This load comes last, because the loads share their znodes, and a read returns what the previous load wrote.
+    Load("write-1k", "setData 1 KiB, 24 clients x 32", 24, 32, 1024, 0),
     Failover("failover", "leader killed with -9"),
     Failover("failover-stop", "leader stopped for 5 s", stopped=True),
 ]
