@@ -28,6 +28,8 @@ REQUESTS = {
 }
 # These steps name their own binary and machine, so each can be published without the others.
 ALONE = ("headline", "tls", "listing")
+# These steps print their part of a page.
+VERBATIM = ("guests", "backups", "ceiling", "threads", "instance-costs", "instance-growth", "s3-versions", "namespace")
 CAPPED = {
     "read": "reads of random chunks, four clients for each worker, MB/s",
     "read_limit": "the caps' limit for reads",
@@ -92,13 +94,10 @@ def publish(folder: Path, run: str) -> None:
     parts = {
         "run": run,
         "limits": limits_table(limits),
-        "guests": text("guests.out"),
-        "backups": text("backups.out"),
-        "ceiling": text("ceiling.out"),
+        **{step: text(f"{step}.out") for step in VERBATIM},
         "capped-workers": workers_table(workers["capped"], CAPPED),
         "idle-workers": workers_table(workers["idle"], IDLE),
         "instructions": table(["request", "instructions"], ([REQUESTS[name], rounded(int(count))] for name, count, *_ in instructions)),
-        "namespace": text("namespace.out").strip(),
         "simulator": f"One core simulates {rounded(simulated['events'] / simulated['cpu_seconds'])} events a second.",
     }
     for path in folder.iterdir():

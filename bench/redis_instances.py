@@ -78,9 +78,9 @@ def measure_idle(layout: Layout, seconds: float) -> list[Row]:
     for number in range(IDLE_INSTANCES):
         instances.quorate("redis", "delete", f"idle{number}")
     return [
-        ["an idle replica: private memory, with its node's growth", f"{mib:.1f} MiB", "8 MiB"],
-        ["an idle replica: CPU time, with its node's growth", f"{percent:.2f}% of a core", "0.2%"],
-        ["from `create` to the first write", f"{statistics.median(first_writes):.2f} s, at most {max(first_writes):.2f} s", "1 s"],
+        ["an idle replica: private memory, with its node's growth", f"{mib:.1f} MiB"],
+        ["an idle replica: CPU time, with its node's growth", f"{percent:.2f}% of a core"],
+        ["from `create` to the first write", f"{statistics.median(first_writes):.2f} s, at most {max(first_writes):.2f} s"],
     ]
 
 
@@ -108,10 +108,10 @@ def measure_costs(options: argparse.Namespace) -> list[Row]:
             run("beside", default())
             run("named", layout.url_at(url, instances.settled("named")["shards"][0]["primary"]))
             instances.quorate("redis", "delete", "named")
-    for case, base, text, target in (("named", "alone", "a named instance against `default`", "0.95"), ("beside", "alone", "`default` with an idle instance against without", "")):
+    for case, base, text in (("named", "alone", "a named instance against `default`"), ("beside", "alone", "`default` with an idle instance against without")):
         for load in LOADS:
             measured, compared = statistics.median(rates[load, case]), statistics.median(rates[load, base])
-            rows.append([f"{text}: {load}", f"{measured / compared:.2f} ({measured:,.0f} and {compared:,.0f} a second)", target])
+            rows.append([f"{text}: {load}", f"{measured / compared:.2f} ({measured:,.0f} and {compared:,.0f} a second)"])
     return rows
 
 
@@ -156,14 +156,14 @@ def main() -> None:
     parser.add_argument("--only", choices=("costs", "growth"))
     options = parser.parse_args()
     if options.only != "growth":
-        print_table(["three nodes", "measured", "target"], measure_costs(options))
+        print_table(["three nodes", "measured"], measure_costs(options))
     if options.only != "costs":
         found = {nodes: measure_growth(options, nodes) for nodes in options.nodes}
         header = [f"nodes of {options.megabytes} MB", "shards", f"keys of {options.value_bytes:,} bytes", "fullest node, MB"]
         header += [f"{rate}, pipelines of {pipeline}" for pipeline in PIPELINES for rate in ("writes a second", "for each CPU second of the busiest node")]
         cells = {nodes: [f"{it:,.0f} ({it / base:.2f})" for it, base in zip(row, found[options.nodes[0]], strict=True)] for nodes, row in found.items()}
         print_table(header, [[str(nodes), str(shards_for(nodes)), *row] for nodes, row in cells.items()])
-        print("In brackets: against the first row. For twelve nodes, the target is 3 for the keys and for the writes for each CPU second.")
+        print("Brackets show the ratio to the first row.")
 
 
 if __name__ == "__main__":
