@@ -43,6 +43,10 @@ PATIENCE_S = 120
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
+def path_and_query(url: str) -> str:
+    return urllib.parse.urlsplit(url)._replace(scheme="", netloc="").geturl()
+
+
 class Link:
     """Transfers at a steady rate, with the small segments and buffers of a slow link."""
 
@@ -58,18 +62,22 @@ class Link:
             time.sleep(max(0.0, began + offset / self.rate - time.monotonic()))
             yield offset
 
+    def connect(self, url: str) -> http.client.HTTPConnection:
+        target = urllib.parse.urlsplit(url)
+        connection = http.client.HTTPConnection(target.netloc)
+        connection.sock = socket.socket()
+        connection.sock.settimeout(PATIENCE_S)
+        connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
+        connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
+        connection.sock.connect((target.hostname, target.port))
+        if self.tls:
+            connection.sock = self.tls.wrap_socket(connection.sock, server_hostname="localhost")
+        return connection
+
     @contextlib.contextmanager
     def request(self, method: str, url: str, body: Iterable[bytes] | None, headers: dict[str, str]) -> Iterator[http.client.HTTPResponse]:
-        target = urllib.parse.urlsplit(url)
-        with contextlib.closing(http.client.HTTPConnection(target.netloc)) as connection:
-            connection.sock = socket.socket()
-            connection.sock.settimeout(PATIENCE_S)
-            connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
-            connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
-            connection.sock.connect((target.hostname, target.port))
-            if self.tls:
-                connection.sock = self.tls.wrap_socket(connection.sock, server_hostname="localhost")
-            connection.request(method, target._replace(scheme="", netloc="").geturl(), body, headers)
+        with contextlib.closing(self.connect(url)) as connection:
+            connection.request(method, path_and_query(url), body, headers)
             yield connection.getresponse()
 
     def send(self, method: str, url: str, body: bytes, headers: dict[str, str] | None = None) -> str:
@@ -247,10 +255,15 @@ def stop(options: argparse.Namespace) -> None:
         transfers = [pool.submit(kind, link, kind.__name__, data) for kind in [s3_put, webhdfs_create, *DOWNLOADS]]
         wait_until("the transfers beginning", lambda: meter(link, "connections")["used"] >= before + len(transfers))
         time.sleep(0.5)
-        os.kill(pid, signal.SIGTERM)
-        # The stop begins a moment after the signal, and closes the connections that have no request in progress.
         log = Path(link.cluster.nodes.data, "n1/node.log")
-        wait_until("the stop beginning", lambda: "waiting for uploads and downloads" in log.read_text())
+        url = link.signed("put_object", "early")
+        # This client connects just before the stop, and sends its request just after.
+        with contextlib.closing(link.connect(url)) as early:
+            time.sleep(0.1)
+            os.kill(pid, signal.SIGTERM)
+            wait_until("the stop beginning", lambda: "waiting for uploads and downloads" in log.read_text())
+            early.request("PUT", path_and_query(url), b"early")
+            assert early.getresponse().status == 200
         link.send("PUT", link.signed("put_object", "late"), b"late")
         for transfer in transfers:
             transfer.result()

@@ -16,6 +16,8 @@ use quorate_runtime::os::wait_for_voters;
 use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::tls::common_name;
 use quorate_webhdfs::{Context, Operation, Request, Response};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 use super::access::Peer;
 use super::api::Api;
@@ -30,6 +32,8 @@ use crate::data_path::ToControl;
 
 /// How long a client may stay idle or leave a reply unread.
 const IDLE_MAX: Duration = Duration::from_secs(600);
+/// How long a new connection is safe from a shutdown before its first request.
+const FIRST_REQUEST_WITHIN: Duration = Duration::from_secs(2);
 
 const HTTP: HttpOptions = HttpOptions {
     idle_max: Some(IDLE_MAX),
@@ -68,6 +72,7 @@ struct Connection {
     /// The server address that the client connected to.
     address: String,
     eviction: Eviction,
+    request_began: Notify,
 }
 
 impl Connection {
@@ -80,6 +85,7 @@ impl Connection {
             peer,
             address: String::new(),
             eviction: Eviction::default(),
+            request_began: Notify::new(),
         }
     }
 
@@ -105,12 +111,13 @@ impl Connection {
         let connection = http::serve(socket, options, service_fn(|request| self.respond(request)));
         let mut connection = std::pin::pin!(connection);
         let mut closing = self.api.data_path.shared.closing.subscribe();
+        let opened = Instant::now();
         let is_graceful = async {
             tokio::select! {
                 biased;
                 () = self.eviction.wait() => false,
                 () = self.revoked() => false,
-                () = TRANSFERS.stopping(), if transfer.is_some() => true,
+                () = self.stopping(opened), if transfer.is_some() => true,
                 _ = closing.wait_for(|is_closing| *is_closing) => true,
             }
         };
@@ -129,6 +136,13 @@ impl Connection {
         }
     }
 
+    /// Waits until a shutdown begins, and a new client has had time for its first request. Clients
+    /// reconnect if a reused connection closes, but report an error if a new one does.
+    async fn stopping(&self, opened: Instant) {
+        TRANSFERS.stopping().await;
+        _ = timeout_at(opened + FIRST_REQUEST_WITHIN, self.request_began.notified()).await;
+    }
+
     async fn revoked(&self) {
         let grant = match self.protocol {
             Protocol::S3(_) => super::s3::GRANT,
@@ -138,6 +152,7 @@ impl Connection {
     }
 
     async fn respond(&self, request: hyper::Request<Incoming>) -> Result<Reply, Infallible> {
+        self.request_began.notify_one();
         wait_for_voters().await;
         let (head, body) = request.into_parts();
         let mut body = RequestBody::new(body, self.eviction.clone());
