@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 /// The file that marks a user's folder.
 const MARKER: &str = "user.json";
 const S3_ENVIRONMENT: &str = "s3.env";
+/// Any region works. Without one, a client fails or asks a cloud's metadata service.
+const S3_REGION: &str = "export AWS_REGION=us-east-1\nexport AWS_DEFAULT_REGION=us-east-1\n";
 
 /// A user's folder.
 pub struct UserFolder {
@@ -171,7 +173,7 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true \
             format!("export AWS_ENDPOINT_URL={}\n", quoted(&format!("https://{address}")))
         };
         format!(
-            "{}{keys}export AWS_CA_BUNDLE=\"$QUORATE_CLUSTER/ca.pem\"\n{}",
+            "{}{keys}{S3_REGION}export AWS_CA_BUNDLE=\"$QUORATE_CLUSTER/ca.pem\"\n{}",
             self.locate(),
             ports.clients.get("s3").and_then(|all| all.first()).map(url).unwrap_or_default(),
         )
@@ -217,6 +219,9 @@ mod tests {
         let mut shell = std::process::Command::new("sh");
         shell.args(["-c", r#". "$1/env"; echo "$REDISCLI_AUTH"; cat "$ETCDCTL_KEY""#, "sh"]);
         assert_eq!(shell.arg(&path).output().unwrap().stdout, b"a-token\na-key");
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", r#". "$1/s3.env"; echo $AWS_REGION $AWS_DEFAULT_REGION"#, "sh"]);
+        assert_eq!(shell.arg(&path).output().unwrap().stdout, b"us-east-1 us-east-1\n");
         let may_use = |name, may_replace| UserFolder::create(&path, name, may_replace).is_ok();
         assert_eq!(
             [may_use("ann", true), may_use("ann", false), may_use("bob", true)],
