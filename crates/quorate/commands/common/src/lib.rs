@@ -15,4 +15,5 @@ pub mod servers;
 pub mod target;
 pub mod terminal;
 pub mod units;
+mod user_file;
 pub mod user_folder;

@@ -1,9 +1,9 @@
 //! Writes a user's folder, which has all that the user's clients need.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quorate_runtime::records::Issued;
@@ -122,19 +122,8 @@ impl UserFolder {
         files.iter().try_for_each(|(name, text)| self.replace(name, text))
     }
 
-    /// A file keeps its owner and its mode, so that the application can still read it.
     fn replace(&self, name: &str, text: &str) -> io::Result<()> {
-        let path = self.path.join(name);
-        let draft = self.path.join(format!(".{name}.new"));
-        _ = fs::remove_file(&draft);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-        if let Some(old) = path.symlink_metadata().ok().filter(fs::Metadata::is_file) {
-            fchown(&file, Some(old.uid()), Some(old.gid()))?;
-            file.set_permissions(old.permissions())?;
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(draft, path)
+        crate::user_file::replace(&self.path.join(name), text)
     }
 
     /// Shell code that finds the folder. In bash and zsh, that also works after it has been moved.

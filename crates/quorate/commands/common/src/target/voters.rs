@@ -1,9 +1,7 @@
 //! Keeps the admin addresses in a user's folder current, so that it outlives any one host.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
+use std::{fs, io};
 
 use quorate_management::calls::ClusterStatus;
 use quorate_runtime::status::NodeStatus;
@@ -60,21 +58,12 @@ fn rewrite(path: &Path, change: impl FnOnce(&[String]) -> Vec<String>) -> io::Re
         return Ok(());
     }
     user["admin"] = admins.into();
-    let draft = path.with_file_name(format!(".{USER_FILE}.{}", std::process::id()));
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
-    let mut replace = || {
-        fchown(&file, Some(old.uid()), Some(old.gid()))?;
-        file.set_permissions(old.permissions())?;
-        file.write_all(format!("{user:#}\n").as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, path)
-    };
-    replace().inspect_err(|_| _ = fs::remove_file(&draft))
+    crate::user_file::replace(path, &format!("{user:#}\n"))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use quorate_management::calls::{MemberListed, WorkerListed};
 
