@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_contracts::{from_hex, hex};
 use serde::Deserialize;
 
 use super::error::{Error, Result};
@@ -48,10 +49,7 @@ impl Files {
             value: String,
         }
         let request = Request::new("GET", path, "GETXATTRS").with("encoding", "HEX");
-        let decode = |Xattr { name, value }| {
-            let byte = |at| u8::from_str_radix(value.get(at..at + 2)?, 16).ok();
-            Some((name, (2..value.len()).step_by(2).map(byte).collect::<Option<_>>()?))
-        };
+        let decode = |Xattr { name, value }| Some((name, from_hex(value.get(2..).unwrap_or(""))?));
         let all: Vec<Xattr> = self.query(request, "/XAttrs")?;
         all.into_iter()
             .map(decode)
@@ -66,7 +64,7 @@ impl Files {
                 "the attribute {name} has more than {XATTR_BYTES_MAX} bytes"
             )));
         }
-        let digits: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = hex(value);
         let request = Request::new("PUT", path, "SETXATTR").with("flag", "CREATE,REPLACE");
         self.apply(request.with("xattr.name", name).with("xattr.value", format!("0x{digits}")))
     }

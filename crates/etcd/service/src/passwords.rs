@@ -9,7 +9,7 @@ use std::num::NonZeroU32;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use quorate_contracts::hex;
+use quorate_contracts::{from_hex, hex};
 use quorate_etcd::Refusal;
 use quorate_etcd::command::Caller;
 use quorate_etcd::server::{CallId, ClientRequest, NewToken};
@@ -116,16 +116,11 @@ fn matches(password: &str, hash: &str) -> bool {
     let ["", NAME, rounds, salt, hash] = parts[..] else { return false };
     let rounds = rounds.parse().ok().filter(|rounds| *rounds <= ROUNDS_MAX);
     let (Some(rounds), Some(salt), Some(hash)) =
-        (rounds.and_then(NonZeroU32::new), unhex(salt), unhex(hash))
+        (rounds.and_then(NonZeroU32::new), from_hex(salt), from_hex(hash))
     else {
         return false;
     };
     pbkdf2::verify(PBKDF2_HMAC_SHA256, rounds, &salt, password.as_bytes(), &hash).is_ok()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    text.as_bytes().chunks(2).map(digits).collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
-use quorate_contracts::hex;
+use quorate_contracts::{from_hex, hex};
 use quorate_namespace::{Caller, Xattrs};
 
 use crate::json::{Each, Json, json, reply};
@@ -24,7 +24,7 @@ pub(crate) fn parse_name(text: &str) -> Result<String> {
 pub(crate) fn parse_value(text: &str) -> Result<Vec<u8>> {
     let unquoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     let value = match text.split_at_checked(2) {
-        Some(("0x" | "0X", digits)) => digits.as_bytes().chunks(2).map(hex_byte).collect(),
+        Some(("0x" | "0X", digits)) => from_hex(digits),
         Some(("0s" | "0S", digits)) => {
             BASE64_STANDARD_NO_PAD.decode(digits.trim_end_matches('=')).ok()
         }
@@ -33,11 +33,6 @@ pub(crate) fn parse_value(text: &str) -> Result<Vec<u8>> {
     value.ok_or_else(|| {
         invalid("xattr.value", "Expected hexadecimal digits after 0x, or base64 after 0s.")
     })
-}
-
-fn hex_byte(pair: &[u8]) -> Option<u8> {
-    let digit = |at: usize| char::from(*pair.get(at)?).to_digit(16);
-    Some((digit(0)? << 4 | digit(1)?) as u8)
 }
 
 /// Which attributes a reply shows, and how.

@@ -35,7 +35,7 @@ mod wire;
 pub use checkpoint::{Checkpoint, DiskState, Export};
 pub use codec::{Encoding, Fixed, WireFormat};
 pub use gate::Gate;
-pub use hex::hex;
+pub use hex::{from_hex, hex};
 pub use histogram::Histogram;
 pub use ids::{ClusterId, GroupId, Incarnation, NodeId, RequestId};
 pub use items::Items;

@@ -119,11 +119,6 @@ pub fn fingerprint(der: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn from_hex(text: &str) -> Vec<u8> {
-        let digits = text.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap());
-        digits.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
-    }
-
     /// ZK-18: subjects are formatted exactly like the result of
     /// `getSubjectX500Principal().getName()` in Java 17, because ZooKeeper stores that string in
     /// ACLs.
@@ -161,7 +156,7 @@ mod tests {
                 "CN=b,O=\\00M\\00\u{fffd}",
             ),
         ] {
-            let der = from_hex(der);
+            let der = quorate_contracts::from_hex(der).unwrap();
             let (_, name) = X509Name::from_der(&der).unwrap();
             assert_eq!(in_java(&name).as_deref(), Some(expected));
         }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_contracts::hex;
+use quorate_contracts::{from_hex, hex};
 use quorate_controller::joining::TokenKey;
 use quorate_runtime::address::check_address;
 use quorate_runtime::tls::fingerprint;
@@ -46,7 +46,8 @@ impl Token {
     /// The text for `quorate join`.
     pub fn text(&self) -> String {
         let digits = format!("{}{}", self.secret, self.fingerprint.as_deref().unwrap_or_default());
-        let bytes = [unhex(&digits), self.addresses.join(",").into_bytes()].concat();
+        let bytes =
+            [from_hex(&digits).unwrap_or_default(), self.addresses.join(",").into_bytes()].concat();
         let checksum = crc32c::crc32c(&bytes).to_be_bytes();
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode([&bytes[..], &checksum].concat()))
     }
@@ -63,7 +64,8 @@ impl Token {
     /// Returns those of a server's CAs that this token vouches for.
     pub(super) fn vouches_for(&self, bundle: &str, proof: &str) -> Vec<CertificateDer<'static>> {
         let key = mac_key(&self.key().digest);
-        let is_proven = hmac::verify(&key, bundle.as_bytes(), &unhex(proof)).is_ok();
+        let is_proven =
+            from_hex(proof).is_some_and(|tag| hmac::verify(&key, bundle.as_bytes(), &tag).is_ok());
         let is_vouched = |ca: &CertificateDer<'_>| {
             self.fingerprint.as_ref().map_or(is_proven, |it| *it == fingerprint(ca))
         };
@@ -104,9 +106,4 @@ pub(super) fn prove(key: &str, bundle: &str) -> String {
 
 fn mac_key(key: &str) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())
-}
-
-fn unhex(text: &str) -> Vec<u8> {
-    let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-    text.as_bytes().chunks(2).filter_map(byte).collect()
 }

@@ -2,7 +2,7 @@
 //! other clients. Runs are deterministic: `FUZZ_ROUNDS` sets the length and `FUZZ_SEED` the seed.
 
 use bytes::Bytes;
-use quorate_contracts::{Random, StateMachine};
+use quorate_contracts::{Random, StateMachine, from_hex};
 use quorate_zk::wire::framing::Framer;
 use quorate_zk::wire::{ConnectRequest, ConnectResponse, JuteReader, ReplyHeader, Request, opcode};
 
@@ -23,8 +23,7 @@ fn corpus() -> Vec<(&'static str, Vec<u8>)> {
     let lines = CORPUS.lines().filter(|line| !line.starts_with('#'));
     let packet = |line: &'static str| {
         let (name, hex) = line.split_once(' ').expect("a name and a packet");
-        let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("it is hexadecimal");
-        (name, (0..hex.len()).step_by(2).map(byte).collect())
+        (name, from_hex(hex).expect("it is hexadecimal"))
     };
     lines.map(packet).collect()
 }
