@@ -14,6 +14,8 @@ pub struct Response {
     pub location: Option<String>,
     /// The JSON body, which may be empty.
     pub body: Vec<u8>,
+    /// The message of an error, which is also in the body.
+    pub error: Option<Box<str>>,
 }
 
 impl Response {
@@ -24,7 +26,7 @@ impl Response {
 
     /// A 200 response with this JSON body.
     pub fn json(body: Vec<u8>) -> Self {
-        Self { status: 200, location: None, body }
+        Self { status: 200, location: None, body, error: None }
     }
 
     /// Builds the reply to `GETSTATUS` from the total used and free space of all chunkservers.
@@ -78,7 +80,7 @@ impl Response {
     }
 
     pub(crate) fn pointing(status: u16, location: String) -> Self {
-        Self { status, location: Some(location), body: Vec::new() }
+        Self { status, location: Some(location), ..Self::empty() }
     }
 
     pub(crate) fn path(path: &str) -> Self {
@@ -88,7 +90,7 @@ impl Response {
     pub(crate) fn exception(status: u16, class: &str, message: &str) -> Self {
         let reply = reply!(r#"{"RemoteException":{"exception":"# (class.rsplit(['.', '$']).next())
             r#","javaClassName":"# (class) r#","message":"# (message) "}}");
-        Self { status, ..reply }
+        Self { status, error: Some(message.into()), ..reply }
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn all() -> Vec<PathBuf> {
 pub(crate) fn play(server: &mut Server, line: &str) -> Option<String> {
     let (method, rest) = line.split_once(' ').filter(|_| !line.starts_with(['#', ' ']))?;
     let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));
-    let Response { status, location, body } = server.call(method, target, body.as_bytes());
+    let Response { status, location, body, .. } = server.call(method, target, body.as_bytes());
     let mut text = location.unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
     if text.starts_with('{') {
         let json: Value = serde_json::from_slice(&body).expect(line);

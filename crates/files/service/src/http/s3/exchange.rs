@@ -31,9 +31,7 @@ const PARSED_FACTOR: usize = 3;
 
 /// Converts the refusal of a read or of a reservation, neither of which changes anything.
 pub(super) fn unavailable(refusal: Response) -> Error {
-    let json = serde_json::from_slice::<serde_json::Value>(&refusal.body).unwrap_or_default();
-    let message = json["RemoteException"]["message"].as_str().unwrap_or_default().to_owned();
-    Error { code: Code::ServiceUnavailable, message }
+    Error { code: Code::ServiceUnavailable, message: refusal.error.unwrap_or_default().into() }
 }
 
 fn settled(result: std::result::Result<Outcome, quorate_files::Error>) -> Result<Done> {
