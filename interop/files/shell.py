@@ -165,7 +165,7 @@ def the_trash_keeps_each_version(_: QuorateCluster) -> None:
     fs("undelete", "/bin/d", "--id", str(ask("trash", "/bin")[-1]["id"]), "--to", "/bin/first")
     fs("undelete", "/bin/d")
     assert fs("cat", "/bin/*/a") == b"31"
-    fs("trash", "/bin", "--empty")
+    assert fs("trash", "/bin", "--empty") == b"emptied the trash of /bin\n"
     fs("rm", "-rf", "--skip-trash", "/bin/d", "/bin/none")
     fs("undelete", "/bin/d", code=1)
 

@@ -93,7 +93,7 @@ fn attributes(entry: &Status, blocks: &[Block]) -> String {
     lines.join("\n")
 }
 
-pub(super) fn trash(session: &Session, path: &str) -> Result<()> {
+pub(super) fn trash(session: &Session, path: &str, was_emptied: bool) -> Result<()> {
     let entries = session.files.trash(path)?;
     let mut table =
         Table::new([right("id"), right("size"), left("deleted"), left("kept until"), left("path")]);
@@ -105,6 +105,7 @@ pub(super) fn trash(session: &Session, path: &str) -> Result<()> {
         );
     }
     let text = match entries.is_empty() {
+        true if was_emptied => format!("emptied the trash of {path}"),
         true => format!("the trash has nothing from {path}"),
         false => table.text(colours()),
     };

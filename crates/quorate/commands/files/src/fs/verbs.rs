@@ -122,7 +122,7 @@ fn trash(session: &Session, path: &str, empty: bool) -> Result<()> {
     if empty {
         session.files.expunge(&path)?;
     }
-    listing::trash(session, &path)
+    listing::trash(session, &path, empty)
 }
 
 fn undelete(session: &Session, path: &str, id: Option<u64>, to: Option<String>) -> Result<()> {
