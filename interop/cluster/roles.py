@@ -95,7 +95,9 @@ def promote_and_demote(cluster):
     wait_until("four voters", lambda: voters(cluster) == [1, 2, 3, 4])
     assert cluster.host(4) in quorate(cluster, "zk", "--servers", cluster.host(1), "get", "/zookeeper/config")
     has_data(cluster, 4)
-    quorate(cluster, "member", "demote", 2, "--admin", cluster.members()[5]["admin"])
+    with QuorateCluster(cluster.binary, nodes=1) as other:
+        assert "names another cluster" in member(other, "demote", 2, "--dir", cluster.data, expect=64)
+    member(cluster, "demote", 2, "--admin", cluster.members()[5]["admin"])
     becomes(cluster, 2, "worker")
     assert (voters(cluster), cluster.pid(4), ruok(cluster.host(2))) == ([1, 3, 4], pid, False)
 

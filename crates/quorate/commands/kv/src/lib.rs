@@ -287,18 +287,28 @@ impl Reach {
         }
     }
 
+    /// Whether `--servers` was given.
+    pub fn names_servers(&self) -> bool {
+        !self.servers.is_empty()
+    }
+
+    /// The same options for other servers.
+    pub fn at(&self, endpoints: Endpoints) -> Self {
+        Self { user: self.user.clone(), timeout: self.timeout, ..Self::of(endpoints) }
+    }
+
     /// Runs `act` with a client. If `act` fails, queries the servers to diagnose the failure.
-    pub fn with_client(
+    pub fn with_client<T>(
         &self,
-        act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
-    ) -> Result<Done, Failure> {
+        act: impl AsyncFnOnce(Client) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         Self::connect(self.find()?, act)
     }
 
-    fn connect(
+    fn connect<T>(
         (servers, options): (Vec<String>, Options),
-        act: impl AsyncFnOnce(Client) -> Result<Done, Failure>,
-    ) -> Result<Done, Failure> {
+        act: impl AsyncFnOnce(Client) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let runtime = quorate_cli::process::runtime();
         let failed = |error: std::io::Error| {
             Failure::new(Kind::Data, "start", error, "check the limit of open files")

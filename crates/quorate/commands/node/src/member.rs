@@ -94,9 +94,33 @@ impl Member {
     pub fn run(self) -> Result<Done, Failure> {
         match self.act {
             Command::Etcd(action) => Connection { reach: self.reach }.run(action),
-            Command::Demote(node) => demote(&node, self.reach.json),
+            Command::Demote(node) => {
+                check_same_cluster(&self.reach, &node)?;
+                demote(&node, self.reach.json)
+            }
         }
     }
+}
+
+/// A demotion goes to an admin port, which `--servers` cannot name. So it must not name another cluster.
+fn check_same_cluster(reach: &Reach, node: &Subject) -> Result<(), Failure> {
+    let what = format!("demote member {}", node.id());
+    let cluster_id = |reach: &Reach| {
+        reach.with_client(async |client| {
+            let request = pb::MemberListRequest { linearizable: false };
+            let reply = client.once(&format!("{METHOD}List"), &request).await;
+            let reply: pb::MemberListResponse = reply.map_err(|error| explain(&what, error))?;
+            Ok(reply.header.map(|header| header.cluster_id))
+        })
+    };
+    if reach.names_servers()
+        && cluster_id(reach)? != cluster_id(&reach.at(node.endpoints(Api::Etcd)?))?
+    {
+        let cause = "--servers names another cluster than the one that would be changed";
+        let help = "nothing was changed; name the cluster with --cluster instead";
+        return Err(Failure::new(Kind::Usage, what, cause, help));
+    }
+    Ok(())
 }
 
 /// Removes a voter or a learner, and prints nothing.
