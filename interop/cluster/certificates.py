@@ -242,6 +242,9 @@ def loads_and_checks_come_in(nodes):
         nodes.quorate("bench", "create", bench, *reach, "--count", "200", "--json")
         nodes.quorate("bench", "failover", *failover, *reach, *second)
         nodes.quorate("verify", "--api", api, *reach, *second, timeout=120)
+    zookeeper = ("--servers", nodes.address(ZOOKEEPER_TLS, 1), "--tls")
+    nodes.quorate("bench", "zk", *zookeeper, "--clients", "1", "--warmup", "0", "--reads", "100", "--size", "3", *second)
+    assert nodes.quorate("zk", *zookeeper, "get", "/quorate-bench/k0").strip() == "xxx", "a run of reads kept the earlier size"
     nodes.quorate("bench", "watch", *reach, "--watchers", "20", "--connections", "3", *second)
 
 

@@ -65,6 +65,10 @@ impl Zk {
 
     async fn measure(&self, servers: &Endpoints) -> io::Result<Measured> {
         fill(servers, self.keys, self.size).await?;
+        if self.load.reads > 0 {
+            // An earlier run may have left values of another size.
+            write_each(servers, self.keys, self.size, set_data).await?;
+        }
         let reads_ppm = self.load.reads * 10_000;
         let keys = self.keys.max(1);
         let mut clients = Vec::new();
@@ -86,10 +90,19 @@ pub(super) async fn fill(servers: &Endpoints, keys: u64, size: usize) -> io::Res
     let period = Period { from: Instant::now(), until: Instant::now() + FILL_MAX };
     let measured = Rc::new(RefCell::new(Measured::new(period)?));
     let root = Client::connect(servers, 0, Work::CreateRoot { made: false }, 1, 0).await?;
-    root.run(Pace::at_once(period), measured.clone()).await?;
+    root.run(Pace::at_once(period), measured).await?;
+    write_each(servers, keys, size, create).await
+}
+
+/// Encodes a request that writes this data to this path.
+type Write = fn(&str, &[u8], &mut JuteWriter);
+
+async fn write_each(servers: &Endpoints, keys: u64, size: usize, write: Write) -> io::Result<()> {
+    let period = Period { from: Instant::now(), until: Instant::now() + FILL_MAX };
+    let measured = Rc::new(RefCell::new(Measured::new(period)?));
     let mut tasks = Vec::new();
     for first in 0..FILLERS {
-        let work = Work::Create { next: first, step: FILLERS, until: keys };
+        let work = Work::Each { write, next: first, step: FILLERS, until: keys };
         let client = Client::connect(servers, first as usize, work, FILL_IN_FLIGHT, size).await?;
         let pace = Pace::at_once(period);
         let measured = measured.clone();
@@ -100,7 +113,7 @@ pub(super) async fn fill(servers: &Endpoints, keys: u64, size: usize) -> io::Res
     }
     match measured.borrow().errors {
         0 => Ok(()),
-        errors => Err(io::Error::other(format!("{errors} znodes were not created"))),
+        errors => Err(io::Error::other(format!("{errors} znodes were not written"))),
     }
 }
 
@@ -110,8 +123,8 @@ enum Work {
     Mixed { random: Random, reads_ppm: u32, keys: u64 },
     /// Creates the parent znode.
     CreateRoot { made: bool },
-    /// Creates every `step`th znode, starting at `next`.
-    Create { next: u64, step: u64, until: u64 },
+    /// Writes every `step`th znode, starting at `next`.
+    Each { write: Write, next: u64, step: u64, until: u64 },
 }
 
 impl Work {
@@ -119,7 +132,7 @@ impl Work {
         match self {
             Self::Mixed { .. } => false,
             Self::CreateRoot { made } => *made,
-            Self::Create { next, until, .. } => next >= until,
+            Self::Each { next, until, .. } => next >= until,
         }
     }
 
@@ -133,17 +146,15 @@ impl Work {
                     packet.str(&path);
                     packet.bool(false);
                 } else {
-                    packet.int(opcode::SET_DATA);
-                    Op::SetData { path: &path, data: Some(data), version: -1 }
-                        .encode_request(packet);
+                    set_data(&path, data, packet);
                 }
             }
             Self::CreateRoot { made } => {
                 *made = true;
                 create(ROOT, data, packet);
             }
-            Self::Create { next, step, .. } => {
-                create(&key(*next), data, packet);
+            Self::Each { write, next, step, .. } => {
+                write(&key(*next), data, packet);
                 *next += *step;
             }
         }
@@ -155,6 +166,11 @@ fn create(path: &str, data: &[u8], packet: &mut JuteWriter) {
     let acl = Acl::open().0;
     let mode = CreateMode::Persistent;
     Op::Create { path, data: Some(data), acl, mode }.encode_request(packet);
+}
+
+fn set_data(path: &str, data: &[u8], packet: &mut JuteWriter) {
+    packet.int(opcode::SET_DATA);
+    Op::SetData { path, data: Some(data), version: -1 }.encode_request(packet);
 }
 
 /// One benchmark client.
