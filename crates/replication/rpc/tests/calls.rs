@@ -9,6 +9,7 @@ use quorate_rpc::{
     Answer, CALLS_MAX, Call, CallAction, CallId, Callee, Caller, CallerId, Failure, Incarnation,
     Message, Outcome, Repeat, Sequence, Ticket, Verdict,
 };
+use quorate_sim::{LinkProfile, Network, NetworkOptions};
 
 const CALLER: NodeId = NodeId(1);
 const CALLEE: NodeId = NodeId(2);
@@ -235,17 +236,25 @@ fn a_late_call_from_an_old_incarnation_neither_runs_nor_blocks_the_new_one() {
     }
 }
 
+/// Of ten messages, three are lost, and two of the other seven arrive twice.
+const LOSSY: LinkProfile = LinkProfile {
+    delay_max: Duration::from_millis(600),
+    loss_ppm: 300_000,
+    duplicate_ppm: 285_714,
+    ..LinkProfile::INSTANT
+};
+
 /// A network and two processes, driven by a seed.
 struct World {
     random: Random,
     now: u64,
-    lossy: bool,
+    network: Network,
     pair: Pair,
     incarnation: u64,
     /// The caller's incarnation.
     caller_incarnation: u64,
     /// In-flight messages in both directions, with their arrival times.
-    in_flight: Vec<(u64, NodeId, Bytes)>,
+    in_flight: Vec<(Time, NodeId, Bytes)>,
     running: Vec<(u64, Ticket, Bytes)>,
     runs: BTreeMap<Bytes, u32>,
     /// The calls of all caller incarnations.
@@ -261,10 +270,11 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
+        let random = Random::new(seed);
         Self {
-            random: Random::new(seed),
+            network: Network::new(NetworkOptions::both(LOSSY), 2, &random),
+            random,
             now: 0,
-            lossy: true,
             pair: Pair::new(),
             incarnation: 70,
             caller_incarnation: 7,
@@ -280,16 +290,11 @@ impl World {
         }
     }
 
-    /// Sends zero, one or two copies of a message, each with its own delay.
     fn send(&mut self, to: NodeId, message: &Message) {
-        let copies = match self.random.below(10) {
-            0..=2 if self.lossy => 0,
-            3 | 4 if self.lossy => 2,
-            _ => 1,
-        };
-        for _ in 0..copies {
-            let delay = if self.lossy { self.random.below(600) } else { 1 };
-            self.in_flight.push((self.now + delay, to, message.to_bytes()));
+        let is_request = to == CALLEE;
+        let from = if is_request { CALLER } else { CALLEE };
+        for delay in self.network.arrivals(from, to, is_request).into_iter().flatten() {
+            self.in_flight.push((at(self.now) + delay, to, message.to_bytes()));
         }
     }
 
@@ -359,7 +364,7 @@ impl World {
     fn step(&mut self) {
         self.now += self.random.below(20);
         let now = self.now;
-        let due: Vec<_> = self.in_flight.extract_if(.., |(when, ..)| *when <= now).collect();
+        let due: Vec<_> = self.in_flight.extract_if(.., |(when, ..)| *when <= at(now)).collect();
         for (_, to, bytes) in due {
             self.arrives(to, &bytes);
         }
@@ -412,7 +417,7 @@ fn call_guarantees_hold_under_message_loss_and_restarts() {
             }
             world.step();
         }
-        world.lossy = false;
+        world.network.options = NetworkOptions::default();
         let until = world.now + 2 * TIMEOUT.as_millis() as u64;
         while world.now < until {
             world.step();

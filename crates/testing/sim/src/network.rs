@@ -223,7 +223,7 @@ impl Network {
 
     /// Picks a random delay for each delivery of a message. A message may be lost, delivered once
     /// or delivered twice.
-    pub(crate) fn arrivals(
+    pub fn arrivals(
         &mut self,
         from: NodeId,
         to: NodeId,
