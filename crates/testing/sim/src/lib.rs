@@ -42,7 +42,7 @@ pub use group::{Groups, Handle};
 pub use network::{LinkProfile, MessageFault, MessageFaultKind, Network, NetworkOptions};
 pub use peers::Peers;
 pub use safety::{Safety, Violation};
-pub use store::{MemoryStore, StoreOptions};
+pub use store::{CrashCounts, MemoryStore, StoreOptions};
 pub use trace::{NodeRole, NodeState, TraceEvent, TraceEventKind, TraceHash};
 pub use traffic::Traffic;
 pub use world::World;

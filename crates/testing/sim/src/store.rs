@@ -2,19 +2,19 @@
 //! records.
 //!
 //! Protocol tests use this store instead of the storage crate, which lets them run at a million
-//! events per second. Torn sectors, reordering and corruption are modelled by `disk`, which is used
-//! with the real storage.
+//! events per second. It can lose or damage whole entries. Torn sectors, reordering and flipped
+//! bits are modelled by `disk`, which is used with the real storage.
 //!
 //! Invariant: a record is durable only after all records before it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Cursor;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{
     Entry, EntryId, EntryKind, HardState, LogIndex, NodeId, Random, Record, Recovered,
-    SnapshotInput, SnapshotMeta, SnapshotOutput, When, WriteMark,
+    SnapshotInput, SnapshotMeta, SnapshotOutput, Term, When, WriteMark,
 };
 
 /// Settings for an in-memory store.
@@ -47,11 +47,11 @@ struct SnapshotFile {
 
 /// Counts how many pending records survived a crash and how many were lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct CrashCounts {
+pub struct CrashCounts {
     /// The number of records that survived without being acknowledged.
-    pub(crate) kept: usize,
+    pub kept: usize,
     /// The number of records that were lost.
-    pub(crate) lost: usize,
+    pub lost: usize,
 }
 
 /// The disk of one server.
@@ -63,6 +63,8 @@ pub struct MemoryStore {
     mark: WriteMark,
     base: EntryId,
     entries: BTreeMap<LogIndex, Entry>,
+    /// Entries with a corrupt payload.
+    damaged: BTreeSet<LogIndex>,
     /// Has the same meaning as `Recovered::lost`.
     lost: Option<LogIndex>,
     /// Entries that were durable, but that the server now knows to be damaged or lost. They still
@@ -91,6 +93,7 @@ impl MemoryStore {
             mark: WriteMark(0),
             base: EntryId::ZERO,
             entries: BTreeMap::new(),
+            damaged: BTreeSet::new(),
             lost: None,
             lacking: BTreeMap::new(),
             lacking_through: LogIndex::ZERO,
@@ -102,8 +105,17 @@ impl MemoryStore {
         }
     }
 
+    /// Gives an empty store a term and vote, and one durable entry for each of `terms`.
+    pub fn preload(&mut self, hard_state: HardState, terms: &[u64]) {
+        self.hard_state = hard_state;
+        for (index, term) in (1..).map(LogIndex).zip(terms) {
+            let id = EntryId::new(index, Term(*term));
+            self.entries.insert(index, Entry::new(id, EntryKind::Command, Bytes::from("x")));
+        }
+    }
+
     /// Creates an empty store with the same settings.
-    pub(crate) fn emptied(&self) -> Self {
+    pub fn emptied(&self) -> Self {
         Self::new(self.options, self.random.derive("emptied"))
     }
 
@@ -206,6 +218,16 @@ impl MemoryStore {
         self.hard_state
     }
 
+    /// The index at which the durable log ends.
+    pub fn last_index(&self) -> LogIndex {
+        self.entries.last_key_value().map_or(self.base.index, |(index, _)| *index)
+    }
+
+    /// Whether no entry is damaged or known to be lost.
+    pub fn is_whole(&self) -> bool {
+        self.damaged.is_empty() && self.lost.is_none()
+    }
+
     /// Whether this entry is in the durable log or covered by a snapshot.
     pub fn holds(&self, id: EntryId) -> bool {
         id.index <= self.base.index
@@ -242,14 +264,14 @@ impl MemoryStore {
     }
 
     /// Reads the entries from `from` to `to`, up to a total of `bytes_max` bytes. The first entry
-    /// is returned even if it exceeds that limit.
+    /// is returned even if it exceeds that limit. The read stops before a damaged entry.
     pub fn read_log(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let wanted = self.entries.range(from..=to.max(from)).map(|(_, entry)| entry);
         let fitting = wanted.take_while(|entry| {
             let first = bytes == 0;
             bytes += entry.data.len() + 1;
-            first || bytes <= bytes_max
+            (first || bytes <= bytes_max) && !self.damaged.contains(&entry.id.index)
         });
         fitting.cloned().collect()
     }
@@ -301,7 +323,7 @@ impl MemoryStore {
     }
 
     /// Simulates a crash, keeping a random prefix of the in-flight records.
-    pub(crate) fn crash(&mut self) -> CrashCounts {
+    pub fn crash(&mut self) -> CrashCounts {
         let kept = self.random.below(self.in_flight.len() as u64 + 1) as usize;
         let lost = self.in_flight.len() + self.queued.len() - kept;
         for (mark, record) in std::mem::take(&mut self.in_flight).into_iter().take(kept) {
@@ -313,15 +335,9 @@ impl MemoryStore {
         CrashCounts { kept, lost }
     }
 
-    /// Returns the state from which the server restarts. If there is a newer snapshot and the log
-    /// does not continue from it, the log is discarded.
+    /// Returns the state from which the server restarts.
     pub fn recover(&mut self) -> Recovered {
-        if let Some(last) = self.snapshot.as_ref().map(|file| file.meta.last)
-            && !self.log_holds(last)
-        {
-            self.entries.clear();
-            self.base = last;
-        }
+        self.adopt_snapshot();
         let all: Vec<&Entry> = self.entries.values().collect();
         let mut term_starts: Vec<EntryId> = Vec::new();
         for entry in &all {
@@ -329,7 +345,8 @@ impl MemoryStore {
                 term_starts.push(entry.id);
             }
         }
-        let tail = all.len().saturating_sub(self.options.tail_entries);
+        let intact = all.iter().rev().take_while(|entry| !self.damaged.contains(&entry.id.index));
+        let tail = all.len() - intact.take(self.options.tail_entries).count();
         let memberships = all.iter().filter(|entry| entry.kind == EntryKind::Membership);
         Recovered {
             hard_state: self.hard_state,
@@ -340,16 +357,47 @@ impl MemoryStore {
             last: all.last().map_or(self.base, |entry| entry.id),
             tail: all[tail..].iter().copied().cloned().collect(),
             memberships: memberships.map(|entry| (entry.id.index, entry.data.clone())).collect(),
-            damaged: Vec::new(),
+            damaged: self.damaged.iter().copied().collect(),
             lost: self.lost,
         }
     }
 
-    /// Deletes the latest durable entries. `noticed` controls whether recovery reports the loss.
+    /// Discards a log that does not continue from the snapshot, and damaged entries that the
+    /// snapshot covers.
+    fn adopt_snapshot(&mut self) {
+        let Some(last) = self.snapshot.as_ref().map(|file| file.meta.last) else { return };
+        if !self.log_holds(last) {
+            self.entries.clear();
+            self.damaged.clear();
+            self.base = last;
+        } else if self.damaged.first().is_some_and(|at| *at <= last.index) {
+            self.rebase(last);
+        }
+    }
+
+    /// Stops reporting lost entries if the snapshot covers all of them.
+    pub fn clear_covered_loss(&mut self) {
+        if let Some(file) = &self.snapshot {
+            self.lost = self.lost.filter(|lost| *lost > file.meta.last.index);
+        }
+    }
+
+    /// Corrupts the payloads of these entries but keeps their ids.
+    pub fn rot(&mut self, first: LogIndex, last: LogIndex) {
+        self.damaged.extend(self.entries.range(first..=last).map(|(index, _)| *index));
+    }
+
+    /// Like [`Self::forget_from`], for the latest `entries` entries.
     pub(crate) fn forget(&mut self, entries: usize, noticed: bool) {
         let first = self.entries.keys().rev().take(entries).last().copied();
         let Some(first) = first else { return };
+        self.forget_from(first, noticed);
+    }
+
+    /// Deletes the entries from `first` on. `noticed` controls whether recovery reports the loss.
+    pub fn forget_from(&mut self, first: LogIndex, noticed: bool) {
         let gone = self.entries.split_off(&first);
+        self.damaged.split_off(&first);
         if noticed {
             self.lost = self.lost.max(gone.last_key_value().map(|(index, _)| *index));
         }
@@ -359,26 +407,33 @@ impl MemoryStore {
         id == self.base || self.entries.get(&id.index).is_some_and(|entry| entry.id == id)
     }
 
+    fn rebase(&mut self, base: EntryId) {
+        self.entries = self.entries.split_off(&base.index.next());
+        self.damaged = self.damaged.split_off(&base.index.next());
+        self.lacking = self.lacking.split_off(&base.index.next());
+        self.base = base;
+    }
+
     fn make_durable(&mut self, mark: WriteMark, record: Record) {
         assert!(mark > self.mark, "marks only grow: {mark} after {}", self.mark);
         self.mark = mark;
         self.hard_state = record.hard_state.unwrap_or(self.hard_state);
         if let Some(base) = record.base {
-            self.entries = self.entries.split_off(&base.index.next());
-            self.lacking = self.lacking.split_off(&base.index.next());
-            self.base = base;
+            self.rebase(base);
         }
         if let Some(from) = record.truncate_from {
             self.entries.split_off(&from);
+            self.damaged.split_off(&from);
             self.lacking.split_off(&from);
         }
         self.lost = if record.confirmed { None } else { self.lost.max(record.lost) };
         for entry in record.entries {
+            self.damaged.remove(&entry.id.index);
             self.lacking.remove(&entry.id.index);
             self.entries.insert(entry.id.index, entry);
         }
         if record.confirmed {
-            let last = self.entries.last_key_value().map_or(self.base.index, |(index, _)| *index);
+            let last = self.last_index();
             self.lacking.split_off(&last.next());
             self.lacking_through = LogIndex::ZERO;
         }

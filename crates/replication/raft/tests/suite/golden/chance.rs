@@ -195,20 +195,20 @@ impl Run {
             return;
         }
         let Ok(node) = self.cluster.node_mut(id) else { return };
-        let last = node.disk.last();
+        let last = node.disk.last_index();
         let first = LogIndex(last.0.saturating_sub(self.random.below(10)).max(1));
         if self.random.chance_ppm(500_000) {
             let few = LogIndex(first.0 + self.random.below(5));
             node.disk.rot(first, few);
         } else {
-            node.disk.forget(first);
+            node.disk.forget_from(first, true);
         }
         self.corrupted += u64::from(!node.disk.is_whole());
     }
 
     fn hold_or_release(&mut self, id: NodeId) {
         if let Ok(node) = self.cluster.node_mut(id) {
-            node.disk.held = !node.disk.held && self.random.chance_ppm(700_000);
+            node.is_sync_held = !node.is_sync_held && self.random.chance_ppm(700_000);
         }
     }
 
@@ -297,7 +297,7 @@ impl Run {
     /// Stops all faults and checks that the cluster elects a leader and converges.
     fn heal_and_recover(&mut self) {
         for id in self.cluster.nodes.keys().copied().collect::<Vec<_>>() {
-            self.cluster.node_mut(id).expect("it exists").disk.held = false;
+            self.cluster.node_mut(id).expect("it exists").is_sync_held = false;
             if self.cluster.raft(id).is_err() {
                 self.cluster.restart(id);
             }

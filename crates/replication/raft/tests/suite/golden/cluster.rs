@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_contracts::{
-    Gate, HardState, Incarnation, Input, LogIndex, NodeId, Output, Process, RequestId,
-    SnapshotInput, SnapshotMeta, Time, WireFormat,
+    Entry, Gate, HardState, Incarnation, Input, LogIndex, NodeId, Output, Process, Random,
+    RequestId, SnapshotInput, SnapshotMeta, Time, WireFormat,
 };
 use quorate_raft::{ChangeOutcome, Config, Lease, Limits, Message, Raft, Reply, Request, Timing};
+use quorate_sim::{MemoryStore, StoreOptions};
 
-use super::disk::Disk;
 use super::event::{self, View};
 
 /// The initial contents of a server's disk.
@@ -53,7 +53,9 @@ impl Default for Setting {
 /// One server.
 pub(crate) struct Node {
     pub(crate) raft: Option<Raft>,
-    pub(crate) disk: Disk,
+    pub(crate) disk: MemoryStore,
+    /// If set, writes do not become durable.
+    pub(crate) is_sync_held: bool,
     gate: Gate<(NodeId, Message)>,
     pub(crate) clock: Time,
     starts: u64,
@@ -63,6 +65,20 @@ pub(crate) struct Node {
     disk_events: VecDeque<Input<Raft>>,
     /// If set, completions stay pending.
     pub(crate) is_disk_stalled: bool,
+}
+
+impl Node {
+    /// Also returns the entry that crosses `bytes_max`, as `Output::ReadLog` allows.
+    fn read_log(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> Vec<Entry> {
+        assert!(from <= to, "a read from {from} ends at {to}");
+        let mut bytes = 0;
+        let is_wanted = |entry: &Entry| {
+            let has_room = bytes == 0 || bytes < bytes_max;
+            bytes += entry.data.len().max(1);
+            has_room
+        };
+        self.disk.read_log(from, to, usize::MAX).into_iter().take_while(is_wanted).collect()
+    }
 }
 
 /// A message that has been sent but not yet delivered.
@@ -107,9 +123,14 @@ impl Cluster {
     /// Adds and starts a server.
     pub(crate) fn add(&mut self, id: NodeId) {
         let given = self.setting.given.get(&id).cloned().unwrap_or_default();
+        let tail_entries = self.setting.tail_entries;
+        let options = StoreOptions { tail_entries, ..StoreOptions::default() };
+        let mut disk = MemoryStore::new(options, Random::new(id.0));
+        disk.preload(given.hard_state, &given.terms);
         let node = Node {
             raft: None,
-            disk: Disk::with_log(given.hard_state, &given.terms),
+            disk,
+            is_sync_held: false,
             gate: Gate::default(),
             clock: Time::from_millis(1_000_000),
             starts: 0,
@@ -152,7 +173,8 @@ impl Cluster {
         config.limits = self.setting.limits;
         config.lease = self.setting.lease;
         let Some(node) = self.nodes.get_mut(&id) else { return };
-        let recovered = node.disk.recover(self.setting.tail_entries);
+        node.disk.clear_covered_loss();
+        let recovered = node.disk.recover();
         node.starts += 1;
         node.gate = Gate::default();
         node.gate.open(recovered.mark, |_, _| {});
@@ -197,7 +219,7 @@ impl Cluster {
                     self.log_line(id, what);
                 }
                 if let Some(node) = self.nodes.get_mut(&id) {
-                    node.disk.write(mark, record);
+                    node.disk.persist(mark, record);
                 }
             }
             Output::Send { when, to, message } => {
@@ -212,7 +234,7 @@ impl Cluster {
             Output::Reply { reply, .. } => self.replied(id, &reply),
             Output::ReadLog { from, to, bytes_max } => {
                 let Some(node) = self.nodes.get_mut(&id) else { return };
-                let entries = node.disk.read(from, to, bytes_max);
+                let entries = node.read_log(from, to, bytes_max);
                 node.disk_events.push_back(Input::Read { from, entries });
             }
             Output::Snapshot(work) => self.snapshot_work(id, work),
@@ -220,16 +242,18 @@ impl Cluster {
     }
 
     fn snapshot_work(&mut self, id: NodeId, work: quorate_contracts::SnapshotOutput) {
-        use quorate_contracts::SnapshotOutput::{Begin, Load};
+        use quorate_contracts::SnapshotOutput::{Begin, Load, SetAside};
         match &work {
             Begin { meta } => self.log_line(id, format_args!("receives snapshot {}", meta.last)),
-            Load => self.log_line(id, "loads the snapshot"),
+            // The servers have no state machine to load it into.
+            Load => return self.log_line(id, "loads the snapshot"),
             _ => {}
         }
         let Some(node) = self.nodes.get_mut(&id) else { return };
-        if let Some(event) = node.disk.snapshot(work) {
-            node.disk_events.push_back(Input::Snapshot(event));
-        }
+        let expects_event = !matches!(work, Begin { .. } | SetAside);
+        let event = node.disk.snapshot(work);
+        assert_eq!(event.is_some(), expects_event, "{id} uses a snapshot that does not exist");
+        node.disk_events.extend(event.map(Input::Snapshot));
     }
 
     fn replied(&mut self, id: NodeId, reply: &Reply) {
@@ -301,10 +325,13 @@ impl Cluster {
     }
 
     fn sync(&mut self, id: NodeId) -> bool {
-        let Some(node) = self.nodes.get_mut(&id).filter(|node| !node.disk.held) else {
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| !node.is_sync_held) else {
             return false;
         };
-        let Some(mark) = node.disk.sync() else { return false };
+        if node.disk.flush().is_none() {
+            return false;
+        }
+        let mark = node.disk.complete();
         let mut released = Vec::new();
         node.gate.open(mark, |_, output| released.push(output));
         let leaving = released.into_iter().map(|(to, message)| InFlight { from: id, to, message });

@@ -49,8 +49,7 @@ use quorate_contracts::{
 };
 use quorate_raft::{Lease, Members, Request, RoleName};
 
-use super::cluster::{Cluster, InFlight, InitialDisk, Setting};
-use super::disk::Disk;
+use super::cluster::{Cluster, InFlight, InitialDisk, Node, Setting};
 use super::event::{self, View};
 
 /// Executes a script.
@@ -349,7 +348,7 @@ fn lose(cluster: &mut Cluster, id: NodeId, member: NodeId) -> Done {
 }
 
 fn hold(cluster: &mut Cluster, id: NodeId, held: bool) -> Done {
-    cluster.node_mut(id)?.disk.held = held;
+    cluster.node_mut(id)?.is_sync_held = held;
     cluster.work_locally();
     Ok(())
 }
@@ -381,7 +380,7 @@ fn corrupt(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
     if cluster.raft(id).is_ok() {
         return Err("it is up".to_string());
     }
-    let disk = &mut cluster.node_mut(id)?.disk;
+    let Node { disk, is_sync_held, .. } = cluster.node_mut(id)?;
     match verb {
         "rot" => {
             let first = number(rest, 1)?;
@@ -390,9 +389,11 @@ fn corrupt(cluster: &mut Cluster, verb: &str, rest: &[&str]) -> Done {
                 LogIndex(if rest.len() > 2 { number(rest, 2)? } else { first }),
             );
         }
-        "forget" => disk.forget(LogIndex(number(rest, 1)?)),
-        "revert" => disk.revert(LogIndex(number(rest, 1)?)),
-        _ => *disk = Disk::default(),
+        "forget" | "revert" => disk.forget_from(LogIndex(number(rest, 1)?), verb == "forget"),
+        _ => {
+            *disk = disk.emptied();
+            *is_sync_held = false;
+        }
     }
     if verb == "replace" {
         cluster.node_mut(id)?.incarnation.0 += 1;

@@ -11,7 +11,6 @@
 mod chance;
 mod cluster;
 mod commands;
-mod disk;
 mod event;
 mod script;
 
