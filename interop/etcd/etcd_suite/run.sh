@@ -29,6 +29,7 @@ cd "$work/tests/e2e" || exit 1
 tests=$("$work/etcd-e2e.test" -test.list "$pattern" | grep '^Test')
 pattern="^($(paste -sd '|' <<<"$tests"))\$"
 "$work/etcd-e2e.test" -bin-dir "$work/bin" -cert-dir "$sources/integration/fixtures" -test.timeout 60m -test.run "$pattern" -test.v >"$work/output.txt" 2>&1
+grep -aqxE 'PASS|FAIL' "$work/output.txt" || { echo "the suite did not reach its end; the output is in $work/output.txt"; exit 1; }
 grep -aE '^--- (PASS|FAIL)' "$work/output.txt" | awk '{print $3}' | sort >"$work/all.txt"
 grep -a '^--- FAIL' "$work/output.txt" | awk '{print $3}' | sort >"$work/failed.txt"
 unexpected=$(comm -23 "$work/failed.txt" <(sed -n 's/^\(TestCtlV3[^ ]*\).*/\1/p' "$here/known.txt" | sort))
