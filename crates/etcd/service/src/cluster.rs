@@ -9,7 +9,7 @@
 //!
 //! Workers are not listed, but promoting one makes it a learner and then a voter.
 //!
-//! [`MembershipHandle`]: quorate_runtime::membership::Enrolment
+//! [`MembershipHandle`]: quorate_runtime::membership::MembershipHandle
 
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::groups::Progress;
