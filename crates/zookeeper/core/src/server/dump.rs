@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use quorate_contracts::Time;
+use time::UtcDateTime;
 
 use super::Server;
 use crate::tree::Tree;
@@ -85,33 +86,13 @@ fn whole_seconds(at: Time) -> u64 {
 
 /// Formats a UTC timestamp as Java does, for example `Thu Dec 24 01:28:51 UTC 2026`.
 fn date(unix_ms: i64) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let days = unix_ms.div_euclid(86_400_000);
-    let second = unix_ms.div_euclid(1_000).rem_euclid(86_400);
-    let (year, month, day) = civil(days);
-    let hour = second / 3_600;
-    let minute = second / 60 % 60;
-    let second = second % 60;
-    let weekday = DAYS[days.rem_euclid(7) as usize];
-    let month = MONTHS[month];
-    format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
-}
-
-/// Converts days since 1970 to a Gregorian year, zero-based month and day. The calculation treats
-/// March as the first month of the year, so that the leap day comes last.
-fn civil(days: i64) -> (i64, usize, i64) {
-    const DAYS_IN_400_YEARS: i64 = 146_097;
-    let days = days + 719_468; // since 1 March of the year 0
-    let era = days.div_euclid(DAYS_IN_400_YEARS);
-    let day = days.rem_euclid(DAYS_IN_400_YEARS);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153; // from March
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next_year) = if month < 10 { (month + 2, 0) } else { (month - 10, 1) };
-    (400 * era + year + next_year, month as usize, day)
+    let at = UtcDateTime::from_unix_timestamp(unix_ms.div_euclid(1_000));
+    let at = at.unwrap_or(UtcDateTime::MAX);
+    let weekday = at.weekday().to_string();
+    let (year, month, day) = at.to_calendar_date();
+    let month = month.to_string();
+    let (hour, minute, second) = at.as_hms();
+    format!("{weekday:.3} {month:.3} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
 }
 
 #[cfg(test)]
