@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_contracts::NodeId;
+
 use crate::api::AttemptState;
 use crate::ids::{AttemptId, JobId, Kind, WorkerId};
 use crate::machine::{Job, Jobs};
@@ -27,7 +29,7 @@ pub(crate) trait Agenda {
     fn maps(&self, id: AttemptId) -> u32;
 
     /// The winning attempt of a map task and its node, if one is known.
-    fn output(&self, job: JobId, map: u32) -> Option<(AttemptId, u64)>;
+    fn output(&self, job: JobId, map: u32) -> Option<(AttemptId, NodeId)>;
 
     /// The work of an attempt that is wanted, if it is known yet.
     fn assignment(&self, id: AttemptId) -> Option<Assignment>;
@@ -55,7 +57,7 @@ impl Agenda for Jobs {
         self.active_job(id.job).map_or(0, |job| job.phase(Kind::Map).total())
     }
 
-    fn output(&self, job: JobId, map: u32) -> Option<(AttemptId, u64)> {
+    fn output(&self, job: JobId, map: u32) -> Option<(AttemptId, NodeId)> {
         self.active_job(job)?.winner(Kind::Map, map).map(|(id, worker)| (id, worker.node))
     }
 

@@ -24,7 +24,7 @@ pub enum Request {
     /// A worker that is silent for this long counts as lost.
     WorkerTimeout(Duration),
     /// The placement table has changed.
-    Nodes(BTreeMap<u64, NodeInfo>),
+    Nodes(BTreeMap<NodeId, NodeInfo>),
     /// An event on the link to a node without Raft state.
     Link(NodeId, LinkInput<WorkerMessage>),
     /// The group was parked, and an operator may have skipped a linked node's report. The node would
@@ -57,7 +57,7 @@ pub enum Call {
     /// Lists a job's attempts.
     Attempts(JobId),
     /// Counts what running jobs would lose with a node.
-    Holdings(u64),
+    Holdings(NodeId),
 }
 
 /// The result of a call.
@@ -88,7 +88,7 @@ pub enum Action {
         /// The reduce attempt that needs the data.
         reduce: AttemptId,
         /// The node that ran the map attempts. It may be the local node.
-        node: u64,
+        node: NodeId,
         /// The map attempts that produced the data.
         maps: Vec<AttemptId>,
     },
@@ -106,14 +106,14 @@ pub enum Event {
     /// A fetch has ended.
     Fetched {
         /// The node that was asked.
-        node: u64,
+        node: NodeId,
         /// The number of map outputs that were copied.
         count: usize,
     },
     /// A fetch has not begun, because the node is serving too many others.
     Deferred {
         /// The node that was asked.
-        node: u64,
+        node: NodeId,
     },
     /// The process has done this fraction of its work.
     Progress(f64),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{Malformed, Time, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{Malformed, NodeId, Time, WireFormat, WireReader, WireWriter};
 use serde::{Deserialize, Serialize};
 
 use crate::command::to_json;
@@ -45,7 +45,7 @@ impl WireFormat for Heartbeat {
 /// The last heartbeat of each node.
 pub(crate) struct Workers {
     pub(crate) timeout: Duration,
-    heard: BTreeMap<u64, (Time, Heartbeat)>,
+    heard: BTreeMap<NodeId, (Time, Heartbeat)>,
 }
 
 impl Workers {
@@ -64,7 +64,7 @@ impl Workers {
 
     /// Stops giving attempts to a node whose link is lost. It keeps those that it has until the
     /// timeout, because it may only be connecting again.
-    pub(crate) fn disconnect(&mut self, now: Time, node: u64) {
+    pub(crate) fn disconnect(&mut self, now: Time, node: NodeId) {
         self.heard.entry(node).and_modify(|(_, beat)| beat.slots = 0);
         self.heard.retain(|_, (at, _)| now.since(*at) < self.timeout);
     }
@@ -80,7 +80,7 @@ impl Workers {
         now.since(at) < self.timeout / 2
     }
 
-    pub(crate) fn heard_at(&self, node: u64) -> Time {
+    pub(crate) fn heard_at(&self, node: NodeId) -> Time {
         self.heard.get(&node).map_or(Time::ZERO, |(at, _)| *at)
     }
 

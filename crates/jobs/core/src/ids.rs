@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use quorate_contracts::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A job's number. The first job of a cluster has number 1.
@@ -99,6 +100,6 @@ impl TryFrom<String> for AttemptId {
 /// restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct WorkerId {
-    pub(crate) node: u64,
+    pub(crate) node: NodeId,
     pub(crate) session: u64,
 }

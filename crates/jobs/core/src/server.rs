@@ -78,7 +78,7 @@ impl Server {
             wall_clock: (Time::ZERO, 0),
             last_request: RequestId(session & !0xffff_ffff),
             calls: Calls::default(),
-            worker: Worker::new(WorkerId { node: node.0, session }, slots),
+            worker: Worker::new(WorkerId { node, session }, slots),
             workers: Workers::new(worker_timeout),
             feeds: Feeds::default(),
             topology: Topology::default(),
@@ -152,7 +152,7 @@ impl Server {
             }
             LinkInput::Lost => {
                 self.feeds.disconnect(node);
-                self.workers.disconnect(now, node.0);
+                self.workers.disconnect(now, node);
             }
             LinkInput::Message(WorkerMessage(Body::Received)) => {
                 self.has_changes |= self.feeds.acknowledge(node);
@@ -346,8 +346,8 @@ mod tests {
     use crate::command::Start;
     use crate::driver::Action;
 
-    const OWN: WorkerId = WorkerId { node: 1, session: 1 << 40 };
-    const LINKED: WorkerId = WorkerId { node: 9, session: 5 };
+    const OWN: WorkerId = WorkerId { node: NodeId(1), session: 1 << 40 };
+    const LINKED: WorkerId = WorkerId { node: NodeId(9), session: 5 };
 
     fn map(task: u32) -> AttemptId {
         format!("1-map-{task}.0").parse().unwrap()

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_contracts::{Random, Time};
+use quorate_contracts::{NodeId, Random, Time};
 
 use crate::agenda::Agenda;
 use crate::api::TaskFailure;
@@ -25,12 +25,12 @@ const REPORTS_MAX: usize = 3;
 pub(crate) struct Shuffle {
     reduce: AttemptId,
     /// The node that runs the reduce task.
-    node: u64,
+    node: NodeId,
     /// The map tasks that still need to be fetched, and whose source is not known.
     missing: BTreeSet<u32>,
     /// The number of map outputs that the driver has copied.
     copied: usize,
-    sources: BTreeMap<u64, Source>,
+    sources: BTreeMap<NodeId, Source>,
     reported: BTreeSet<AttemptId>,
 }
 
@@ -50,7 +50,7 @@ impl Source {
 }
 
 impl Shuffle {
-    pub(crate) fn new(reduce: AttemptId, node: u64, maps: u32) -> Self {
+    pub(crate) fn new(reduce: AttemptId, node: NodeId, maps: u32) -> Self {
         let (sources, reported) = Default::default();
         Self { reduce, node, missing: (0..maps).collect(), copied: 0, sources, reported }
     }
@@ -83,10 +83,11 @@ impl Shuffle {
     }
 
     /// The nodes that can be asked, in this task's order. Those that have just failed come last.
-    fn ready_sources(&self, now: Time) -> Vec<u64> {
+    fn ready_sources(&self, now: Time) -> Vec<NodeId> {
         let is_ready =
             |it: &Source| !it.queued.is_empty() && it.in_flight.is_empty() && it.retry_at <= now;
-        let rank = |node: u64| Random::new((u64::from(self.reduce.task) << 32) ^ node).next_u64();
+        let rank =
+            |node: NodeId| Random::new((u64::from(self.reduce.task) << 32) ^ node.0).next_u64();
         let ready = self.sources.iter().filter(|(_, source)| is_ready(source));
         let mut ranked: Vec<_> =
             ready.map(|(node, it)| (it.failures, rank(*node), *node)).collect();
@@ -94,7 +95,7 @@ impl Shuffle {
         ranked.into_iter().map(|(.., node)| node).collect()
     }
 
-    fn begin(&mut self, node: u64, jobs: &impl Agenda) -> Option<Action> {
+    fn begin(&mut self, node: NodeId, jobs: &impl Agenda) -> Option<Action> {
         let reduce = self.reduce;
         let source = self.sources.get_mut(&node)?;
         for task in std::mem::take(&mut source.queued) {
@@ -110,7 +111,7 @@ impl Shuffle {
     }
 
     /// Asks a busy node again later. That is not a failure.
-    pub(crate) fn defer(&mut self, now: Time, node: u64) {
+    pub(crate) fn defer(&mut self, now: Time, node: NodeId) {
         let source = self.sources.entry(node).or_default();
         self.missing.extend(source.in_flight.drain(..).map(|map| map.task));
         source.retry_at = now + RETRY;
@@ -120,7 +121,7 @@ impl Shuffle {
     pub(crate) fn fetched(
         &mut self,
         now: Time,
-        node: u64,
+        node: NodeId,
         count: usize,
     ) -> Result<Vec<AttemptId>, TaskFailure> {
         let source = self.sources.entry(node).or_default();
@@ -140,7 +141,8 @@ impl Shuffle {
         self.reported.extend(&rest);
         match rest.iter().find(|map| self.reports_of(**map) >= REPORTS_MAX) {
             Some(map) => Err(TaskFailure::new(format!(
-                "cannot fetch the output of {map} from node {node}, nor that of earlier attempts; check the network"
+                "cannot fetch the output of {map} from node {}, nor that of earlier attempts; check the network",
+                node.0
             ))),
             None => Ok(rest),
         }
@@ -158,10 +160,10 @@ mod tests {
     #[test]
     #[should_panic(expected = "Whole input: 1-reduce-0.0 needs 2 map outputs, and has 1")]
     fn a_reduce_without_all_map_output_panics() {
-        let mut shuffle = Shuffle::new("1-reduce-0.0".parse().unwrap(), 1, 2);
+        let mut shuffle = Shuffle::new("1-reduce-0.0".parse().unwrap(), NodeId(1), 2);
         let in_flight = ["1-map-0.0", "1-map-1.0"].map(|id| id.parse().unwrap()).into();
-        shuffle.sources.insert(1, Source { in_flight, ..Source::default() });
-        shuffle.fetched(Time::ZERO, 1, 1).unwrap();
+        shuffle.sources.insert(NodeId(1), Source { in_flight, ..Source::default() });
+        shuffle.fetched(Time::ZERO, NodeId(1), 1).unwrap();
         shuffle.check_input(2);
     }
 
@@ -169,10 +171,11 @@ mod tests {
     #[test]
     fn a_reduce_blames_its_own_node_only_if_it_reaches_no_other() {
         for (other_source, is_blamed) in [(1, true), (9, false)] {
-            let mut shuffle = Shuffle::new("1-reduce-0.0".parse().unwrap(), 1, 2);
+            let mut shuffle = Shuffle::new("1-reduce-0.0".parse().unwrap(), NodeId(1), 2);
             let mut fetch = |map: &str, node, count| {
-                shuffle.sources.entry(node).or_default().in_flight = vec![map.parse().unwrap()];
-                shuffle.fetched(Time::ZERO, node, count).is_err()
+                shuffle.sources.entry(NodeId(node)).or_default().in_flight =
+                    vec![map.parse().unwrap()];
+                shuffle.fetched(Time::ZERO, NodeId(node), count).is_err()
             };
             let mut has_failed = false;
             for number in 0..3 {
@@ -189,10 +192,13 @@ mod tests {
 
     #[test]
     fn reduce_tasks_begin_at_different_nodes() {
-        let mut firsts = BTreeMap::<u64, u32>::new();
+        let mut firsts = BTreeMap::<NodeId, u32>::new();
         for task in 0..300 {
-            let mut shuffle = Shuffle::new(format!("1-reduce-{task}.0").parse().unwrap(), 1, 0);
-            (1..=30).for_each(|node| shuffle.sources.entry(node).or_default().queued.push(0));
+            let mut shuffle =
+                Shuffle::new(format!("1-reduce-{task}.0").parse().unwrap(), NodeId(1), 0);
+            for node in (1..=30).map(NodeId) {
+                shuffle.sources.entry(node).or_default().queued.push(0);
+            }
             *firsts.entry(shuffle.ready_sources(Time::ZERO)[0]).or_default() += 1;
         }
         assert!(firsts.len() == 30 && firsts.values().all(|count| *count <= 20), "{firsts:?}");

@@ -1,5 +1,7 @@
 //! Builds job status reports for clients from the replicated state and the heartbeats.
 
+use quorate_contracts::NodeId;
+
 use crate::agenda::Agenda;
 use crate::api::{
     AttemptStatus, Counters, JOB_COUNTERS, JobState, JobStatus, LOCALITY_COUNTERS, TaskCounts,
@@ -35,7 +37,7 @@ impl View<'_> {
         })
     }
 
-    pub(crate) fn holdings(&self, node: u64) -> Answer {
+    pub(crate) fn holdings(&self, node: NodeId) -> Answer {
         let attempts = self.jobs.running().filter(|(_, worker)| worker.node == node);
         let shuffling = self.jobs.active().filter(|job| job.needs_map_output());
         let maps = shuffling.flat_map(|job| job.winners(Kind::Map));
@@ -105,10 +107,10 @@ fn describe(job: &Job, id: AttemptId) -> Option<AttemptStatus> {
     let attempt = job.attempt(id)?;
     Some(AttemptStatus {
         id,
-        node: attempt.worker.node,
+        node: attempt.worker.node.0,
         state: attempt.state,
         is_backup: attempt.is_backup,
-        is_local: split.nodes.contains(&attempt.worker.node),
+        is_local: split.nodes.contains(&attempt.worker.node.0),
         started_ms: attempt.started_ms,
         ended_ms: attempt.ended_ms,
         input: split.input.clone(),

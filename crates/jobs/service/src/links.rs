@@ -29,7 +29,7 @@ pub(super) async fn follow_table(mut placement: PlacementWatch, queue: GroupQueu
     loop {
         let table = placement.borrow_and_update().table.clone();
         let nodes = table.nodes.iter().map(|(id, row)| {
-            (id.0, NodeInfo { rack: row.registration.rack.clone(), is_draining: row.is_draining })
+            (*id, NodeInfo { rack: row.registration.rack.clone(), is_draining: row.is_draining })
         });
         queue.push(Request::Nodes(nodes.collect()));
         if placement.changed().await.is_err() {

@@ -18,6 +18,7 @@ use quorate_admin::{
     AdminHandle, BodyError, Need, Peer, Rule, discard_body, error_response, json_response,
     read_body,
 };
+use quorate_contracts::NodeId;
 use quorate_jobs::api::{JobSpec, JobStatus};
 use quorate_jobs::limits::{MAPS_MAX, SPEC_BYTES_MAX};
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
@@ -312,10 +313,11 @@ async fn log(client: Client, Path((job, name)): Path<(JobId, String)>) -> Result
     drop(turn);
     let attempt =
         attempt.ok_or(Error(StatusCode::NOT_FOUND, format!("job {job} has no attempt {id}")))?;
-    let node = attempt.node;
+    let node = NodeId(attempt.node);
     let log = client.ask(|answer| JobsQuery::Log(LogRequest { id, node, answer })).await?;
     let log = log.or_else(|error| {
-        let cause = format!("the log of {id} is on node {node}, which does not answer: {error}");
+        let cause =
+            format!("the log of {id} is on node {}, which does not answer: {error}", node.0);
         attempt
             .failure
             .map(|failure| failure.stderr.into_bytes())

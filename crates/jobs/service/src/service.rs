@@ -187,7 +187,7 @@ impl RunningJobs {
     /// Counts a node's running attempts, and its map outputs that are still needed.
     async fn count(&self, node: NodeId) -> Option<(u64, u64)> {
         let (caller, answer) = oneshot::channel();
-        let query = JobsQuery::OwnCall(Call::Holdings(node.0), caller);
+        let query = JobsQuery::OwnCall(Call::Holdings(node), caller);
         self.inbox.query(GROUP, Query::own(query)).await;
         match answer.await {
             Ok(Ok(Answer::Holdings { attempts, map_outputs })) => Some((attempts, map_outputs)),

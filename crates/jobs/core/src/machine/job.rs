@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_contracts::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::phase::Phase;
@@ -27,7 +28,7 @@ pub(crate) struct Job {
     pub(crate) cause: Option<AttemptId>,
     /// For each node, the number of attempts that have failed there since an attempt last won
     /// there.
-    pub(crate) strikes: BTreeMap<u64, u32>,
+    pub(crate) strikes: BTreeMap<NodeId, u32>,
     /// The workers that may be running attempts or holding map output.
     pub(crate) workers: BTreeSet<WorkerId>,
     /// The tasks, grouped by kind. Snapshots store each task as a separate item.

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_contracts::NodeId;
+
 use super::task::Task;
 use crate::api::AttemptState;
 
@@ -12,7 +14,7 @@ pub(crate) struct Phase {
     /// The tasks that need an attempt.
     pub(crate) pending: BTreeSet<u32>,
     /// The pending tasks as (node, task) pairs, one for each node that stores the task's split.
-    local: BTreeSet<(u64, u32)>,
+    local: BTreeSet<(NodeId, u32)>,
     /// The tasks with a running attempt.
     pub(crate) running: BTreeSet<u32>,
     /// The number of tasks with a winning attempt.
@@ -39,7 +41,7 @@ impl Phase {
     }
 
     /// The pending tasks with local input on this node.
-    pub(crate) fn pending_on(&self, node: u64) -> impl Iterator<Item = u32> {
+    pub(crate) fn pending_on(&self, node: NodeId) -> impl Iterator<Item = u32> {
         self.local.range((node, 0)..=(node, u32::MAX)).map(|(_, task)| *task)
     }
 
@@ -61,7 +63,7 @@ impl Phase {
         task.distances().for_each(|distance| self.by_distance[distance] += 1);
         if task.is_pending() {
             self.pending.insert(number);
-            self.local.extend(task.split.nodes.iter().map(|node| (*node, number)));
+            self.local.extend(task.split.nodes.iter().map(|node| (NodeId(*node), number)));
         }
         if task.has(AttemptState::Running) {
             self.running.insert(number);
@@ -79,7 +81,7 @@ impl Phase {
         self.pending.remove(&number);
         self.running.remove(&number);
         for node in &task.split.nodes {
-            self.local.remove(&(*node, number));
+            self.local.remove(&(NodeId(*node), number));
         }
         if let Some((_, winner)) = task.winner() {
             self.won -= 1;

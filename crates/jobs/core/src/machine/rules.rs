@@ -6,6 +6,8 @@
 //!    └──kill, or a task fails─────┴──▶ Aborting ──cleanup ends┴──▶ Failed, Killed
 //! ```
 
+use quorate_contracts::NodeId;
+
 use super::job::Job;
 use super::task::{Attempt, Task};
 use crate::api::{AttemptState, Counters, JobSpec, JobState, TaskFailure};
@@ -179,8 +181,8 @@ impl Job {
         }
     }
 
-    fn node_of(&self, id: AttemptId) -> u64 {
-        self.attempt(id).map_or(0, |attempt| attempt.worker.node)
+    fn node_of(&self, id: AttemptId) -> NodeId {
+        self.attempt(id).map_or(NodeId(0), |attempt| attempt.worker.node)
     }
 
     fn update(&mut self, id: AttemptId, change: impl FnOnce(&mut Task)) {
@@ -208,7 +210,7 @@ mod tests {
     fn job() -> Job {
         let mut job =
             Job::new(1, JobSpec { splits: vec![Split::default(); 2], ..JobSpec::default() }, 0);
-        let worker = WorkerId { node: 1, session: 7 };
+        let worker = WorkerId { node: NodeId(1), session: 7 };
         for number in 0..2 {
             job.start(Start { id: job.name(Kind::Map, 0, number), worker, is_rack_local: false });
         }

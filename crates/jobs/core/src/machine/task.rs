@@ -1,5 +1,6 @@
 //! A task and its attempts.
 
+use quorate_contracts::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{AttemptState, Split, TaskFailure, TaskPolicy};
@@ -55,14 +56,14 @@ impl Task {
     /// rack, and 2 elsewhere. A split that no node stores has no distance.
     pub(super) fn distances(&self) -> impl Iterator<Item = usize> {
         let attempts = self.attempts.iter().filter(|_| !self.split.nodes.is_empty());
-        attempts.map(|it| match self.split.nodes.contains(&it.worker.node) {
+        attempts.map(|it| match self.split.nodes.contains(&it.worker.node.0) {
             true => 0,
             false => 2 - usize::from(it.is_rack_local),
         })
     }
 
     /// The number of times that the task failed or lost its output on a node.
-    pub(crate) fn failures_on(&self, node: u64) -> usize {
+    pub(crate) fn failures_on(&self, node: NodeId) -> usize {
         let setbacks = self.with(AttemptState::Failed).chain(self.with(AttemptState::OutputLost));
         setbacks.filter(|(_, attempt)| attempt.worker.node == node).count()
     }

@@ -18,7 +18,7 @@ fn spec(name: &str, maps: usize, reduces: u32) -> JobSpec {
 }
 
 fn worker(node: u64) -> WorkerId {
-    WorkerId { node, session: 7 }
+    WorkerId { node: NodeId(node), session: 7 }
 }
 
 fn done() -> Ending {

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_contracts::NodeId;
+
 use super::{Outline, Output, Update};
 use crate::agenda::Agenda;
 use crate::ids::{AttemptId, JobId, Kind, WorkerId};
@@ -61,7 +63,7 @@ impl Agenda for Excerpt {
         self.outline.attempts[&id].maps
     }
 
-    fn output(&self, job: JobId, map: u32) -> Option<(AttemptId, u64)> {
+    fn output(&self, job: JobId, map: u32) -> Option<(AttemptId, NodeId)> {
         let (number, node) = *self.outputs.get(&job)?.get(&map)?;
         Some((AttemptId { job, kind: Kind::Map, task: map, number }, node))
     }

@@ -147,11 +147,11 @@ impl Feeds {
         }
         for job in jobs.active() {
             for worker in &job.workers {
-                outlines.entry(NodeId(worker.node)).and_modify(|it| _ = it.workers.insert(*worker));
+                outlines.entry(worker.node).and_modify(|it| _ = it.workers.insert(*worker));
             }
             let maps = job.phase(Kind::Map).total();
             for (id, worker) in job.running() {
-                if let Some(outline) = outlines.get_mut(&NodeId(worker.node)) {
+                if let Some(outline) = outlines.get_mut(&worker.node) {
                     outline.attempts.insert(id, Running { worker, is_wanted: job.wants(id), maps });
                 }
             }

@@ -29,7 +29,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{Malformed, WireFormat, WireReader, WireWriter};
+use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Command, to_json};
@@ -65,7 +65,7 @@ pub struct Update {
 }
 
 /// The number of a map task's winning attempt, and its node.
-type Output = (u32, u64);
+type Output = (u32, NodeId);
 
 /// The small part of an excerpt, which every update holds in full.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -41,7 +41,7 @@ pub struct RemoteWorker {
 impl RemoteWorker {
     /// Creates the service for a node that has just started.
     pub fn new(Config { node, session, slots, .. }: Config) -> Self {
-        let worker = Worker::new(WorkerId { node: node.0, session }, slots);
+        let worker = Worker::new(WorkerId { node, session }, slots);
         let (excerpt, voters, leader, term, heartbeat_at, has_changes, outputs) =
             Default::default();
         Self { worker, excerpt, voters, leader, term, heartbeat_at, has_changes, outputs }

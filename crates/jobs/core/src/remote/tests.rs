@@ -52,7 +52,7 @@ impl Leader {
 
     fn start(&mut self, id: &str, node: u64) {
         let id = id.parse().unwrap();
-        let worker = WorkerId { node, session: 7 };
+        let worker = WorkerId { node: NodeId(node), session: 7 };
         self.log(Command::Start(vec![Start { id, worker, is_rack_local: false }]));
     }
 
@@ -82,7 +82,7 @@ fn deliver(node: &mut RemoteWorker, voter: u64, update: Option<Update>) -> Vec<S
     node.link(NodeId(voter), LinkInput::Message(update.expect("an update is due")));
     let describe = |output| match output {
         RemoteOutput::Action(Action::Run(work)) => Some(format!("run {}", work.id)),
-        RemoteOutput::Action(Action::Fetch { node, maps, .. }) => Some(format!("{maps:?} n{node}")),
+        RemoteOutput::Action(Action::Fetch { node, maps, .. }) => Some(format!("{maps:?} {node}")),
         RemoteOutput::Action(other) => Some(format!("{other:?}")),
         RemoteOutput::Send(..) => None,
     };
@@ -124,7 +124,7 @@ fn a_node_learns_of_other_nodes_maps_only_while_it_has_a_reduce_task() {
     assert_eq!(deliver(&mut node, 1, leader.update()), ["[1-map-0.0] n4"]);
     leader.finish("1-map-1.0");
     let update = leader.update().unwrap();
-    assert_eq!(update.outputs[&1], [(1, Some((0, 5)))]);
+    assert_eq!(update.outputs[&1], [(1, Some((0, NodeId(5))))]);
     assert!(update.assignments.is_empty() && update.definitions.is_empty());
     assert_eq!(deliver(&mut node, 1, Some(update)), ["[1-map-1.0] n5"]);
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::Time;
+use quorate_contracts::{NodeId, Time};
 
 use super::Topology;
 use super::search::Search;
@@ -40,7 +40,7 @@ pub(super) struct Plan<'a> {
     pub(super) workers: &'a Workers,
     pub(super) topology: &'a Topology,
     /// The hosts that accept attempts, by node.
-    pub(super) hosts: BTreeMap<u64, Host>,
+    pub(super) hosts: BTreeMap<NodeId, Host>,
     pub(super) chosen: BTreeSet<AttemptId>,
 }
 

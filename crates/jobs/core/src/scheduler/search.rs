@@ -8,6 +8,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_contracts::NodeId;
+
 use super::backups::stragglers;
 use super::placement::{Host, Plan};
 use crate::command::Start;
@@ -34,13 +36,13 @@ pub(super) struct Search<'a> {
     /// The hosts that the job has not excluded.
     usable: Vec<Host>,
     /// The nodes that may have work in this tier, each with the room that it had when it was added.
-    queue: BTreeSet<(Reverse<i64>, u64)>,
+    queue: BTreeSet<(Reverse<i64>, NodeId)>,
     /// The number of pending tasks that have not been chosen.
     pending: usize,
     /// All pending tasks before this one have been chosen.
     first: u32,
     /// For each rack, its nodes that may store the split of a pending task.
-    racks: BTreeMap<&'a str, VecDeque<u64>>,
+    racks: BTreeMap<&'a str, VecDeque<NodeId>>,
     stragglers: Vec<u32>,
 }
 
@@ -121,7 +123,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn find_stored_on(&self, node: u64, host: &Host, plan: &Plan<'_>) -> Option<Start> {
+    fn find_stored_on(&self, node: NodeId, host: &Host, plan: &Plan<'_>) -> Option<Start> {
         self.job.phase(self.kind).pending_on(node).find_map(|task| self.fit(task, host, plan))
     }
 
@@ -158,9 +160,9 @@ impl<'a> Search<'a> {
         }
         let node = host.worker.node;
         let stores = &task.split.nodes;
-        let is_near = |rack| stores.iter().any(|it| plan.topology.rack(*it) == Some(rack));
+        let is_near = |rack| stores.iter().any(|it| plan.topology.rack(NodeId(*it)) == Some(rack));
         let is_rack_local =
-            !stores.contains(&node) && plan.topology.rack(node).is_some_and(is_near);
+            !stores.contains(&node.0) && plan.topology.rack(node).is_some_and(is_near);
         Some(Start { id, worker: host.worker, is_rack_local })
     }
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorate_contracts::NodeId;
 use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Assignment, Segment, TaskOrder};
 use quorate_jobs::{Action, AttemptId, Ending, Event, Request};
@@ -25,7 +26,7 @@ use super::usage::extra_memory;
 #[derive(Default)]
 struct Input {
     segments: Vec<Segment>,
-    fetches: BTreeMap<u64, JoinHandle<()>>,
+    fetches: BTreeMap<NodeId, JoinHandle<()>>,
 }
 
 pub(super) struct Attempts {
@@ -75,14 +76,14 @@ impl Attempts {
         self.reports.send(Request::Event(id, event));
     }
 
-    async fn fetch(self: Rc<Self>, reduce: AttemptId, node: u64, maps: Vec<AttemptId>) {
+    async fn fetch(self: Rc<Self>, reduce: AttemptId, node: NodeId, maps: Vec<AttemptId>) {
         let mut segments = Vec::new();
         let fetched = catch_panic(fetch_segments(&self.setup, reduce, node, maps, &mut segments));
         match fetched.await.unwrap_or_else(|cause| Err(FetchError::Here(cause))) {
             Err(FetchError::Here(cause)) => return self.report(reduce, failed(cause)),
             Err(FetchError::Busy) => return self.report(reduce, Event::Deferred { node }),
             Err(FetchError::Source(error)) => {
-                tracing::info!(%reduce, node, %error, "cannot fetch map output")
+                tracing::info!(%reduce, node = node.0, %error, "cannot fetch map output")
             }
             Ok(()) => {}
         }
@@ -96,7 +97,9 @@ impl Attempts {
         let executed = catch_panic(self.execute(assignment, segments, &stop)).await;
         let event = match executed.unwrap_or_else(|cause| Err(io::Error::other(cause))) {
             Ok(ending) => Event::Ended(ending),
-            Err(error) => failed(format!("node {} cannot run the task: {error}", self.setup.node)),
+            Err(error) => {
+                failed(format!("node {} cannot run the task: {error}", self.setup.node.0))
+            }
         };
         self.stops.borrow_mut().remove(&id);
         self.report(id, event);

@@ -29,6 +29,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
 use quorate_jobs::{Action, AttemptId, Request};
 use quorate_runtime::net::Detached;
 use quorate_runtime::tasks::{spawn_essential, spawn_local};
@@ -52,7 +53,7 @@ pub(super) enum Command {
 /// Asks for the log of an attempt that ran on `node`.
 pub(super) struct LogRequest {
     pub(super) id: AttemptId,
-    pub(super) node: u64,
+    pub(super) node: NodeId,
     pub(super) answer: oneshot::Sender<io::Result<Vec<u8>>>,
 }
 

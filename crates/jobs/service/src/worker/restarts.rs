@@ -117,6 +117,7 @@ impl OpenAttempts {
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::NodeId;
     use quorate_jobs::Kind;
 
     use super::*;
@@ -126,7 +127,7 @@ mod tests {
     }
 
     fn fetch(reduce: AttemptId) -> Command {
-        Command::Act(Action::Fetch { reduce, node: 2, maps: Vec::new() })
+        Command::Act(Action::Fetch { reduce, node: NodeId(2), maps: Vec::new() })
     }
 
     #[test]

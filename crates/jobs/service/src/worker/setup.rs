@@ -21,7 +21,7 @@ use crate::sandbox::{ClosedPorts, Sandbox, TEMPORARY};
 pub(crate) const LANE: Lane = Lane(3);
 
 pub(crate) struct Setup {
-    pub(super) node: u64,
+    pub(super) node: NodeId,
     pub(super) config: Config,
     limits: Mutex<Limits>,
     pub(super) memory: TaskMemory,
@@ -48,7 +48,7 @@ impl Setup {
     ) -> Result<Self, ServeError> {
         let writable = config.writable.iter().cloned().chain(TEMPORARY.map(Into::into)).collect();
         Ok(Self {
-            node: node.config.node,
+            node: node.node(),
             limits: Mutex::new(limits),
             memory: TaskMemory::new(meters.tasks.clone(), limits.asked_memory_bytes),
             folders: Folders::open(node.data_dir.path(), session, &limits, meters)?,
@@ -94,9 +94,9 @@ impl Setup {
         ports.chain(self.configured_admin_ports.iter().copied()).collect()
     }
 
-    pub(super) async fn dial(&self, node: u64) -> io::Result<Channel> {
-        let address = self.placement.borrow().addresses().remove(&NodeId(node));
+    pub(super) async fn dial(&self, node: NodeId) -> io::Result<Channel> {
+        let address = self.placement.borrow().addresses().remove(&node);
         let address = address.ok_or_else(|| io::Error::other("it is not in the cluster"))?;
-        self.connector.connect(NodeId(node), &address).await
+        self.connector.connect(node, &address).await
     }
 }

@@ -14,6 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use quorate_contracts::NodeId;
 use quorate_jobs::AttemptId;
 use quorate_jobs::task::Segment;
 use quorate_runtime::net::{Channel, Detached};
@@ -60,7 +61,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn ask(setup: &Setup, node: u64, wanted: &TransferRequest) -> io::Result<Self> {
+    async fn ask(setup: &Setup, node: NodeId, wanted: &TransferRequest) -> io::Result<Self> {
         let connection = Self { channel: setup.dial(node).await?, buffer: BytesMut::new() };
         connection.write_message(&serde_json::to_vec(wanted)?).await?;
         Ok(connection)
@@ -137,7 +138,7 @@ pub(super) async fn serve(setup: &Setup, turns: &Semaphore, channel: Detached) -
     }
 }
 
-pub(super) async fn fetch_log(setup: &Setup, node: u64, id: AttemptId) -> io::Result<Vec<u8>> {
+pub(super) async fn fetch_log(setup: &Setup, node: NodeId, id: AttemptId) -> io::Result<Vec<u8>> {
     if node == setup.node {
         return setup.folders.read_log(id);
     }
@@ -149,7 +150,7 @@ pub(super) async fn fetch_log(setup: &Setup, node: u64, id: AttemptId) -> io::Re
 pub(super) async fn fetch_segments(
     setup: &Setup,
     reduce: AttemptId,
-    node: u64,
+    node: NodeId,
     maps: Vec<AttemptId>,
     out: &mut Vec<Segment>,
 ) -> Result<(), FetchError> {
@@ -158,9 +159,9 @@ pub(super) async fn fetch_segments(
         let mut found = maps.into_iter().map(|map| setup.folders.segment(map, reduce.task));
         return found.try_for_each(|segment| segment.map(|it| out.push(it))).map_err(Source);
     }
-    let here = |error| Here(format!("node {} cannot store map output: {error}", setup.node));
+    let here = |error| Here(format!("node {} cannot store map output: {error}", setup.node.0));
     let folder = setup.folders.attempt(reduce);
-    let path = folder.join(format!("from-{node}"));
+    let path = folder.join(format!("from-{}", node.0));
     fs::create_dir_all(&folder).map_err(here)?;
     let mut file = File::options().create(true).append(true).open(&path).map_err(here)?;
     let wanted =

@@ -59,7 +59,7 @@ pub(super) fn check_space(setup: &Setup, folder: &Path, more: u64) -> Result<(),
         all.count_refusal();
         return Err(format!(
             "the tasks of node {} use {} MiB of disk, and `disk_bytes` of `[budget.jobs]` allows {} MiB",
-            setup.node,
+            setup.node.0,
             all.used().div_ceil(1 << 20),
             all.limit() >> 20
         ));
@@ -68,7 +68,7 @@ pub(super) fn check_space(setup: &Setup, folder: &Path, more: u64) -> Result<(),
     if free.saturating_sub(more) < setup.free_bytes_min {
         return Err(format!(
             "the disk of node {} is nearly full, with {} MiB free",
-            setup.node,
+            setup.node.0,
             free >> 20
         ));
     }

@@ -38,7 +38,7 @@ pub(super) struct Harness {
     /// The number of nodes with slots or without, workers included.
     nodes: u64,
     /// The placement table, and the members that have yet to learn of its last change.
-    table: (BTreeMap<u64, NodeInfo>, BTreeSet<NodeId>),
+    table: (BTreeMap<NodeId, NodeInfo>, BTreeSet<NodeId>),
     /// The last answer about a node's attempts and map outputs.
     pub(super) holdings: Option<(u64, u64)>,
     pub(super) random: Random,
@@ -64,7 +64,7 @@ impl Harness {
     }
 
     /// Changes a node's row in the placement table.
-    pub(super) fn edit_table(&mut self, node: u64, edit: impl FnOnce(&mut NodeInfo)) {
+    pub(super) fn edit_table(&mut self, node: NodeId, edit: impl FnOnce(&mut NodeInfo)) {
         edit(self.table.0.entry(node).or_default());
         self.table.1.extend(self.world.ids());
     }
@@ -149,8 +149,8 @@ impl Harness {
         {
             self.table.1.remove(&node);
         }
-        self.hosts.advance(self.world.now(), node.0);
-        let events = &mut self.hosts.host(node.0).events;
+        self.hosts.advance(self.world.now(), node);
+        let events = &mut self.hosts.host(node).events;
         while let Some((id, event)) = events.front()
             && self.world.request(node, Request::Event(*id, event.clone()))?
         {
@@ -183,14 +183,14 @@ impl Harness {
             if self.generations.insert(node, generation) != Some(generation)
                 || !self.world.is_up(node)
             {
-                self.hosts.nodes.remove(&node.0);
+                self.hosts.nodes.remove(&node);
                 self.table.1.extend((!self.table.0.is_empty()).then_some(node));
             }
         }
         for (node, reply) in self.world.take_replies() {
             match reply {
                 _ if !self.world.is_up(node) => {}
-                Reply::Action(action) => self.hosts.act(self.world.now(), node.0, action),
+                Reply::Action(action) => self.hosts.act(self.world.now(), node, action),
                 Reply::Send(to, update) => self.workers.send(self.world.now(), node, to, *update),
                 Reply::Answer(_, Ok(Answer::Holdings { attempts, map_outputs })) => {
                     self.holdings = Some((attempts, map_outputs));

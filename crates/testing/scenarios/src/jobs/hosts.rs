@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use quorate_contracts::{Random, Time};
+use quorate_contracts::{NodeId, Random, Time};
 use quorate_jobs::api::{Counters, TaskFailure};
 use quorate_jobs::limits::FETCHES_MAX;
 use quorate_jobs::task::Assignment;
@@ -43,7 +43,7 @@ struct Process {
 struct Fetch {
     ends: Time,
     reduce: AttemptId,
-    source: u64,
+    source: NodeId,
     maps: Vec<AttemptId>,
 }
 
@@ -55,15 +55,15 @@ pub(super) struct Folder {
 }
 
 pub(super) struct Hosts {
-    pub(super) nodes: BTreeMap<u64, Host>,
+    pub(super) nodes: BTreeMap<NodeId, Host>,
     pub(super) programs: Vec<Program>,
     pub(super) folders: BTreeMap<JobId, Folder>,
     /// A node on which tasks take ten times as long.
-    pub(super) slow: Option<u64>,
+    pub(super) slow: Option<NodeId>,
     /// A node on which all tasks fail.
-    pub(super) broken: Option<u64>,
+    pub(super) broken: Option<NodeId>,
     /// The node, if any, that cannot fetch map output from other nodes.
-    pub(super) shuffle_blocked: Option<u64>,
+    pub(super) shuffle_blocked: Option<NodeId>,
     pub(super) fetch_failure_ppm: u32,
     /// The probability that a node is too busy to serve a fetch.
     pub(super) deferral_ppm: u32,
@@ -97,7 +97,7 @@ impl Hosts {
         }
     }
 
-    pub(super) fn host(&mut self, node: u64) -> &mut Host {
+    pub(super) fn host(&mut self, node: NodeId) -> &mut Host {
         self.nodes.entry(node).or_default()
     }
 
@@ -125,7 +125,7 @@ impl Hosts {
         self.programs[work.definition.parse::<usize>().expect("a program's number")].clone()
     }
 
-    pub(super) fn act(&mut self, now: Time, node: u64, action: Action) {
+    pub(super) fn act(&mut self, now: Time, node: NodeId, action: Action) {
         let soon = now + Duration::from_millis(self.random.between(1, 30));
         let host = self.host(node);
         match action {
@@ -148,17 +148,17 @@ impl Hosts {
         }
     }
 
-    fn start(&mut self, now: Time, node: u64, work: Assignment) {
+    fn start(&mut self, now: Time, node: NodeId, work: Assignment) {
         let id = work.id;
         let ends = now + self.duration(node, &work);
-        assert!(self.started.insert(id), "an attempt runs once: {id} started again on n{node}");
+        assert!(self.started.insert(id), "an attempt runs once: {id} started again on {node}");
         let reports = if self.program(&work).is_silent { ends } else { now + REPORT_INTERVAL };
         let processes = &mut self.host(node).processes;
         processes.insert(id, Process { work, started: now, ends, reports, is_stopped: false });
         let busy = processes.keys().filter(|id| id.kind.takes_slot()).count() as u32;
         assert!(
-            busy <= self.slots[node as usize - 1],
-            "slots are a limit: n{node} runs {busy} tasks"
+            busy <= self.slots[node.0 as usize - 1],
+            "slots are a limit: {node} runs {busy} tasks"
         );
         let running = self.running(id.kind);
         self.peaks.entry(id.kind).and_modify(|peak| *peak = running.max(*peak)).or_insert(running);
@@ -166,7 +166,7 @@ impl Hosts {
 
     /// Returns how long an attempt will run. All attempts of a task take the same time, unless the
     /// attempt hangs or its node is slow.
-    fn duration(&mut self, node: u64, work: &Assignment) -> Duration {
+    fn duration(&mut self, node: NodeId, work: &Assignment) -> Duration {
         let program = self.program(work);
         let id = work.id;
         if !id.kind.takes_slot() || self.broken == Some(node) {
@@ -180,7 +180,7 @@ impl Hosts {
     }
 
     /// Runs the work that is due on a node.
-    pub(super) fn advance(&mut self, now: Time, node: u64) {
+    pub(super) fn advance(&mut self, now: Time, node: NodeId) {
         let host = self.host(node);
         let fetches: Vec<_> = host.fetches.extract_if(.., |it| it.ends <= now).collect();
         let ended: Vec<_> = host.processes.extract_if(.., |_, it| it.ends <= now).collect();
@@ -196,7 +196,7 @@ impl Hosts {
         }
     }
 
-    fn finish_fetch(&mut self, node: u64, Fetch { reduce, source, maps, .. }: Fetch) {
+    fn finish_fetch(&mut self, node: NodeId, Fetch { reduce, source, maps, .. }: Fetch) {
         if self.deferral_ppm > 0 && self.random.chance_ppm(self.deferral_ppm) {
             return self.host(node).events.push_back((reduce, Event::Deferred { node: source }));
         }
@@ -211,7 +211,7 @@ impl Hosts {
         self.host(node).events.push_back((reduce, Event::Fetched { node: source, count }));
     }
 
-    fn finish(&mut self, node: u64, process: &Process) -> Result<Ending, Ending> {
+    fn finish(&mut self, node: NodeId, process: &Process) -> Result<Ending, Ending> {
         let work = &process.work;
         let id = process.work.id;
         let program = self.program(&process.work);
@@ -246,7 +246,7 @@ impl Hosts {
         self.folders.entry(id.job).or_default()
     }
 
-    fn map(&mut self, node: u64, work: &Assignment, program: &Program) -> Result<(), Ending> {
+    fn map(&mut self, node: NodeId, work: &Assignment, program: &Program) -> Result<(), Ending> {
         if let Some(bad) = program.bad_records_of(work.id.task).find(|it| !work.skip.contains(it)) {
             return Err(crash(work.tracks_records.then_some(bad)));
         }

@@ -229,7 +229,7 @@ fn killed_worker(harness: &mut Harness) -> Outcome {
 fn slow_worker(harness: &mut Harness) -> Outcome {
     let mut program = Program::new(96, 96, (1_000, 1_000));
     let base_ms = harness.job(program.clone())?.elapsed_ms;
-    harness.hosts.slow = Some(5);
+    harness.hosts.slow = Some(NodeId(5));
     let with = harness.job(program.clone())?;
     harness.expect_cost("a slow worker costs little", &with, base_ms, |cost| cost <= 25.0)?;
     (program.policy.map.backups, program.policy.reduce.backups) = (false, false);
@@ -279,7 +279,7 @@ fn paused_worker(harness: &mut Harness) -> Outcome {
 
 /// A slow map task and its backup finish at the same instant.
 fn photo_finish(harness: &mut Harness) -> Outcome {
-    harness.hosts.slow = Some(2);
+    harness.hosts.slow = Some(NodeId(2));
     harness.begin(Program::new(3, 1, (1_000, 1_000)));
     harness.wait("a straggler gets a backup", |harness| {
         harness.attempts(1).iter().any(|it| it.is_backup)
@@ -296,7 +296,7 @@ fn photo_finish(harness: &mut Harness) -> Outcome {
 fn lost_map_output(harness: &mut Harness) -> Outcome {
     harness.begin(lab((300, 300)));
     harness.reach(Kind::Reduce)?;
-    let deleted = std::mem::take(&mut harness.hosts.host(2).outputs).len() as u64;
+    let deleted = std::mem::take(&mut harness.hosts.host(NodeId(2)).outputs).len() as u64;
     let job = harness.finish()?;
     let again = harness.count(&job, |attempt| attempt.id.number > 0);
     harness.expect(
@@ -307,7 +307,7 @@ fn lost_map_output(harness: &mut Harness) -> Outcome {
 }
 
 fn failing_node(harness: &mut Harness) -> Outcome {
-    harness.hosts.broken = Some(2);
+    harness.hosts.broken = Some(NodeId(2));
     let job = harness.job(Program::new(30, 4, (200, 400)))?;
     let failed = harness.count(&job, |attempt| attempt.state == AttemptState::Failed);
     harness.expect("a failing node is left out", failed == 3, format!("{failed} failures"))
@@ -316,7 +316,7 @@ fn failing_node(harness: &mut Harness) -> Outcome {
 /// One node cannot fetch map output, so its reduce tasks wrongly report every other node's output
 /// as faulty.
 fn blocked_shuffle(harness: &mut Harness) -> Outcome {
-    harness.hosts.shuffle_blocked = Some(2);
+    harness.hosts.shuffle_blocked = Some(NodeId(2));
     harness.job(lab((50, 300))).map(drop)
 }
 

@@ -50,7 +50,7 @@ impl WorkerFaults {
         let mut random = harness.random.derive("worker faults");
         let mut plan = Vec::new();
         for &node in &workers {
-            harness.edit_table(node.0, |it| it.rack = format!("r{}", node.0 % RACKS));
+            harness.edit_table(node, |it| it.rack = format!("r{}", node.0 % RACKS));
             harness.hosts.deferral_ppm = 50_000;
             for _ in 0..random.below(30) {
                 let at = Time::from_millis(random.below(STORM.as_millis() as u64));
@@ -90,7 +90,7 @@ impl WorkerFaults {
     pub(super) fn stop(&self, harness: &mut Harness) {
         for &node in &self.survivors {
             harness.workers.restart(node);
-            harness.edit_table(node.0, |it| it.is_draining = false);
+            harness.edit_table(node, |it| it.is_draining = false);
         }
     }
 
@@ -111,7 +111,7 @@ impl WorkerFaults {
                 }
             }
             Fault::Drain(is_draining) => {
-                harness.edit_table(node.0, |it| it.is_draining = is_draining)
+                harness.edit_table(node, |it| it.is_draining = is_draining)
             }
             Fault::LoseRack if node.0 % RACKS == self.survivors[0].0 % RACKS => {}
             Fault::LoseRack => {

@@ -23,7 +23,7 @@ impl Harness {
 
     /// Asks a follower for a node's running attempts and map outputs.
     fn ask_holdings(&mut self, node: NodeId) -> Result<(u64, u64), Failure> {
-        self.world.request(NodeId(2), Request::Call(0, Call::Holdings(node.0)))?;
+        self.world.request(NodeId(2), Request::Call(0, Call::Holdings(node)))?;
         self.wait("holdings are known", |harness| harness.holdings.is_some())?;
         Ok(self.holdings.take().unwrap_or_default())
     }
@@ -41,7 +41,9 @@ pub(super) fn speed_up(harness: &mut Harness) -> Outcome {
 
 /// Only a third of the nodes that store the input run tasks.
 pub(super) fn rack_locality(harness: &mut Harness) -> Outcome {
-    (1..=33).for_each(|node| harness.edit_table(node, |it| it.rack = format!("r{}", node % 5)));
+    for node in (1..=33).map(NodeId) {
+        harness.edit_table(node, |it| it.rack = format!("r{}", node.0 % 5));
+    }
     harness.use_workers(10)?;
     let job = harness.job(Program::new(100, 0, (50, 150)))?;
     let count = |name| job.counters[JOB_COUNTERS].get(name).copied().unwrap_or(0);
@@ -57,7 +59,7 @@ pub(super) fn draining(harness: &mut Harness) -> Outcome {
     let node = NodeId(4);
     harness.begin(Program::new(16, 4, (1_000, 1_000)));
     harness.reach(Kind::Map)?;
-    harness.edit_table(node.0, |it| it.is_draining = true);
+    harness.edit_table(node, |it| it.is_draining = true);
     let running = harness.ask_holdings(node)?;
     harness.run_for(1_500)?;
     let stored = harness.ask_holdings(node)?;

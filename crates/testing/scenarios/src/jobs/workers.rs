@@ -138,7 +138,7 @@ impl Workers {
         self.down.queues.retain(|(worker, _), _| *worker != node);
         self.running.remove(&node);
         self.paused.remove(&node);
-        hosts.nodes.remove(&node.0);
+        hosts.nodes.remove(&node);
     }
 
     /// Stops a worker's process for a while. Its tasks keep running.
@@ -236,11 +236,11 @@ impl Workers {
 
     fn run(&mut self, now: Time, hosts: &mut Hosts) {
         for (&node, worker) in &mut self.running {
-            hosts.advance(now, node.0);
+            hosts.advance(now, node);
             if self.paused.contains_key(&node) {
                 continue;
             }
-            for (id, event) in std::mem::take(&mut hosts.host(node.0).events) {
+            for (id, event) in std::mem::take(&mut hosts.host(node).events) {
                 worker.handle(now, id, event);
             }
             if worker.deadline().is_none_or(|at| now < at) {
@@ -248,7 +248,7 @@ impl Workers {
             }
             for output in worker.poll(now) {
                 match output {
-                    RemoteOutput::Action(action) => hosts.act(now, node.0, action),
+                    RemoteOutput::Action(action) => hosts.act(now, node, action),
                     RemoteOutput::Send(to, message) if self.connected.contains(&(node, to)) => {
                         self.messages += 1;
                         self.up.push(now, (node, to), LinkInput::Message(message));
