@@ -28,14 +28,14 @@ pub const TIMEOUT_S: u64 = 30;
 /// The record of a skip.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Record {
-    group: u64,
+    group: GroupId,
     index: u64,
     term: u64,
     is_decided: bool,
     /// The version of the roster at the proposal.
     roster: u64,
     /// The replicas that must promise, and the runs in which they were stuck.
-    runs: BTreeMap<u64, RunId>,
+    runs: BTreeMap<NodeId, RunId>,
     expires_unix_s: u64,
 }
 
@@ -68,7 +68,7 @@ pub fn all(view: View<'_>) -> BTreeMap<GroupId, Skips> {
     let mut all = BTreeMap::<GroupId, Skips>::new();
     for (_, _, record) in records(view) {
         let skip = if record.is_decided { Skip::Decided } else { Skip::Proposed };
-        all.entry(GroupId(record.group)).or_default().insert(record.entry(), skip);
+        all.entry(record.group).or_default().insert(record.entry(), skip);
     }
     all
 }
@@ -97,11 +97,11 @@ pub fn propose(
     let mut runs = BTreeMap::new();
     for (node, report) in survey.reports.iter().filter(|it| roster.members.contains_key(it.0)) {
         check_stuck(*node, report.replicas.get(&group), entry)?;
-        runs.insert(node.0, report.run);
+        runs.insert(*node, report.run);
     }
     check_absent(survey, give_up)?;
     let record = Record {
-        group: group.0,
+        group,
         index: entry.index.0,
         term: entry.term.0,
         is_decided: false,
@@ -170,7 +170,7 @@ pub fn advance(survey: Survey<'_>) -> Option<Change> {
 pub(crate) fn next(survey: Survey<'_>) -> Option<Decision> {
     let view = survey.view;
     records(view).filter(|(_, _, it)| !it.is_decided).find_map(|(key, version, record)| {
-        let what = format!("the entry {} of {}", record.entry(), GroupId(record.group));
+        let what = format!("the entry {} of {}", record.entry(), record.group);
         let (edit, summary) = if let Some(cause) = objection(survey, &record) {
             let summary = format!("withdrew the skip of {what}: {cause}");
             (view.records.delete(Section::CONTROLLER, key), summary)
@@ -190,12 +190,12 @@ fn objection(survey: Survey<'_>, record: &Record) -> Option<String> {
         return Some("the members have changed".into());
     }
     for (node, report) in survey.reports {
-        let replica = report.replicas.get(&GroupId(record.group));
+        let replica = report.replicas.get(&record.group);
         if replica.is_some_and(|it| it.has_applied(record.entry())) {
             return Some(format!("{node} has applied it"));
         }
         // It may have applied the entry in a run between the two.
-        if record.runs.get(&node.0).is_some_and(|run| *run != report.run) {
+        if record.runs.get(node).is_some_and(|run| *run != report.run) {
             return Some(format!("{node} has restarted"));
         }
     }
@@ -204,8 +204,8 @@ fn objection(survey: Survey<'_>, record: &Record) -> Option<String> {
 
 fn have_all_promised(survey: Survey<'_>, record: &Record, version: u64) -> bool {
     record.runs.keys().all(|node| {
-        let report = survey.reports.get(&NodeId(*node)).filter(|it| it.records >= version);
-        let replica = report.and_then(|it| it.replicas.get(&GroupId(record.group)));
+        let report = survey.reports.get(node).filter(|it| it.records >= version);
+        let replica = report.and_then(|it| it.replicas.get(&record.group));
         replica.is_some_and(|it| it.has_promised && it.stuck_at == Some(record.entry()))
     })
 }

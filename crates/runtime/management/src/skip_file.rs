@@ -36,7 +36,7 @@ struct File {
 
 #[derive(Serialize, Deserialize)]
 struct Row {
-    group: u64,
+    group: GroupId,
     index: u64,
     term: u64,
     is_decided: bool,
@@ -62,7 +62,7 @@ impl StoredSkips {
         let mut stored = Self { records: file.records, system_stuck_at, ..Self::default() };
         for Row { group, index, term, is_decided } in file.skips {
             let skip = if is_decided { Skip::Decided } else { Skip::Proposed };
-            stored.insert(GroupId(group), id((index, term)), skip);
+            stored.insert(group, id((index, term)), skip);
         }
         Ok(stored)
     }
@@ -70,7 +70,7 @@ impl StoredSkips {
     /// Replaces the file durably.
     pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
         let row = |(group, entry, skip): (GroupId, EntryId, Skip)| Row {
-            group: group.0,
+            group,
             index: entry.index.0,
             term: entry.term.0,
             is_decided: skip == Skip::Decided,

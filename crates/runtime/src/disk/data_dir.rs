@@ -115,7 +115,7 @@ struct IdentityFile {
 #[derive(Serialize, Deserialize)]
 struct RosterFile {
     version: u64,
-    members: BTreeMap<u64, MemberFile>,
+    members: BTreeMap<NodeId, MemberFile>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -128,7 +128,7 @@ struct MemberFile {
 impl From<&Roster> for RosterFile {
     fn from(roster: &Roster) -> Self {
         let file = |Member { votes, address, published }| MemberFile { votes, address, published };
-        let members = roster.members.iter().map(|(id, member)| (id.0, file(member.clone())));
+        let members = roster.members.iter().map(|(id, member)| (*id, file(member.clone())));
         Self { version: roster.version.0, members: members.collect() }
     }
 }
@@ -137,7 +137,7 @@ impl From<RosterFile> for Roster {
     fn from(file: RosterFile) -> Self {
         let member =
             |MemberFile { votes, address, published }| Member { votes, address, published };
-        let members = file.members.into_iter().map(|(id, file)| (NodeId(id), member(file)));
+        let members = file.members.into_iter().map(|(id, file)| (id, member(file)));
         Self { version: RosterVersion(file.version), members: members.collect() }
     }
 }
@@ -421,15 +421,15 @@ impl DataDir {
     /// not connected before, its incarnation is recorded.
     pub fn knows_peer(&self, node: NodeId, incarnation: Incarnation) -> io::Result<bool> {
         let file = self.home.join("peers.json");
-        let mut peers: BTreeMap<u64, u64> = match fs::read(&file) {
+        let mut peers: BTreeMap<NodeId, Incarnation> = match fs::read(&file) {
             Ok(text) => serde_json::from_slice(&text).map_err(io::Error::other)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => return Err(error),
         };
-        if let Some(known) = peers.get(&node.0) {
-            return Ok(*known == incarnation.0);
+        if let Some(known) = peers.get(&node) {
+            return Ok(*known == incarnation);
         }
-        peers.insert(node.0, incarnation.0);
+        peers.insert(node, incarnation);
         write_atomically(&file, &serde_json::to_vec_pretty(&peers).unwrap_or_default())?;
         Ok(true)
     }
