@@ -181,7 +181,7 @@ impl Catalog {
     /// The member list that a configuration describes.
     pub fn roster(self, members: &[MemberAddress]) -> Roster {
         let members = members.iter().filter(|member| !member.worker);
-        let members = members.map(|member| (NodeId(member.id), self.member(member)));
+        let members = members.map(|member| (member.id, self.member(member)));
         Roster { version: RosterVersion(0), members: members.collect() }
     }
 

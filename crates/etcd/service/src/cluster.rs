@@ -302,7 +302,7 @@ impl Api {
     /// to give up one that does not start.
     async fn live_workers(&self, roster: &Roster, table: &Table) -> Result<Vec<NodeId>, Status> {
         if roster.voters().contains(&self.info.node) {
-            return Ok(self.node_status().await?.0.links.into_iter().map(NodeId).collect());
+            return Ok(self.node_status().await?.0.links);
         }
         Ok(table.nodes.keys().filter(|id| !roster.members.contains_key(id)).copied().collect())
     }

@@ -43,7 +43,7 @@ impl Api {
             header: self.info.header(group.term, kv.revision),
             version: ETCD_VERSION.to_string(),
             db_size: bytes,
-            leader: group.leader.unwrap_or(0),
+            leader: group.leader.map_or(0, |leader| leader.0),
             raft_index: group.commit,
             raft_term: group.term,
             raft_applied_index: group.applied,
@@ -121,7 +121,7 @@ impl Api {
 
     async fn wait_until_led_by(&self, leader: NodeId) -> Result<(), Status> {
         let wait = async {
-            while self.node_status().await?.1.leader != Some(leader.0) {
+            while self.node_status().await?.1.leader != Some(leader) {
                 tokio::time::sleep(POLL).await;
             }
             Ok(())

@@ -98,7 +98,7 @@ fn peers(members: &[MemberTraffic]) -> String {
     for (name, label, value) in counters {
         let _ = writeln!(text, "# TYPE {name} counter");
         for member in members {
-            let _ = writeln!(text, "{name}{{{label}=\"{:x}\"}} {}", member.id, value(member));
+            let _ = writeln!(text, "{name}{{{label}=\"{:x}\"}} {}", member.id.0, value(member));
         }
     }
     text
@@ -106,6 +106,8 @@ fn peers(members: &[MemberTraffic]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::NodeId;
+
     use super::*;
 
     #[test]
@@ -126,8 +128,8 @@ mod tests {
     /// KV-8: etcd's standard alerts use these counters to detect members that are down.
     #[test]
     fn peer_traffic_is_reported_per_member() {
-        let member = MemberTraffic { id: 10, sent_bytes: 7, received_bytes: 8, lost: 9 };
-        let text = peers(&[member, MemberTraffic { id: 2, ..MemberTraffic::default() }]);
+        let member = MemberTraffic { id: NodeId(10), sent_bytes: 7, received_bytes: 8, lost: 9 };
+        let text = peers(&[member, MemberTraffic { id: NodeId(2), ..MemberTraffic::default() }]);
         for line in [
             "sent_bytes_total{To=\"a\"} 7",
             "sent_bytes_total{To=\"2\"} 0",

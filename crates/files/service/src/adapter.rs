@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId, Time, WireFormat};
+use quorate_contracts::{GroupId, Time, WireFormat};
 use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, Unanswered};
 use quorate_namespace::{Ask, Caller};
 use quorate_node::ClientAdapter;
@@ -195,8 +195,8 @@ impl Inspect<Master> for MasterAdapter {
             status.namespace_full = machine.namespace().memory_bytes() > limit;
             let replication = self.shared.config.borrow().replication;
             let spare = replica.service().spare_servers(replication);
-            status.lacks_chunkservers = replica.raft().leader() == Some(NodeId(node.id))
-                && spare.is_some_and(isize::is_negative);
+            status.lacks_chunkservers =
+                replica.raft().leader() == Some(node.id) && spare.is_some_and(isize::is_negative);
             let most = replication.saturating_sub(1).into();
             status.spare_chunkservers =
                 spare.filter(|_| !health.loading).map(|spare| spare.clamp(0, most) as u8);

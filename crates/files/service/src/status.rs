@@ -114,7 +114,7 @@ pub struct Activity {
 }
 
 impl Status {
-    pub(super) fn count(&mut self, node: u64, usage: Usage, health: &Health) {
+    pub(super) fn count(&mut self, node: NodeId, usage: Usage, health: &Health) {
         (self.files, self.directories, self.bytes) = (usage.files, usage.directories, usage.length);
         let census = health.census;
         (self.chunks, self.repair_bytes) = (census.chunks, census.repair_bytes);
@@ -122,7 +122,7 @@ impl Status {
         self.chunkservers = health.servers.len() as u64;
         let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
         self.live_chunkservers = live.count() as u64;
-        let Some(own) = health.servers.iter().find(|server| server.node.0 == node) else { return };
+        let Some(own) = health.servers.iter().find(|server| server.node == node) else { return };
         self.count_disks(own.chunks, &own.disks);
     }
 

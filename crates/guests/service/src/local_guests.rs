@@ -157,7 +157,7 @@ impl Guest {
         let record = self.record.borrow();
         let stats = self.stats.borrow();
         let [primary, backup] = [record.primary(), record.backup()]
-            .map(|member| member.filter(|_| record.ended.is_none()).map(|it| it.node.0));
+            .map(|member| member.filter(|_| record.ended.is_none()).map(|it| it.node));
         let condition = record.condition();
         let wanted = record.spec.durability();
         let is_uncapturable =

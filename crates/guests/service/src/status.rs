@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use quorate_contracts::NodeId;
 use quorate_runtime::status::{Metrics, ServiceStatus};
 use serde::{Deserialize, Serialize};
 
@@ -25,9 +26,9 @@ pub struct GuestStatus {
     /// The epoch, which increases whenever the replicas change.
     pub epoch: u64,
     /// The node that runs the primary.
-    pub primary: Option<u64>,
+    pub primary: Option<NodeId>,
     /// The node that runs the backup.
-    pub backup: Option<u64>,
+    pub backup: Option<NodeId>,
     /// How many times a backup has taken over.
     pub failovers: u64,
     /// How many times all replicas were lost.

@@ -52,8 +52,8 @@ impl Supervisors {
                 tracing::info!(
                     guest = name,
                     epoch = it.epoch,
-                    primary = it.primary,
-                    backup = it.backup,
+                    primary = it.primary.map(|node| node.0),
+                    backup = it.backup.map(|node| node.0),
                     ended = it.ended,
                     "a guest has changed"
                 );

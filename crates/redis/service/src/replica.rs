@@ -28,7 +28,7 @@ pub(super) const PORTS: [(PortKind, &str); 2] =
 /// What the node has read from its configuration.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Settings {
-    pub(super) node: u64,
+    pub(super) node: NodeId,
     pub(super) instance: InstanceSettings,
     pub(super) client_address: String,
     pub(super) sentinel_address: String,
@@ -58,8 +58,8 @@ pub(super) struct InstanceSettings {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KnownMaster {
     pub(super) name: String,
-    pub(super) primary: (u64, String),
-    pub(super) replicas: Vec<(u64, String)>,
+    pub(super) primary: (NodeId, String),
+    pub(super) replicas: Vec<(NodeId, String)>,
 }
 
 impl Default for InstanceSettings {
@@ -70,12 +70,7 @@ impl Default for InstanceSettings {
 
 impl From<InstanceSettings> for InstanceConfig {
     fn from(InstanceSettings { name, slots, policy, other_masters }: InstanceSettings) -> Self {
-        let locate = |(node, address)| (NodeId(node), address);
-        let master = |KnownMaster { name, primary, replicas }| Master {
-            name,
-            primary: locate(primary),
-            replicas: replicas.into_iter().map(locate).collect(),
-        };
+        let master = |KnownMaster { name, primary, replicas }| Master { name, primary, replicas };
         let slots = slots.map(|[first, last]| Slots { first, last });
         Self { name, slots, policy, other_masters: other_masters.into_iter().map(master).collect() }
     }
@@ -144,7 +139,7 @@ fn server_config(settings: Settings, marker: Marker) -> ServerConfig {
         stopwatch_us: || STARTED.elapsed().as_micros() as u64,
         limits: settings.limits.of_server(),
         executing: Arc::new(move |position| marker.set(position.map(to_operation))),
-        ..ServerConfig::new(NodeId(settings.node))
+        ..ServerConfig::new(settings.node)
     }
 }
 

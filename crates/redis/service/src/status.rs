@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 
 use quorate_chain::Replica;
-use quorate_contracts::Time;
+use quorate_contracts::{NodeId, Time};
 use quorate_redis::Server;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Unit};
 use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus, RowStatus};
@@ -93,7 +93,7 @@ impl Status {
         last: Option<Self>,
         process: &ProcessStatus,
         row: &RowStatus,
-        node: u64,
+        node: NodeId,
     ) -> Self {
         let is_elsewhere = !row.placed.is_empty() && !row.placed.contains(&node);
         let mut status = last.unwrap_or_else(|| {

@@ -110,8 +110,8 @@ impl Controller {
         let step = match operation {
             Some(Operation::Restart(restart)) => self.pacer.next(now, survey, restart),
             Some(Operation::Demote { node, .. }) => {
-                let summary = describe(RoleChange::Demote(NodeId(node)));
-                let change = operation::demotion(survey, NodeId(node)).ok();
+                let summary = describe(RoleChange::Demote(node));
+                let change = operation::demotion(survey, node).ok();
                 change.map(|change| Step::Propose(decision(change, &summary)))
             }
             None => None,

@@ -28,7 +28,7 @@ pub struct Holdings {
 #[serde(default)]
 pub struct DrainProgress {
     /// The node's id.
-    pub node: u64,
+    pub node: NodeId,
     /// The node's role.
     pub role: Role,
     /// Whether a voter is connected to the node.
@@ -79,7 +79,7 @@ impl DrainProgress {
         let obstacle = "no other voter can lead, because there is none or all are draining; \
                         promote a worker with `quorate node promote`";
         Self {
-            node: node.0,
+            node,
             role,
             up,
             draining,
@@ -96,7 +96,7 @@ impl DrainProgress {
             let state = if self.draining { "is still draining" } else { "is not drained" };
             return Err(Refusal::Refused(format!("it runs and {state}; it holds {}", self.left())));
         }
-        Ok(Change { from: None, edit: Edit::Table(TableEdit::RemoveWorker(NodeId(self.node))) })
+        Ok(Change { from: None, edit: Edit::Table(TableEdit::RemoveWorker(self.node)) })
     }
 }
 

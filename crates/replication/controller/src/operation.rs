@@ -21,7 +21,7 @@ pub(crate) enum Operation {
     Restart(Restart),
     /// It is over once the roster has another version, for whatever reason.
     Demote {
-        node: u64,
+        node: NodeId,
         roster: u64,
     },
 }
@@ -42,7 +42,7 @@ impl Operation {
     pub(crate) fn begin(&self, view: View<'_>) -> Result<Change, Refusal> {
         match Self::current(view).filter(|current| current != self) {
             None => Ok(self.store(view)),
-            Some(Self::Demote { node, .. }) => Err(Refused(format!("n{node} is being demoted"))),
+            Some(Self::Demote { node, .. }) => Err(Refused(format!("{node} is being demoted"))),
             Some(Self::Restart(_)) => Err(Refused(
                 "a rolling restart is under way; wait for it, or run `quorate restart --cancel`"
                     .into(),
@@ -78,7 +78,7 @@ pub fn demote(survey: Survey<'_>, node: NodeId) -> Result<Demotion, Refusal> {
     }
     let change = demotion(survey, node)?;
     let roster = view.placement.roster.version.0;
-    Ok(Demotion { wish: Operation::Demote { node: node.0, roster }.begin(view)?, change })
+    Ok(Demotion { wish: Operation::Demote { node, roster }.begin(view)?, change })
 }
 
 pub(crate) fn demotion(survey: Survey<'_>, node: NodeId) -> Result<Change, Refusal> {

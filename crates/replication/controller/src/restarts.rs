@@ -28,7 +28,7 @@ const STABLE_FOR: Duration = Duration::from_secs(1);
 #[serde(default)]
 pub struct RestartRequest {
     /// The nodes to restart. Empty means all.
-    pub only: BTreeSet<u64>,
+    pub only: BTreeSet<NodeId>,
     /// How long to wait for one node, or for the cluster to become whole.
     pub timeout_s: u64,
     /// Whether to restart the voters of a cluster that has fewer than three.
@@ -47,11 +47,11 @@ pub struct Restart {
     /// What was asked for.
     pub wish: RestartRequest,
     /// The nodes that have not had their turn.
-    pub waiting: BTreeSet<u64>,
+    pub waiting: BTreeSet<NodeId>,
     /// The node that may be down.
     pub turn: Option<Turn>,
     /// The nodes that are back, in order.
-    pub done: Vec<u64>,
+    pub done: Vec<NodeId>,
     /// How it has ended.
     pub end: Option<End>,
 }
@@ -60,7 +60,7 @@ pub struct Restart {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Turn {
     /// The node.
-    pub node: u64,
+    pub node: NodeId,
     /// The run that must end.
     pub run: RunId,
     /// Whether the node may stop.
@@ -95,13 +95,13 @@ pub fn begin(survey: Survey<'_>, wish: RestartRequest) -> Result<(u64, Option<Ch
     if let Some(same) = current(view).filter(|restart| restart.wish == wish) {
         return Ok((same.id, None));
     }
-    let mut waiting: BTreeSet<u64> = view.placement.addresses().keys().map(|it| it.0).collect();
+    let mut waiting: BTreeSet<NodeId> = view.placement.addresses().into_keys().collect();
     if let Some(unknown) = wish.only.difference(&waiting).next() {
-        return Err(Refused(format!("the cluster has no node {unknown}")));
+        return Err(Refused(format!("the cluster has no node {}", unknown.0)));
     }
     waiting.retain(|node| wish.only.is_empty() || wish.only.contains(node));
     for node in &waiting {
-        guard::check_voters(survey, NodeId(*node), wish.allow_downtime)
+        guard::check_voters(survey, *node, wish.allow_downtime)
             .map_err(|obstacle| Refused(obstacle.to_string()))?;
     }
     let id = view.records.version();
@@ -118,7 +118,7 @@ pub fn stop(view: View<'_>, cause: &str) -> Option<Change> {
 
 /// Whether the viewing node follows an order to end this run. The order may be an old one.
 pub fn is_granted(view: View<'_>, run: RunId) -> bool {
-    let granted = Turn { node: view.node.0, run, is_granted: true };
+    let granted = Turn { node: view.node, run, is_granted: true };
     current(view).is_some_and(|restart| restart.turn == Some(granted))
 }
 
@@ -127,12 +127,12 @@ impl Restart {
     pub fn obstacle(&self, survey: Survey<'_>) -> Option<String> {
         let blocked = self.check(survey).err().map(|obstacle| obstacle.to_string());
         let granted = self.turn.filter(|turn| turn.is_granted);
-        blocked.or(granted.map(|turn| format!("n{} has not restarted", turn.node)))
+        blocked.or(granted.map(|turn| format!("{} has not restarted", turn.node)))
     }
 
     fn check(&self, survey: Survey<'_>) -> Result<(), Obstacle> {
         let loss = Loss::Process { allow_downtime: self.wish.allow_downtime };
-        match self.turn.map(|turn| NodeId(turn.node)).or(self.next_node(survey)) {
+        match self.turn.map(|turn| turn.node).or(self.next_node(survey)) {
             Some(node) => guard::may_lose(survey, node, loss),
             None => guard::is_whole(survey, None),
         }
@@ -142,7 +142,7 @@ impl Restart {
     /// come last, which saves elections. An impaired node comes before all, since it blocks the others.
     fn next_node(&self, survey: Survey<'_>) -> Option<NodeId> {
         let placement = survey.view.placement;
-        let nodes = self.waiting.iter().map(|node| NodeId(*node));
+        let nodes = self.waiting.iter().copied();
         nodes.filter(|node| placement.role(*node).is_some()).min_by_key(|node| {
             let report = survey.reports.get(node);
             let is_well = report.is_none_or(|it| it.impairment.is_none());
@@ -154,7 +154,7 @@ impl Restart {
     /// The restart after the node that has the turn has come back, or has left the cluster.
     fn after_turn(&self, survey: Survey<'_>) -> Option<Self> {
         let turn = self.turn?;
-        let node = NodeId(turn.node);
+        let node = turn.node;
         let is_back = survey.reports.get(&node).is_some_and(|report| report.run != turn.run);
         let mut next = Self { turn: None, ..self.clone() };
         if is_back && turn.is_granted {
@@ -201,20 +201,20 @@ impl Pacer {
         let is_calm = now.since(self.whole_since?) >= STABLE_FOR;
         match (restart.turn, restart.next_node(survey)) {
             (Some(turn), _) if !turn.is_granted => {
-                let summary = format!("n{} may restart", turn.node);
+                let summary = format!("{} may restart", turn.node);
                 propose(
                     Restart { turn: Some(Turn { is_granted: true, ..turn }), ..restart },
                     summary,
                 )
             }
             (Some(_), _) if restart.wish.by_command => None,
-            (Some(turn), _) => Some(Step::Restart { node: NodeId(turn.node), run: turn.run }),
+            (Some(turn), _) => Some(Step::Restart { node: turn.node, run: turn.run }),
             (None, _) if !is_calm => None,
             (None, Some(node)) => {
                 let run = survey.reports.get(&node)?.run;
-                let turn = Some(Turn { node: node.0, run, is_granted: false });
+                let turn = Some(Turn { node, run, is_granted: false });
                 let mut next = Restart { turn, ..restart };
-                next.waiting.remove(&node.0);
+                next.waiting.remove(&node);
                 propose(next, format!("{node} restarts next"))
             }
             (None, None) => {

@@ -71,7 +71,7 @@ pub fn refuse_unless(may_back_up: bool, routes: Router<AdminHandle>) -> Router<A
 /// grant `backup`, and a name that no user can have.
 pub(super) fn scheduled_caller(records: &Records, token: &str) -> Option<Caller> {
     let claim = Schedule::read(records).filter(|it| it.accepts(token))?.running?;
-    let name = format!("schedule@n{}", claim.node);
+    let name = format!("schedule@{}", claim.node);
     Some(Caller::of(&Arc::new(listed_user(&name, vec![BACKUP.into()], Credential::default()))))
 }
 
@@ -142,7 +142,7 @@ async fn give_service(
         },
         Some((name, Backup::Chain(..))) => {
             // Without its view, a chain would look unused.
-            if let Err(failed) = check_groups(&status, |it| it.id == views::GROUP.0) {
+            if let Err(failed) = check_groups(&status, |it| it.id == views::GROUP) {
                 return Ok(failed.into_response());
             }
             let take = async move |node: Rc<NodeHandle>| match node.services.get(name) {
@@ -164,11 +164,11 @@ async fn give(State(admin): State<AdminHandle>) -> Result<Response, Unavailable>
         }
     }
     let status = admin.status().await?;
-    if let Err(failed) = check_groups(&status, |it| it.id != GroupId::SYSTEM.0) {
+    if let Err(failed) = check_groups(&status, |it| it.id != GroupId::SYSTEM) {
         return Ok(failed.into_response());
     }
     let groups = admin.catalog.groups().map(|group| group.id).rev();
-    let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == group.0));
+    let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == *group));
     // Start all snapshots together, so that they are taken at nearly the same time.
     let taken: Vec<_> = groups.map(|group| tokio::spawn(admin.clone().snapshot(group))).collect();
     let client = admin.ask(TIMEOUT, async move |node| node.services.back_up(&status).await);

@@ -309,10 +309,9 @@ async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unav
 
 async fn give_lead(
     State(admin): State<AdminHandle>,
-    Path(id): Path<u64>,
+    Path(id): Path<NodeId>,
 ) -> Result<Response, Unavailable> {
-    let done =
-        admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(NodeId(id)).await).await?;
+    let done = admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(id).await).await?;
     Ok(match done {
         Ok(text) => json_response(StatusCode::OK, serde_json::json!({ "done": text })),
         Err(cause) => error_response(StatusCode::CONFLICT, &cause),

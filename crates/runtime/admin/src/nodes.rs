@@ -18,8 +18,8 @@ type Answer = Result<Response, Unavailable>;
 
 pub(crate) fn routes() -> Router<AdminHandle> {
     let on = |operation: fn(NodeId) -> Operation| {
-        move |State(admin): State<AdminHandle>, Path(id): Path<u64>| {
-            operate(admin, operation(NodeId(id)))
+        move |State(admin): State<AdminHandle>, Path(id): Path<NodeId>| {
+            operate(admin, operation(id))
         }
     };
     let drain = get(on(Operation::Progress))
@@ -49,16 +49,16 @@ async fn roles(State(admin): State<AdminHandle>) -> Answer {
 }
 
 /// The id guards against an address that leads to another node than the caller believes.
-async fn restart(State(admin): State<AdminHandle>, Path(id): Path<u64>) -> Answer {
+async fn restart(State(admin): State<AdminHandle>, Path(id): Path<NodeId>) -> Answer {
     let own = admin.status().await?.id;
     if own != id {
-        let cause = format!("this is n{own}, and a node restarts only itself");
+        let cause = format!("this is {own}, and a node restarts only itself");
         return Ok(error_response(StatusCode::CONFLICT, &cause));
     }
     Ok(match admin.ask(Restarter::TIMEOUT, async |node| node.roles.restart().await).await? {
-        Ok(()) => json_response(StatusCode::OK, json!({ "done": format!("n{id} restarts") })),
+        Ok(()) => json_response(StatusCode::OK, json!({ "done": format!("{id} restarts") })),
         Err(cause) => {
-            error_response(StatusCode::CONFLICT, &format!("n{id} refuses to restart: {cause}"))
+            error_response(StatusCode::CONFLICT, &format!("{id} refuses to restart: {cause}"))
         }
     })
 }
@@ -74,7 +74,7 @@ async fn level(State(admin): State<AdminHandle>) -> Answer {
 
 async fn remove(
     State(admin): State<AdminHandle>,
-    Path(id): Path<u64>,
+    Path(id): Path<NodeId>,
     RawQuery(query): RawQuery,
 ) -> Answer {
     let force = match query.as_deref() {
@@ -84,7 +84,7 @@ async fn remove(
             return Ok(error_response(StatusCode::BAD_REQUEST, "the only option is force=true"));
         }
     };
-    operate(admin, Operation::Remove { node: NodeId(id), force }).await
+    operate(admin, Operation::Remove { node: id, force }).await
 }
 
 pub(crate) async fn operate(admin: AdminHandle, operation: Operation) -> Answer {

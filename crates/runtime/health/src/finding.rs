@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use quorate_contracts::NodeId;
 use quorate_runtime::status::names;
 use serde::{Serialize, Serializer};
 
@@ -122,7 +123,7 @@ pub type Services = BTreeSet<String>;
 
 #[derive(Default)]
 struct Affected {
-    nodes: Vec<u64>,
+    nodes: Vec<NodeId>,
     services: Services,
 }
 
@@ -168,7 +169,7 @@ impl Findings {
     }
 
     /// Adds a finding about a node. Its cause lists all such nodes between the two `words`.
-    pub fn add_on(&mut self, name: Name, node: u64, words: [&str; 2], next: &str) {
+    pub fn add_on(&mut self, name: Name, node: NodeId, words: [&str; 2], next: &str) {
         let Affected { nodes, services } =
             self.shared.entry((name, words.map(str::to_owned), next.into())).or_default();
         nodes.push(node);

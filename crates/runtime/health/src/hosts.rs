@@ -70,7 +70,7 @@ fn examine_silent<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
         let ids = silent().filter(|it| it.is_worker == is_worker).filter_map(|it| it.id);
         let cause = match Vec::from_iter(ids)[..] {
             [] => continue,
-            [id] => format!("{kind}n{id} does not answer"),
+            [id] => format!("{kind}{id} does not answer"),
             ref ids => format!("{} do not answer", names(ids)),
         };
         let services = cluster.replicated_services().filter(|_| !is_worker);
@@ -85,7 +85,7 @@ fn examine_rejected<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     let all = || cluster.nodes.iter().filter_map(|node| node.status);
     let known = Vec::from_iter(all().filter(|it| !it.cluster.is_empty()));
     if known.windows(2).any(|pair| pair[0].cluster != pair[1].cluster) {
-        let each = known.iter().map(|it| format!("n{} belongs to cluster {}", it.id, it.cluster));
+        let each = known.iter().map(|it| format!("{} belongs to cluster {}", it.id, it.cluster));
         found.add(
             Name::NodeRejected,
             format!("{}: they refuse each other", Vec::from_iter(each).join(", ")),
@@ -93,19 +93,20 @@ fn examine_rejected<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
         );
     } else {
         for (id, (by, reason)) in all().filter_map(|it| Some((it.id, it.rejections.first()?))) {
-            let cause = format!("n{id} is rejected by n{by}: {reason}");
+            let cause = format!("{id} is rejected by {by}: {reason}");
             found.add(Name::NodeRejected, cause, "run `quorate doctor` on its host");
         }
     }
     for id in cluster.nodes.iter().filter(|node| node.is_removed).filter_map(|node| node.id) {
-        found.add(Name::NodeRejected, format!("n{id} was removed from the cluster"), "stop it");
+        found.add(Name::NodeRejected, format!("{id} was removed from the cluster"), "stop it");
     }
 }
 
 fn examine_wiped<S>(status: &NodeStatus<S>, found: &mut Findings) {
     for id in &status.wiped {
-        let cause = format!("n{id} has lost its data directory, so it cannot catch up or vote");
-        let next = format!("run `quorate node remove {id}`, and add it again with a new directory");
+        let cause = format!("{id} has lost its data directory, so it cannot catch up or vote");
+        let next =
+            format!("run `quorate node remove {}`, and add it again with a new directory", id.0);
         found.add(Name::NodeRejected, cause, next);
     }
 }
@@ -116,7 +117,7 @@ fn examine_disk<S>(status: &NodeStatus<S>, found: &mut Findings) {
         let time = duration(status.log_busy_ms);
         found.add(
             Name::DiskHangs,
-            format!("n{id}: the log's disk has not finished a write for {time}"),
+            format!("{id}: the log's disk has not finished a write for {time}"),
             "read that host's kernel log; the other voters do the work meanwhile",
         );
     }
@@ -126,7 +127,7 @@ fn examine_disk<S>(status: &NodeStatus<S>, found: &mut Findings) {
         DiskState::Reserve => "it takes no new entries and only votes",
         DiskState::Enough => {
             if status.disk_free_bytes.is_some_and(|it| it < NEARLY_FULL_BYTES) {
-                let cause = format!("n{id}: the log's disk is nearly full{free}");
+                let cause = format!("{id}: the log's disk is nearly full{free}");
                 found.add(Name::NearlyFull, cause, "free some space, before writes are refused");
             }
             return;
@@ -135,12 +136,12 @@ fn examine_disk<S>(status: &NodeStatus<S>, found: &mut Findings) {
     let next = "free some space: the node continues by itself";
     // A leader without room keeps its place only if no voter has more.
     if status.groups.iter().any(|group| group.leader == Some(id)) {
-        let cause = format!("writes to the groups that n{id} leads are refused: its disk is full");
+        let cause = format!("writes to the groups that {id} leads are refused: its disk is full");
         found.add(Name::WritesRefused, cause, next);
     }
     found.add(
         Name::DiskFull,
-        format!("n{id}: the disk is full{free}: {effect}; reads continue"),
+        format!("{id}: the disk is full{free}: {effect}; reads continue"),
         next,
     );
 }
@@ -152,13 +153,13 @@ fn examine_failure<S>(status: &NodeStatus<S>, failure: &FailureStatus, found: &m
     let next = "the node's log has the details";
     let age_ms = status.unix_ms.saturating_sub(failure.unix_ms);
     if failure.is_down {
-        let cause = format!("n{id}: `{name}` is down and will restart{repeats}: {cause}");
+        let cause = format!("{id}: `{name}` is down and will restart{repeats}: {cause}");
         found.add(Name::ComponentDown, cause, next);
     } else if age_ms < SHOWN_FOR_MS {
         let ago = duration(age_ms);
         let what = if failure.restarts == Restarts::Node { " the node" } else { "" };
         let cause =
-            format!("n{id}: `{name}` failed {ago} ago and restarted{what}{repeats}: {cause}");
+            format!("{id}: `{name}` failed {ago} ago and restarted{what}{repeats}: {cause}");
         found.add(Name::RecentFailure, cause, next);
     }
 }

@@ -20,6 +20,7 @@ mod quorum;
 mod replicas;
 mod time;
 
+use quorate_contracts::NodeId;
 use quorate_runtime::status::{Metrics, NodeStatus, ServiceStatuses};
 use serde::Serialize;
 
@@ -32,7 +33,7 @@ pub use time::clocks;
 /// A node that has been asked for its status.
 pub struct Node<'a, S> {
     /// Its id. An address that does not answer may have none.
-    pub id: Option<u64>,
+    pub id: Option<NodeId>,
     /// Its status, if it has answered.
     pub status: Option<&'a NodeStatus<S>>,
     /// Whether it holds no Raft state.
@@ -59,7 +60,7 @@ impl<'a, S> Cluster<'a, S> {
     }
 
     /// One node's status.
-    pub fn answer_of(&self, id: u64) -> Option<&'a NodeStatus<S>> {
+    pub fn answer_of(&self, id: NodeId) -> Option<&'a NodeStatus<S>> {
         self.answers().find(|status| status.id == id)
     }
 }

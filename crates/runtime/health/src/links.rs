@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_contracts::NodeId;
 use quorate_runtime::status::{NodeStatus, names};
 
 use crate::{Cluster, Findings, Name, quorum};
@@ -16,7 +17,7 @@ fn settled<'a, S>(cluster: &Cluster<'a, S>) -> Vec<&'a NodeStatus<S>> {
 }
 
 /// What is wrong with each link between two members, by their ids in order.
-pub(crate) fn broken<S>(cluster: &Cluster<'_, S>) -> BTreeMap<(u64, u64), &'static str> {
+pub(crate) fn broken<S>(cluster: &Cluster<'_, S>) -> BTreeMap<(NodeId, NodeId), &'static str> {
     let settled = settled(cluster);
     let mut links = BTreeMap::new();
     for status in &settled {
@@ -44,8 +45,8 @@ pub(crate) fn examine<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
     examine_silent(cluster, found);
 }
 
-fn add_link(from: u64, to: u64, state: &str, found: &mut Findings) {
-    found.add_on(Name::LinkDown, to, [&format!("n{from}'s link to "), &format!(" {state}")], NEXT);
+fn add_link(from: NodeId, to: NodeId, state: &str, found: &mut Findings) {
+    found.add_on(Name::LinkDown, to, [&format!("{from}'s link to "), &format!(" {state}")], NEXT);
 }
 
 fn examine_workers<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
@@ -70,7 +71,7 @@ fn examine_silent<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
         let listeners = Vec::from_iter(settled.iter().filter(notices).map(|it| it.id));
         if !listeners.is_empty() {
             let cause = format!(
-                "the status of n{id} does not arrive, although it connects to {}: a link is down \
+                "the status of {id} does not arrive, although it connects to {}: a link is down \
                  or drops large packets, or the node is overloaded",
                 names(&listeners)
             );

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use quorate_contracts::NodeId;
 use quorate_runtime::status::{NodeStatus, ServiceStatuses};
 use serde::Serialize;
 
@@ -29,7 +30,7 @@ impl fmt::Display for Tolerance {
 }
 
 /// The voters, according to the node with the newest member list.
-pub(crate) fn voters<S>(cluster: &Cluster<'_, S>) -> Vec<u64> {
+pub(crate) fn voters<S>(cluster: &Cluster<'_, S>) -> Vec<NodeId> {
     let members = cluster.answers().filter(|it| !it.groups.is_empty());
     members.max_by_key(|it| it.roster_version).map_or(Vec::new(), |it| it.groups[0].voters.clone())
 }
@@ -86,8 +87,8 @@ fn judged<'c, 'a, S>(cluster: &'c Cluster<'a, S>) -> Vec<&'c Node<'a, S>> {
 }
 
 /// One end of each broken link counts as lost.
-fn spare_voters<S: ServiceStatuses>(cluster: &Cluster<'_, S>, voters: &[u64]) -> usize {
-    let is_well = |id: &&u64| cluster.answer_of(**id).is_some_and(|it| impairment(it).is_none());
+fn spare_voters<S: ServiceStatuses>(cluster: &Cluster<'_, S>, voters: &[NodeId]) -> usize {
+    let is_well = |id: &&NodeId| cluster.answer_of(**id).is_some_and(|it| impairment(it).is_none());
     let mut well: BTreeSet<_> = voters.iter().filter(is_well).copied().collect();
     for (first, second) in links::broken(cluster).into_keys() {
         if well.contains(&first) {

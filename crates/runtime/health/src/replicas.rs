@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_contracts::NodeId;
 use quorate_runtime::status::{GroupStatus, OutageKind, ServiceStatuses};
 
 use crate::{Cluster, Findings, Name};
@@ -18,7 +19,7 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
         }
         let leaderless = Vec::from_iter(status.leaderless().map(|group| group.name.as_str()));
         if status.serves_all() && !leaderless.is_empty() {
-            let cause = format!("n{} knows no leader for {}", status.id, leaderless.join(", "));
+            let cause = format!("{} knows no leader for {}", status.id, leaderless.join(", "));
             let next = "writes wait until a majority of the members is up and connected";
             let services = status.leaderless().map(|group| group.service.as_str());
             found.about(services, |found| found.add(Name::NoLeader, cause, next));
@@ -34,7 +35,7 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     examine_digests(cluster, found);
 }
 
-fn examine_outage(node: u64, group: &GroupStatus, found: &mut Findings) {
+fn examine_outage(node: NodeId, group: &GroupStatus, found: &mut Findings) {
     let GroupStatus { name, failure, .. } = group;
     let mut add = |finding, state: &str, rest: &str, next: &str| {
         found.add_on(finding, node, [&format!("{name} {state} on "), rest], next);
@@ -78,11 +79,11 @@ fn skip(group: &str, index: u64) -> String {
     )
 }
 
-fn examine_log(node: u64, group: &GroupStatus, found: &mut Findings) {
+fn examine_log(node: NodeId, group: &GroupStatus, found: &mut Findings) {
     if let Some(missing) = &group.missing {
         found.add(
             Name::DiskFailed,
-            format!("n{node} lacks some of the log of group {}: {missing}", group.name),
+            format!("{node} lacks some of the log of group {}: {missing}", group.name),
             "the leader sends the entries again; then check that disk",
         );
     }
@@ -102,7 +103,7 @@ fn examine_digests<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut Fin
             found.add(Name::ReplicasDiffer, cause, next)
         });
     };
-    let mut pairs: BTreeMap<&str, BTreeSet<(u64, u64)>> = BTreeMap::new();
+    let mut pairs: BTreeMap<&str, BTreeSet<(NodeId, NodeId)>> = BTreeMap::new();
     for status in cluster.answers() {
         for (group, digests) in status.digests() {
             for other in &digests.differing {
@@ -110,13 +111,13 @@ fn examine_digests<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut Fin
                 pairs.entry(group).or_default().insert(pair);
             }
             if digests.contradicted {
-                let cause = format!("a majority contradicts n{} in {group}", status.id);
+                let cause = format!("a majority contradicts {} in {group}", status.id);
                 add(group, cause, "it does not serve that group until it has been rebuilt");
             }
         }
     }
     for (group, pairs) in pairs {
-        let pairs = Vec::from_iter(pairs.iter().map(|(a, b)| format!("n{a} from n{b}")));
+        let pairs = Vec::from_iter(pairs.iter().map(|(a, b)| format!("{a} from {b}")));
         let cause = format!("the replicas of {group} differ ({})", pairs.join(", "));
         add(
             group,

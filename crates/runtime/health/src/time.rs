@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_contracts::NodeId;
 use quorate_runtime::status::{BackupSchedule, ClockStatus, NodeStatus, TimeSource, duration};
 
 use crate::{Cluster, Findings, Name};
@@ -30,7 +31,7 @@ fn median_time_s<S>(cluster: &Cluster<'_, S>) -> Option<u64> {
 }
 
 /// Examines one node's clock.
-pub fn clocks(node: u64, clock: ClockStatus, found: &mut Findings) {
+pub fn clocks(node: NodeId, clock: ClockStatus, found: &mut Findings) {
     let distance = |ahead_ms: i64| {
         let direction = if ahead_ms < 0 { "behind" } else { "ahead" };
         format!("{} {direction}", duration(ahead_ms.unsigned_abs()))
@@ -38,7 +39,7 @@ pub fn clocks(node: u64, clock: ClockStatus, found: &mut Findings) {
     if clock.is_host_wrong() {
         found.add(
             Name::ClockWrong,
-            format!("the clock of n{node} is {}", distance(clock.host_ahead_ms)),
+            format!("the clock of {node} is {}", distance(clock.host_ahead_ms)),
             "the node uses the cluster's time instead; synchronize the host's clock",
         );
     }

@@ -154,7 +154,7 @@ impl AddressFiles {
 }
 
 /// Reads the moves in a data directory.
-pub fn read_moves(data_dir: &Path) -> io::Result<BTreeMap<u64, Move>> {
+pub fn read_moves(data_dir: &Path) -> io::Result<BTreeMap<NodeId, Move>> {
     let path = data_dir.join(MOVES);
     match fs::read(&path) {
         Ok(text) => serde_json::from_slice(&text)
@@ -165,7 +165,7 @@ pub fn read_moves(data_dir: &Path) -> io::Result<BTreeMap<u64, Move>> {
 }
 
 /// Replaces the moves in a data directory.
-pub fn write_moves(data_dir: &Path, moves: &BTreeMap<u64, Move>) -> io::Result<()> {
+pub fn write_moves(data_dir: &Path, moves: &BTreeMap<NodeId, Move>) -> io::Result<()> {
     write_atomically(&data_dir.join(MOVES), &serde_json::to_vec(moves)?)
 }
 
@@ -181,8 +181,8 @@ pub(crate) fn follow_moves(
     spawn_essential("address moves", async move {
         while placement.changed().await.is_ok() {
             let members = placement.borrow_and_update().roster.members.clone();
-            let is_pending = |id: &u64, moved: &mut Move| {
-                members.get(&NodeId(*id)).is_some_and(|member| member.address == moved.from)
+            let is_pending = |id: &NodeId, moved: &mut Move| {
+                members.get(id).is_some_and(|member| member.address == moved.from)
             };
             shared.update(|moves| moves.retain(is_pending));
             if stored.extract_if(.., |id, moved| !is_pending(id, moved)).count() > 0 {
@@ -212,7 +212,7 @@ mod tests {
             fs::write(tls.join(name), text).unwrap();
         }
         let moved = Move { from: "old:7400".into(), to: "new:7400".into() };
-        assert_eq!(read_moves(&tls).unwrap(), [(2, moved)].into());
+        assert_eq!(read_moves(&tls).unwrap(), [(NodeId(2), moved)].into());
         let at = |address: &str| AddressFiles {
             address: address.into(),
             member_certificate: tls.join("member.pem"),

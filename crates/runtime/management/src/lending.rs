@@ -46,7 +46,7 @@ impl Lending {
             budgets: budgets.clone(),
             records: records.clone(),
             placement,
-            node: NodeId(own.id),
+            node: own.id,
             is_worker: own.worker,
         };
         lending.grant();

@@ -94,6 +94,7 @@ fn common_level(cluster: &ClusterStatus) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::NodeId;
     use serde_json::json;
 
     use super::*;
@@ -107,9 +108,9 @@ mod tests {
         for (nodes, unreachable, expected) in [
             (vec![&newest, &newest], vec![], USERS_AND_OBJECTS),
             (vec![&new, &new, &old], vec![], 1),
-            (vec![&new, &new], vec![3], 1),
+            (vec![&new, &new], vec![NodeId(3)], 1),
             (vec![&new, &new, &new], vec![], 2),
-            (vec![&new, &witness], vec![3], 2),
+            (vec![&new, &witness], vec![NodeId(3)], 2),
         ] {
             let nodes = nodes.into_iter().cloned().collect();
             let cluster = ClusterStatus { nodes, unreachable, ..ClusterStatus::default() };

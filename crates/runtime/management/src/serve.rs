@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NoState, NodeId, Recovered};
+use quorate_contracts::{GroupId, NoState, Recovered};
 use quorate_controller::RunId;
 use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
@@ -126,7 +126,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Runs a node until `stop` completes, its role changes, or an essential thread or task fails.
 pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, ServeError> {
     fit_allocator_to_limits();
-    let mut data_dir = DataDir::open(&setup.config.data_dir, NodeId(setup.config.node))?;
+    let mut data_dir = DataDir::open(&setup.config.data_dir, setup.config.node)?;
     parts::check(&data_dir, !setup.config.is_worker())?;
     data_dir.discard_former_log()?;
     if setup.config.join || setup.config.is_worker() {
@@ -252,7 +252,7 @@ struct Opened<'a> {
 fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, ServeError> {
     let config = setup.config;
     let own = config.own_address().ok_or_else(|| {
-        ConfigError::Invalid(format!("`members` has no entry with id = {}", config.node))
+        ConfigError::Invalid(format!("`members` has no entry with id = {}", config.node.0))
     })?;
     let mut loader = CertificateLoader::default();
     let secret = config.member_secret()?.map(|secret| Secret::new(&secret));
@@ -327,7 +327,7 @@ fn start(
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
 
-    let own = NodeId(config.node);
+    let own = config.node;
     let known = opened.known;
     let incarnation = random_u64()? | 1;
     known.list(&roster);
@@ -387,7 +387,7 @@ fn start(
         users: opened.users,
         level: level.clone(),
         disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
-        views: ViewService::new(NodeId(config.node), &inbox),
+        views: ViewService::new(config.node, &inbox),
         exports: Default::default(),
         published: Default::default(),
         lanes: Lanes::default(),
@@ -534,7 +534,7 @@ fn host_own_groups(
     groups: &mut GroupBuilder<'_>,
 ) -> io::Result<()> {
     let members = catalog.roster(&config.members).members;
-    let registrar = Registrar::new(NodeId(config.node), members, first_request()?);
+    let registrar = Registrar::new(config.node, members, first_request()?);
     let machine = quorate_roster::Registry::default();
     groups.host(GroupId::SYSTEM, None, machine, registrar, adapter)?;
     for number in 0..config.idle_groups {

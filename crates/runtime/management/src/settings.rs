@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
 use quorate_controller::joining::Shape;
 use quorate_controller::stored::SETTINGS as RECORD;
 use quorate_roster::Placement;
@@ -86,7 +85,7 @@ pub fn read(records: &Records) -> Values {
 /// What a stopped node has last seen. If its directory cannot be read, there are no values;
 /// the node's start then reports the cause.
 pub fn stored(config: &NodeConfig) -> Facts {
-    let data_dir = DataDir::open(&config.data_dir, NodeId(config.node)).ok();
+    let data_dir = DataDir::open(&config.data_dir, config.node).ok();
     let records = data_dir.and_then(|it| records::load(&it.records(), false).ok());
     records.map(|records| Facts::new(&records, false)).unwrap_or_default()
 }

@@ -21,7 +21,7 @@ use crate::disk::RealDisk;
 use crate::event_loop::Mailbox;
 use crate::members::Members;
 use crate::os::{random_u64, unix_ms};
-use crate::status::{ViewStatus, log_alarm};
+use crate::status::{ViewStatus, log_alarm, numbers};
 
 pub(super) struct Environment<F> {
     pub(super) name: ChainName,
@@ -114,8 +114,10 @@ impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
         let chain = self.name.name;
         match notice {
             Notice::ViewChanged(view) => {
-                let (ViewStatus { serving, joining, .. }, epoch) =
-                    (ViewStatus::new(chain, view), view.epoch);
+                let status = ViewStatus::new(chain, view);
+                let serving = numbers(&status.serving);
+                let joining = numbers(&status.joining);
+                let epoch = view.epoch;
                 tracing::info!(chain, %epoch, ?serving, ?joining, "the chain has changed");
             }
             Notice::ViewProposed(reason) if reason.is_fault() => tracing::warn!(chain, "{reason}"),

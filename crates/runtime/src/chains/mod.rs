@@ -57,7 +57,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use quorate_chain::{ChainKey, Placer, PlacerConfig, Replica};
-use quorate_contracts::{ChainService, GroupId, Service, Time};
+use quorate_contracts::{ChainService, GroupId, NodeId, Service, Time};
 use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
@@ -198,9 +198,9 @@ pub struct RowStatus {
     /// The number of replicas to keep.
     pub replicas: u32,
     /// The nodes that must run a replica.
-    pub placed: Vec<u64>,
+    pub placed: Vec<NodeId>,
     /// Those of them that do not serve. A worker without a replica does not know that.
-    pub missing: Vec<u64>,
+    pub missing: Vec<NodeId>,
 }
 
 /// How to run a chain's replica.

@@ -357,8 +357,8 @@ impl Supervisor {
         };
         let row = state.assignment.as_ref().map(|Assignment { nodes, length, .. }| RowStatus {
             replicas: *length,
-            placed: nodes.iter().map(|node| node.0).collect(),
-            missing: nodes.iter().filter(is_missing).map(|node| node.0).collect(),
+            placed: nodes.iter().copied().collect(),
+            missing: nodes.iter().filter(is_missing).copied().collect(),
         });
         self.observer.report(&state.process, &row.unwrap_or_default(), status);
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use quorate_contracts::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
@@ -13,7 +14,7 @@ use crate::address::check_address;
 #[serde(deny_unknown_fields)]
 pub struct MemberAddress {
     /// The member's id.
-    pub id: u64,
+    pub id: NodeId,
     /// The `host:port` that the other members dial. A host name is resolved for each connection.
     pub member: String,
     /// The address to listen on, if it differs from `member`. This is useful when the host resolves
@@ -52,7 +53,7 @@ impl MemberAddress {
     /// Checks the syntax of the addresses that members dial and listen on.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         if self.worker && self.observer {
-            let what = format!("member {} cannot be both a `worker` and an `observer`", self.id);
+            let what = format!("member {} cannot be both a `worker` and an `observer`", self.id.0);
             return Err(ConfigError::Invalid(what));
         }
         let listen = self.member_listen.iter().map(|address| ("member_listen", address));
@@ -60,7 +61,7 @@ impl MemberAddress {
             check_address(address).map_err(|cause| {
                 ConfigError::Invalid(format!(
                     "`{key} = {address:?}` of member {}: {cause}",
-                    self.id
+                    self.id.0
                 ))
             })
         })

@@ -38,7 +38,7 @@ const RESERVE_BYTES_MIN: u64 = 64 << 10;
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
     /// This node's id, starting at 1.
-    pub node: u64,
+    pub node: NodeId,
     /// The data directory, which `quorate init`, `join` or `format` creates.
     pub data_dir: PathBuf,
     /// All members of the cluster, including this node.
@@ -217,7 +217,7 @@ fn is_zero(count: &u64) -> bool {
 impl Default for NodeConfig {
     fn default() -> Self {
         Self {
-            node: 0,
+            node: NodeId(0),
             data_dir: PathBuf::new(),
             members: Vec::new(),
             managed: false,
@@ -307,16 +307,16 @@ impl NodeConfig {
     /// Checks that the settings are valid and consistent with each other.
     pub fn check(&self) -> Result<(), ConfigError> {
         let invalid = |what: String| Err(ConfigError::Invalid(what));
-        if self.node == 0 {
+        if self.node == NodeId(0) {
             return invalid("`node` is missing: the id of this node, 1 or more".to_string());
         }
         if self.data_dir.as_os_str().is_empty() {
             return invalid("`data_dir` is missing: the directory made by `quorate format`".into());
         }
         if self.own_address().is_none() {
-            return invalid(format!("`members` has no entry with id = {}", self.node));
+            return invalid(format!("`members` has no entry with id = {}", self.node.0));
         }
-        let mut ids: Vec<u64> = self.members.iter().map(|member| member.id).collect();
+        let mut ids: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
         ids.sort_unstable();
         if ids.windows(2).any(|pair| pair[0] == pair[1]) {
             return invalid("`members` names an id twice".to_string());
@@ -452,8 +452,8 @@ impl NodeConfig {
         let founds = !self.join && incarnation == Incarnation::FOUNDER;
         let members = self.members.iter().filter(|member| founds && !member.worker);
         let (learners, voters): (Vec<_>, Vec<_>) = members.partition(|member| member.observer);
-        let id = |member: &MemberAddress| NodeId(member.id);
-        let mut config = quorate_raft::Config::new(NodeId(self.node), voters.into_iter().map(id));
+        let id = |member: &MemberAddress| member.id;
+        let mut config = quorate_raft::Config::new(self.node, voters.into_iter().map(id));
         config.incarnation = incarnation;
         config.learners = learners.into_iter().map(id).collect();
         config.timing.heartbeat = Duration::from_millis(self.heartbeat_ms);

@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use quorate_contracts::{
-    ClusterId, EntryId, GroupId, NodeId, RaftService, Recovered, RequestId, Term,
-};
+use quorate_contracts::{ClusterId, EntryId, GroupId, RaftService, Recovered, RequestId, Term};
 use quorate_node::Group;
 use quorate_raft::{Replica, Skips, Timing};
 use quorate_roster::{GroupRow, Replicas};
@@ -59,7 +57,7 @@ impl<'c> GroupBuilder<'c> {
         let exporter = match &config.tracing {
             Some(tracing) => {
                 let collector = traces::collector(&tracing.otlp).map_err(ConfigError::Invalid)?;
-                Some(Exporter::start(NodeId(config.node), collector)?)
+                Some(Exporter::start(config.node, collector)?)
             }
             None => None,
         };
@@ -186,13 +184,7 @@ impl<'c> GroupBuilder<'c> {
 
     fn tracer(&self, group: &'static str) -> Option<Tracer> {
         let share = self.config.tracing.as_ref()?.share;
-        Some(Tracer::new(
-            group,
-            NodeId(self.config.node),
-            self.cluster_id,
-            share,
-            self.exporter.clone()?,
-        ))
+        Some(Tracer::new(group, self.config.node, self.cluster_id, share, self.exporter.clone()?))
     }
 
     /// Adds a component that runs alongside the groups but has no log.

@@ -383,7 +383,7 @@ impl Host {
 
     fn status(&self) -> NodeStatus {
         let mut status = NodeStatus {
-            id: self.id.0,
+            id: self.id,
             pid: std::process::id(),
             cluster: format!("{:x}", self.shared.members.cluster().0),
             version: env!("CARGO_PKG_VERSION").to_owned(),

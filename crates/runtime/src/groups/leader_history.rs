@@ -12,7 +12,7 @@ use crate::os::wall_ms;
 pub(crate) struct LeaderHistory {
     /// The recent leaders, oldest first. Each tuple holds the term, the leader's id, and the Unix
     /// time in milliseconds at which this node learned of that leader.
-    last: VecDeque<(u64, u64, u64)>,
+    last: VecDeque<(u64, NodeId, u64)>,
     /// The number of leaders seen since startup, including those dropped from `last`.
     pub(crate) count: u64,
     /// The time at which the replica last processed an input.
@@ -31,7 +31,7 @@ impl LeaderHistory {
         }
     }
 
-    fn record_leader(&mut self, Term(term): Term, NodeId(leader): NodeId) {
+    fn record_leader(&mut self, Term(term): Term, leader: NodeId) {
         if self.last.back().is_some_and(|last| (last.0, last.1) == (term, leader)) {
             return;
         }
@@ -43,7 +43,7 @@ impl LeaderHistory {
     }
 
     /// The recent leaders, oldest first.
-    pub(crate) fn recent(&self) -> Vec<(u64, u64, u64)> {
+    pub(crate) fn recent(&self) -> Vec<(u64, NodeId, u64)> {
         self.last.iter().copied().collect()
     }
 }

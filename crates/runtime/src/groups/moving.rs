@@ -106,7 +106,7 @@ impl<S: SendService, F: Movable<S>> OnControlThread for Group<S, F, GroupMonitor
         Hosted::<Shared>::flush(&mut *self);
         let node = self.replica().raft().node();
         let mut summary = Summary::default();
-        let mut report = NodeStatus { id: node.0, ..NodeStatus::default() };
+        let mut report = NodeStatus { id: node, ..NodeStatus::default() };
         self.summarize(&mut summary);
         self.report(&mut report);
         let thread_proxy =

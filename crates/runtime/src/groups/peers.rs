@@ -71,7 +71,7 @@ pub struct Peers {
     is_unsaved: bool,
     known: KnownMembers,
     /// The wiped members that have been logged.
-    wiped: Vec<u64>,
+    wiped: Vec<NodeId>,
 }
 
 impl Peers {
@@ -83,7 +83,7 @@ impl Peers {
         data_dir: Rc<DataDir>,
         known: KnownMembers,
     ) -> Self {
-        let node = NodeId(own.id);
+        let node = own.id;
         Self {
             node,
             own,
@@ -120,7 +120,7 @@ impl Peers {
         status.node_role = role.name().to_owned();
         status.rack = placement.rack(self.node).to_owned();
         status.wiped = self.known.wiped();
-        let heard = self.known.connected().into_iter().map(|id| id.0);
+        let heard = self.known.connected().into_iter();
         status.hears = (role != Role::Worker).then(|| heard.collect());
         status.unsteady = self.known.unsteady();
         status.workers = placement.workers().count();
@@ -247,7 +247,7 @@ impl Peers {
         let wiped = self.known.wiped();
         for member in wiped.iter().filter(|it| !self.wiped.contains(it)) {
             tracing::warn!(
-                member,
+                member = member.0,
                 "a voter has lost its data directory; remove it and add it again"
             );
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use quorate_contracts::{RaftService, Time, WriteMark};
+use quorate_contracts::{NodeId, RaftService, Time, WriteMark};
 use quorate_node::{Delivery, DeliveryQueue, Event, Group, Hosted, Summary};
 
 use super::batch::{Batch, GroupEvent};
@@ -25,7 +25,7 @@ pub(super) enum ThreadInput {
     Delivery(Delivery),
     AdminCommand(AdminCommand),
     /// Asks for the group's part of the status of the node with this id.
-    Report(u64),
+    Report(NodeId),
     /// Tells a traced group when a write became durable.
     DurableAt(WriteMark, UnixNanos),
     End,
@@ -194,7 +194,7 @@ impl<S: RaftService, F: Inspect<S>> GroupDriver<S, F> {
         self.receiver.handled.fetch_add(1, Relaxed);
     }
 
-    fn report(&mut self, node: u64, batch: &mut Batch) -> Box<NodeStatus> {
+    fn report(&mut self, node: NodeId, batch: &mut Batch) -> Box<NodeStatus> {
         let mut status = Box::new(NodeStatus { id: node, ..NodeStatus::default() });
         self.group.inspect(self.now, batch, |front, replica| front.report(replica, &mut status));
         add_details(&self.group, 0, &mut status);

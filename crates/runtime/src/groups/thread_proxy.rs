@@ -168,7 +168,7 @@ impl Administered for ThreadProxy {
 
     fn begin_report(&mut self) {
         if !std::mem::replace(&mut self.is_reporting, true) {
-            self.proxy.queue().send(ThreadInput::Report(self.node.0));
+            self.proxy.queue().send(ThreadInput::Report(self.node));
         }
     }
 

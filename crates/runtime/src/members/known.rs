@@ -61,10 +61,10 @@ impl KnownMembers {
         ended
     }
 
-    pub(crate) fn unsteady(&self) -> Vec<u64> {
+    pub(crate) fn unsteady(&self) -> Vec<NodeId> {
         let is_unsteady = |it: &[Instant]| it.len() == BREAKS && it[0].elapsed() < BREAKS_WITHIN;
         let breaks = self.breaks.borrow();
-        breaks.iter().filter(|(_, times)| is_unsteady(times)).map(|(id, _)| id.0).collect()
+        breaks.iter().filter(|(_, times)| is_unsteady(times)).map(|(id, _)| *id).collect()
     }
 
     /// The members whose messages arrive. A silent connection is closed after an election timeout.
@@ -78,7 +78,7 @@ impl KnownMembers {
 
     /// The members that run with another data directory than the table lists. They are not refused,
     /// because this node's table may be the one that is out of date. No group counts their votes.
-    pub(crate) fn wiped(&self) -> Vec<u64> {
+    pub(crate) fn wiped(&self) -> Vec<NodeId> {
         let placement = self.placement.borrow();
         let directories = self.directories.borrow();
         let is_wiped = |id: &NodeId| {
@@ -86,7 +86,7 @@ impl KnownMembers {
             placement.role(*id) == Some(Role::Voter)
                 && both.is_some_and(|(row, found)| row.registration.incarnation != *found)
         };
-        self.connected().into_iter().filter(is_wiped).map(|id| id.0).collect()
+        self.connected().into_iter().filter(is_wiped).collect()
     }
 
     /// Whether the table lists this data directory as a worker's.

@@ -254,11 +254,11 @@ impl Members {
 
     /// The members that currently reject this node's connections, and the reason that each one
     /// gave.
-    pub(crate) fn rejections(&self) -> Vec<(u64, String)> {
+    pub(crate) fn rejections(&self) -> Vec<(NodeId, String)> {
         let connections = self.connections.borrow();
         connections
             .iter()
-            .filter_map(|(by, outbound)| Some((by.0, outbound.rejection.current()?.to_string())))
+            .filter_map(|(by, outbound)| Some((*by, outbound.rejection.current()?.to_string())))
             .collect()
     }
 

@@ -20,17 +20,17 @@ pub struct Move {
 
 /// The moves, by node id. Copies share them.
 #[derive(Clone, Debug, Default)]
-pub struct Moves(Arc<Mutex<BTreeMap<u64, Move>>>);
+pub struct Moves(Arc<Mutex<BTreeMap<NodeId, Move>>>);
 
 impl Moves {
     /// Changes the moves.
-    pub fn update<T>(&self, change: impl FnOnce(&mut BTreeMap<u64, Move>) -> T) -> T {
+    pub fn update<T>(&self, change: impl FnOnce(&mut BTreeMap<NodeId, Move>) -> T) -> T {
         change(&mut lock(&self.0))
     }
 
     /// The address at which a node that is listed at `address` is found.
     pub fn resolve(&self, node: NodeId, address: &str) -> String {
         let moves = lock(&self.0);
-        moves.get(&node.0).filter(|it| it.from == address).map_or(address, |it| &it.to).to_owned()
+        moves.get(&node).filter(|it| it.from == address).map_or(address, |it| &it.to).to_owned()
     }
 }

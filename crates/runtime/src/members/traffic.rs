@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct MemberTraffic {
     /// The member.
-    pub id: u64,
+    pub id: NodeId,
     /// Bytes queued for the member.
     pub sent_bytes: u64,
     /// Bytes received from the member.
@@ -54,7 +54,7 @@ impl Traffic {
 
     fn count(&self, member: NodeId, add: impl FnOnce(&mut MemberTraffic)) {
         let mut members = self.counters.borrow_mut();
-        let new = MemberTraffic { id: member.0, ..MemberTraffic::default() };
+        let new = MemberTraffic { id: member, ..MemberTraffic::default() };
         add(members.entry(member).or_insert(new));
     }
 

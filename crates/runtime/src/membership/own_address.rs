@@ -30,7 +30,7 @@ impl OwnAddress {
     /// Returns a copy of the member list in which this node's wildcard address is replaced by a
     /// reachable one. Returns `None` if the address is not a wildcard.
     pub(crate) async fn correct(&self, roster: &Roster) -> Option<Result<List, Unknown>> {
-        let id = NodeId(self.configured.id);
+        let id = self.configured.id;
         let listed = roster.members.get(&id).filter(|own| is_everywhere(&own.address))?;
         let Some(address) = self.find(roster).await else { return Some(Err(Unknown)) };
         tracing::info!(address, "address at which the other members reach this node");
@@ -45,7 +45,7 @@ impl OwnAddress {
         if !is_everywhere(&self.configured.member) {
             return Some(self.configured.member.clone());
         }
-        let own = NodeId(self.configured.id);
+        let own = self.configured.id;
         let asked: Vec<_> = roster
             .members
             .keys()

@@ -114,6 +114,6 @@ impl StartContext<'_> {
 
     /// This node's id.
     pub fn node(&self) -> NodeId {
-        NodeId(self.config.node)
+        self.config.node
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_contracts::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The schedule and its state, without secrets. Times are cluster time.
@@ -21,7 +22,7 @@ pub struct BackupSchedule {
     /// When the next run is due.
     pub next_unix_ms: u64,
     /// The node that is taking a backup.
-    pub running_on: Option<u64>,
+    pub running_on: Option<NodeId>,
     /// When a run last ended without an error.
     pub last_success_unix_ms: Option<u64>,
     /// Why the last run failed, if it did.

@@ -1,9 +1,10 @@
 //! Shows operators what the comparisons of the replicas' digests have found.
 
+use quorate_contracts::NodeId;
 use quorate_digests::{Alarm, Findings};
 use serde::{Deserialize, Serialize};
 
-use super::{Metrics, NodeStatus, ServiceStatuses};
+use super::{Metrics, NodeStatus, ServiceStatuses, numbers};
 
 /// The findings of one replica of a group or a chain, since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,7 +13,7 @@ pub struct DigestStatus {
     /// The last index at which this replica's digest was compared with another.
     pub compared: Option<u64>,
     /// The nodes whose state differs from this replica's.
-    pub differing: Vec<u64>,
+    pub differing: Vec<NodeId>,
     /// Whether a majority contradicts this replica, which is then out of service until it is rebuilt.
     pub contradicted: bool,
     /// The number of indexes at which a digest differed.
@@ -25,7 +26,7 @@ impl From<&Findings> for DigestStatus {
     fn from(findings: &Findings) -> Self {
         Self {
             compared: findings.compared.map(|index| index.0),
-            differing: findings.differing.iter().map(|node| node.0).collect(),
+            differing: findings.differing.iter().copied().collect(),
             contradicted: findings.contradiction.is_some(),
             differences: findings.differences,
             last_difference: findings.last_difference.map(|index| index.0),
@@ -71,6 +72,7 @@ pub(super) fn add_metrics(metrics: &mut Metrics, status: &NodeStatus<impl Servic
 /// Logs that the alarm of a group or a chain has changed.
 pub(crate) fn log_alarm(group: &dyn std::fmt::Display, findings: &Findings) {
     let DigestStatus { differing, last_difference: index, .. } = findings.into();
+    let differing = numbers(&differing);
     match findings.alarm() {
         Alarm::Off => tracing::info!(%group, "no replica's state differs from this one's any more"),
         Alarm::Differs => tracing::error!(
@@ -94,7 +96,8 @@ mod tests {
     fn a_difference_shows_in_the_metrics() {
         let mut status = with_two_services();
         let mut metrics = Metrics::default();
-        let digests = DigestStatus { compared: Some(9), differing: vec![3], ..Default::default() };
+        let digests =
+            DigestStatus { compared: Some(9), differing: vec![NodeId(3)], ..Default::default() };
         status.groups.push(GroupStatus { name: "g".into(), digests, ..Default::default() });
         metrics.add_node(&status);
         for line in ["compared_index{group=\"g\"} 9", "alarm{group=\"g\"} 1"] {

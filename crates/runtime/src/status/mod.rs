@@ -39,6 +39,7 @@ pub use outage::{OutageKind, OutageStatus};
 pub use role::RaftRole;
 pub use sections::{Sections, ServiceStatus, ServiceStatuses};
 pub use stats::{Stats, seconds_between};
+pub(crate) use text::numbers;
 pub use text::{bytes, duration, names};
 
 /// The newest kind of messages and log entries that this build understands. See `level`.
@@ -49,7 +50,7 @@ pub const BUILD_LEVEL: u32 = 13;
 #[serde(default, bound(deserialize = "S: Default + Deserialize<'de>"))]
 pub struct NodeStatus<S = Sections> {
     /// The node's id.
-    pub id: u64,
+    pub id: NodeId,
     /// The node's process id.
     pub pid: u32,
     /// The cluster id in hexadecimal, as accepted by `quorate format`. Older builds leave it empty.
@@ -81,13 +82,13 @@ pub struct NodeStatus<S = Sections> {
     pub workers: usize,
     /// The voters that this worker is connected to, or the workers connected to this voter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub links: Vec<u64>,
+    pub links: Vec<NodeId>,
     /// The other members whose messages arrive at this member. Older builds leave it out.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub hears: Option<Vec<u64>>,
+    pub hears: Option<Vec<NodeId>>,
     /// The members whose connection to this node has broken several times in the last seconds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unsteady: Vec<u64>,
+    pub unsteady: Vec<NodeId>,
     /// The number of voters that a cluster from `quorate init` should have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters_wanted: Option<usize>,
@@ -96,10 +97,10 @@ pub struct NodeStatus<S = Sections> {
     pub backed_up_unix_s: Option<u64>,
     /// The id of each member that rejects this node's connections, with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub rejections: Vec<(u64, String)>,
+    pub rejections: Vec<(NodeId, String)>,
     /// The voters that have come back with another data directory, and so cannot catch up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub wiped: Vec<u64>,
+    pub wiped: Vec<NodeId>,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
     /// The number of `fdatasync` calls on the log since startup.
@@ -314,7 +315,7 @@ fn is_zero(count: &usize) -> bool {
 #[serde(default)]
 pub struct GroupStatus {
     /// The group's id.
-    pub id: u64,
+    pub id: GroupId,
     /// The group's name.
     pub name: String,
     /// This replica's role.
@@ -326,7 +327,7 @@ pub struct GroupStatus {
     /// Highest index applied.
     pub applied: u64,
     /// The leader, if known.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
     /// The last index of the log.
     pub last: u64,
     /// Whether the group is hibernating, which means that it is idle and sends no heartbeats.
@@ -364,14 +365,14 @@ pub struct GroupStatus {
     /// The first index and the term number of each recent term in the log.
     pub terms: Vec<(u64, u64)>,
     /// The voting members.
-    pub voters: Vec<u64>,
+    pub voters: Vec<NodeId>,
     /// The members that receive the log but do not vote.
-    pub learners: Vec<u64>,
+    pub learners: Vec<NodeId>,
     /// The replication progress of each follower. It is empty unless this node is the leader.
     pub followers: Vec<FollowerStatus>,
     /// The recent leaders, oldest first. Each tuple holds the term, the leader's id, and the Unix
     /// time in milliseconds at which this node learned of that leader.
-    pub reigns: Vec<(u64, u64, u64)>,
+    pub reigns: Vec<(u64, NodeId, u64)>,
     /// The number of leaders that this node has seen since it started.
     pub leaders_seen: u64,
 }
@@ -381,7 +382,7 @@ pub struct GroupStatus {
 #[serde(default)]
 pub struct FollowerStatus {
     /// The member.
-    pub id: u64,
+    pub id: NodeId,
     /// `matchIndex`: the follower's log is durable and matches the leader's up to this index.
     pub matched: u64,
     /// `nextIndex`: the next entry to send.
@@ -395,7 +396,7 @@ pub struct FollowerStatus {
 impl FollowerStatus {
     fn new(now: Time, view: &FollowerView) -> Self {
         Self {
-            id: view.node.0,
+            id: view.node,
             matched: view.matched.0,
             next: view.next.0,
             feed: view.feed.to_string(),
@@ -417,7 +418,7 @@ impl GroupStatus {
             term: status.term.0,
             commit: status.commit.0,
             applied: status.applied.0,
-            leader: status.leader.map(|node| node.0),
+            leader: status.leader,
             last: status.last.index.0,
             asleep: status.asleep,
             missing: status.missing.as_ref().map(ToString::to_string),
@@ -428,17 +429,15 @@ impl GroupStatus {
 
     /// Adds details of the group's log.
     pub(crate) fn add_log(&mut self, id: GroupId, now: Time, raft: &Raft, status: &Status) {
-        let ids =
-            |nodes: &std::collections::BTreeSet<NodeId>| nodes.iter().map(|id| id.0).collect();
         let starts = raft.term_starts();
         let skipped = starts.len().saturating_sub(TERMS_MAX);
-        self.id = id.0;
+        self.id = id;
         self.base = status.base.index.0;
         self.durable = status.durable.0;
         self.snapshot = raft.snapshot_index().map(|index| index.0);
         self.terms = starts.skip(skipped).map(|start| (start.index.0, start.term.0)).collect();
-        self.voters = ids(&status.membership.voters);
-        self.learners = ids(&status.membership.learners);
+        self.voters = status.membership.voters.iter().copied().collect();
+        self.learners = status.membership.learners.iter().copied().collect();
         let followers = raft.followers();
         self.followers = followers.iter().map(|view| FollowerStatus::new(now, view)).collect();
     }
@@ -453,23 +452,23 @@ pub struct ViewStatus {
     /// The epoch, which increases with each membership change.
     pub epoch: u64,
     /// The nodes that are serving, in order. For a chain, the order is from head to tail.
-    pub serving: Vec<u64>,
+    pub serving: Vec<NodeId>,
     /// The nodes that are joining and are still copying the state.
-    pub joining: Vec<u64>,
+    pub joining: Vec<NodeId>,
     /// Removed nodes that may still hold a lease. No write can commit until this list is empty.
-    pub leaving: Vec<u64>,
+    pub leaving: Vec<NodeId>,
 }
 
 impl ViewStatus {
     pub(crate) fn new(name: &str, view: &View) -> Self {
         let with_role =
-            |role| view.members.iter().filter(|it| it.role == role).map(|it| it.node.0).collect();
+            |role| view.members.iter().filter(|it| it.role == role).map(|it| it.node).collect();
         Self {
             name: name.into(),
             epoch: view.epoch.0,
             serving: with_role(Role::Serving),
             joining: with_role(Role::Joining),
-            leaving: view.leaving.keys().map(|node| node.0).collect(),
+            leaving: view.leaving.keys().copied().collect(),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Sizes, durations and lists of nodes, as operators read them.
 
+use quorate_contracts::NodeId;
+
 /// Formats a byte count with a binary unit, such as `1.5 K` or `20 M`.
 pub fn bytes(count: u64) -> String {
     let units = ["B", "K", "M", "G", "T", "P"];
@@ -21,12 +23,17 @@ pub fn duration(ms: u64) -> String {
 }
 
 /// Names nodes briefly, as in `n1, n4 to n33`. The ids must be sorted.
-pub fn names(ids: &[u64]) -> String {
-    let runs = ids.chunk_by(|a, b| a + 1 == *b).flat_map(|run| match run {
-        [first, _, _, .., last] => vec![format!("n{first} to n{last}")],
-        _ => run.iter().map(|id| format!("n{id}")).collect(),
+pub fn names(ids: &[NodeId]) -> String {
+    let runs = ids.chunk_by(|a, b| a.0 + 1 == b.0).flat_map(|run| match run {
+        [first, _, _, .., last] => vec![format!("{first} to {last}")],
+        _ => run.iter().map(NodeId::to_string).collect(),
     });
     runs.collect::<Vec<_>>().join(", ")
+}
+
+/// The ids as plain numbers, for the fields of log lines.
+pub(crate) fn numbers(ids: &[NodeId]) -> Vec<u64> {
+    ids.iter().map(|id| id.0).collect()
 }
 
 #[cfg(test)]
@@ -43,6 +50,6 @@ mod tests {
 
     #[test]
     fn runs_of_nodes_are_shortened() {
-        assert_eq!(names(&[1, 2, 3, 5, 6, 7, 8, 20]), "n1, n2, n3, n5 to n8, n20");
+        assert_eq!(names(&[1, 2, 3, 5, 6, 7, 8, 20].map(NodeId)), "n1, n2, n3, n5 to n8, n20");
     }
 }

@@ -45,8 +45,8 @@ pub(super) fn last_snapshot(status: &NodeStatus, log: &Path) -> Value {
 
 /// The modification time of the newest snapshot file.
 fn finished_at(status: &NodeStatus, log: &Path) -> Option<u64> {
-    let group = status.groups.iter().find(|group| group.id == GroupId::COORDINATION.0)?;
-    let name = format!("snapshot-{}-{}-", group.id, group.snapshot?);
+    let group = status.groups.iter().find(|group| group.id == GroupId::COORDINATION)?;
+    let name = format!("snapshot-{}-{}-", group.id.0, group.snapshot?);
     let files = std::fs::read_dir(log).ok()?.flatten();
     let file = files.into_iter().find(|file| {
         let file = file.file_name();

@@ -29,7 +29,7 @@ pub(super) fn conf(config: &NodeConfig, zookeeper: &Config) -> Vec<(String, Stri
         ("minSessionTimeout", zookeeper.session_timeout_min_ms.to_string()),
         ("maxSessionTimeout", zookeeper.session_timeout_max_ms.to_string()),
         ("clientPortListenBacklog", "-1".to_string()),
-        ("serverId", config.node.to_string()),
+        ("serverId", config.node.0.to_string()),
         ("initLimit", silence.to_string()),
         ("syncLimit", silence.to_string()),
         ("electionAlg", "3".to_string()),
@@ -42,12 +42,13 @@ pub(super) fn conf(config: &NodeConfig, zookeeper: &Config) -> Vec<(String, Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_contracts::NodeId;
     use quorate_runtime::config::MemberAddress;
 
     #[test]
     fn ports_and_limits_have_zookeepers_names() {
         let own = MemberAddress {
-            id: 2,
+            id: NodeId(2),
             member: "n2:7400".into(),
             member_listen: None,
             clients: [(PORT.into(), "127.0.0.1:2181".into())].into(),
@@ -56,7 +57,7 @@ mod tests {
             worker: false,
         };
         let node = NodeConfig {
-            node: 2,
+            node: NodeId(2),
             data_dir: "/data".into(),
             members: vec![own],
             ..NodeConfig::default()

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::config::units::{KIB, MIB};
 use quorate_runtime::config::{ConfigError, NodeConfig, Setting};
@@ -183,7 +182,7 @@ impl Config {
         catalog: Catalog,
         budget: &Budget,
     ) -> Result<ServerConfig, ServeError> {
-        let mut server = ServerConfig::new(NodeId(node.node), first_request()?);
+        let mut server = ServerConfig::new(node.node, first_request()?);
         server.tune(self.tuning(node, budget));
         server.super_digest.clone_from(&self.super_digest);
         server.sasl_passwords.clone_from(&self.sasl_passwords);

@@ -30,7 +30,7 @@ pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
     let seconds_left = estimate.map(|estimate| estimate.as_secs_f64().max(0.001));
     let leader = api.data_path.shared.activity().leader.or(api.data_path.driver.borrow().leader());
     Ok(as_json(&json!({"Health": {
-        "leader": leader.map(|leader| leader.0), "loading": health.loading,
+        "leader": leader, "loading": health.loading,
         "files": usage.files, "directories": usage.directories, "bytes": usage.length,
         "chunks": census.chunks, "underReplicated": census.under_replicated, "missing": census.missing,
         "misplaced": census.misplaced, "damaged": census.damaged, "surplus": census.surplus,
@@ -54,7 +54,7 @@ fn describe(server: &ServerHealth) -> Value {
     });
     let Usage { used, free } = usage(&server.disks);
     json!({
-        "node": server.node.0, "rack": server.rack, "state": state, "chunks": server.chunks, "used": used, "free": free,
+        "node": server.node, "rack": server.rack, "state": state, "chunks": server.chunks, "used": used, "free": free,
         "failedDisks": server.disks.iter().filter(|disk| disk.failed).count(), "disks": disks.collect::<Value>(),
     })
 }
@@ -136,7 +136,7 @@ pub(super) async fn check_replica(
         Err(Error::Busy) => return Err(error_response(Error::Busy)),
         Err(_) => "unreachable",
     };
-    Ok(as_json(&json!({"Replica": {"chunk": chunk.0, "node": node.0, "state": state}})))
+    Ok(as_json(&json!({"Replica": {"chunk": chunk.0, "node": node, "state": state}})))
 }
 
 pub(super) async fn locations(

@@ -89,7 +89,7 @@ impl Groups {
         tell(&format!("{} groups without work on {} nodes, {took:.1} s", self.groups, nodes.len()));
         for (id, cpu, packets, resident) in rows {
             tell(&format!(
-                "n{id}: {cpu:.1} % of a core, {packets:.1} packets a second to each other member, {} MiB",
+                "{id}: {cpu:.1} % of a core, {packets:.1} packets a second to each other member, {} MiB",
                 resident >> 20
             ));
         }
@@ -172,7 +172,7 @@ fn nodes_with_leaders(data: &Path, groups: u64) -> Option<Vec<NodeEntry>> {
 fn used(node: &NodeEntry) -> Result<Used, Failure> {
     let failed = |error: std::io::Error| {
         let help = "the node exited during the measurement; run the command again";
-        Failure::new(Kind::Unreachable, format!("ask node {}", node.id), error, help)
+        Failure::new(Kind::Unreachable, format!("ask node {}", node.id.0), error, help)
     };
     let status = ask_status::<Readiness>(node.admin).map_err(failed)?;
     let cpu = cpu_time(status.pid).map_err(failed)?;

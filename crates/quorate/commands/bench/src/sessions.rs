@@ -163,7 +163,7 @@ impl Sessions {
         self.wait(&census, "open all sessions", self.sessions).await?;
         let opened_in = began.elapsed();
         say(&format!("{} sessions opened in {:.1} s", self.sessions, opened_in.as_secs_f64()));
-        say(&format!("kill -9 of node {}, which leads", leader.id));
+        say(&format!("kill -9 of node {}, which leads", leader.id.0));
         quorate_cli::process::send(leader.pid, rustix::process::Signal::KILL);
         let killed = Instant::now();
         while census.borrow().lost == 0 && killed.elapsed() < TIMEOUT {

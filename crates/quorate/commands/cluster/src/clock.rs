@@ -8,6 +8,7 @@ use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
 use quorate_cli::terminal::{duration, parse_noon, second};
+use quorate_contracts::NodeId;
 use quorate_server::ClockStatus;
 use quorate_server::health::{self, Findings};
 use serde_json::{Value, json};
@@ -110,7 +111,7 @@ fn confirm_at(node: Address, noon_ms: i64) -> Result<(), Failure> {
     }
 }
 
-fn table(clocks: &[(u64, ClockStatus)]) -> String {
+fn table(clocks: &[(NodeId, ClockStatus)]) -> String {
     let line = |node: &str, time: &str, source: &str, host: &str| {
         format!("{node:6} {time:20} {source:12} {host}")
     };
@@ -120,7 +121,7 @@ fn table(clocks: &[(u64, ClockStatus)]) -> String {
             true => distance(clock.host_ahead_ms),
             false => format!("{:+} ms", clock.host_ahead_ms),
         };
-        line(&format!("n{id}"), &time, clock.source.name(), &host)
+        line(&id.to_string(), &time, clock.source.name(), &host)
     });
     let head = line("node", "cluster time (UTC)", "source", "host's clock");
     [head].into_iter().chain(rows).collect::<Vec<_>>().join("\n")

@@ -8,6 +8,7 @@ use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::request;
 use quorate_cli::target::Survey;
+use quorate_contracts::NodeId;
 use quorate_runtime::status::names;
 use quorate_server::{Key, SettingsStatus, cluster_key, cluster_keys};
 use serde::Serialize;
@@ -73,7 +74,7 @@ struct Setting {
     /// `cluster`, `file`, `default` or `differs`.
     source: &'static str,
     /// The nodes that do not run with `value`, by what they run with.
-    others: BTreeMap<String, Vec<u64>>,
+    others: BTreeMap<String, Vec<NodeId>>,
 }
 
 impl Config {
@@ -166,28 +167,29 @@ fn needs_restart(key: &Key, node: &SettingsStatus) -> bool {
     !key.applies_at_once() || !node.is_live
 }
 
-fn refusals(nodes: &[(u64, &SettingsStatus)]) -> impl Iterator<Item = String> {
+fn refusals(nodes: &[(NodeId, &SettingsStatus)]) -> impl Iterator<Item = String> {
     nodes.iter().filter_map(|(id, node)| {
         let cause = node.refused.as_ref()?;
         Some(format!(
-            "n{id} does not use the cluster's settings, which contradict its file: {cause}"
+            "{id} does not use the cluster's settings, which contradict its file: {cause}"
         ))
     })
 }
 
 /// Says which keys are in use, and whether waiting would change nothing.
-fn outcome(keys: &[&Key], stored: &Values, nodes: &[(u64, &SettingsStatus)]) -> (String, bool) {
+fn outcome(keys: &[&Key], stored: &Values, nodes: &[(NodeId, &SettingsStatus)]) -> (String, bool) {
     let mut lines = Vec::new();
     let mut is_final = true;
     for key in keys {
         let Setting { value, source, others } = setting(&key.name, &key.default, stored, nodes);
-        let is_behind = |(id, node): &&(u64, &SettingsStatus)| {
+        let is_behind = |(id, node): &&(NodeId, &SettingsStatus)| {
             node.from_cluster.get(&key.name) != stored.get(&key.name)
                 && others.values().any(|ids| ids.contains(id))
         };
         let (restarting, late): (Vec<_>, Vec<_>) =
             nodes.iter().filter(is_behind).partition(|(_, node)| needs_restart(key, node));
-        let listed = |nodes: &[&(u64, _)]| names(&nodes.iter().map(|it| it.0).collect::<Vec<_>>());
+        let listed =
+            |nodes: &[&(NodeId, _)]| names(&nodes.iter().map(|it| it.0).collect::<Vec<_>>());
         let value = match source {
             "differs" => "as in each node's file".to_owned(),
             _ => readable(key, &value),
@@ -238,7 +240,7 @@ fn setting(
     key: &str,
     default: &Value,
     stored: &Values,
-    nodes: &[(u64, &SettingsStatus)],
+    nodes: &[(NodeId, &SettingsStatus)],
 ) -> Setting {
     let in_file = |node: &SettingsStatus| {
         node.from_file.get(key).or(node.from_voters.get(key)).unwrap_or(default).clone()
@@ -289,7 +291,7 @@ mod tests {
             let stored = Values::from([(name.to_owned(), json!(60_000))]);
             let from_cluster = if has_it { stored.clone() } else { Values::new() };
             let node = SettingsStatus { from_cluster, is_live, ..SettingsStatus::default() };
-            let found = outcome(&[cluster_key(name).unwrap()], &stored, &[(1, &node)]);
+            let found = outcome(&[cluster_key(name).unwrap()], &stored, &[(NodeId(1), &node)]);
             assert_eq!(found, (format!("{name} is 1m: {expected}"), is_final));
         }
     }
@@ -315,8 +317,12 @@ mod tests {
                 from_cluster: values(cluster),
                 ..SettingsStatus::default()
             });
-            let Setting { value, source, others } =
-                setting("k", &json!(3), &values(stored), &[(1, &first), (2, &second)]);
+            let Setting { value, source, others } = setting(
+                "k",
+                &json!(3),
+                &values(stored),
+                &[(NodeId(1), &first), (NodeId(2), &second)],
+            );
             assert_eq!(json!([value, source, others]), expected);
         }
     }

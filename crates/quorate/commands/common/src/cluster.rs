@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
 use quorate_management::calls::ClusterStatus;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::status::{ClientsStatus, NodeStatus};
@@ -58,7 +59,7 @@ pub enum Role {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeEntry {
     /// The node's id.
-    pub id: u64,
+    pub id: NodeId,
     /// The id of the node's process.
     pub pid: u32,
     /// The node's role.
@@ -102,7 +103,7 @@ pub struct NodeEntry {
 
 impl NodeEntry {
     /// Creates an entry with placeholder addresses, which `ports::Layout` fills in later.
-    pub fn without_ports(id: u64) -> Self {
+    pub fn without_ports(id: NodeId) -> Self {
         let unset = ports::loopback(0);
         Self {
             id,
@@ -170,7 +171,7 @@ impl ClusterFile {
     }
 
     /// Records the process of a node.
-    pub fn set_pid(directory: &Path, id: u64, pid: u32) -> Result<(), Failure> {
+    pub fn set_pid(directory: &Path, id: NodeId, pid: u32) -> Result<(), Failure> {
         Self::update(directory, |cluster| {
             cluster.nodes.iter_mut().filter(|node| node.id == id).for_each(|node| node.pid = pid);
         })
@@ -190,23 +191,23 @@ impl ClusterFile {
 }
 
 /// The directory of a node.
-pub fn node_directory(directory: &Path, id: u64) -> PathBuf {
-    directory.join(format!("n{id}"))
+pub fn node_directory(directory: &Path, id: NodeId) -> PathBuf {
+    directory.join(id.to_string())
 }
 
 /// Whether `init` or `join` has made a node, as in a cluster from `quorate up --secure`.
-pub fn is_enrolled(directory: &Path, id: u64) -> bool {
+pub fn is_enrolled(directory: &Path, id: NodeId) -> bool {
     node_directory(directory, id).join(NODE_CONFIG).exists()
 }
 
 /// The data directory of a node.
-pub fn node_data(directory: &Path, id: u64) -> PathBuf {
+pub fn node_data(directory: &Path, id: NodeId) -> PathBuf {
     let node = node_directory(directory, id);
     if is_enrolled(directory, id) { node.join("data") } else { node }
 }
 
 /// The configuration file of a node.
-pub fn node_config(directory: &Path, id: u64) -> PathBuf {
+pub fn node_config(directory: &Path, id: NodeId) -> PathBuf {
     let name = if is_enrolled(directory, id) { NODE_CONFIG } else { "serve.toml" };
     node_directory(directory, id).join(name)
 }

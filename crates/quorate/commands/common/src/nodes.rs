@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_contracts::NodeId;
 use quorate_runtime::status::NodeStatus;
 use serde::de::DeserializeOwned;
 
@@ -35,7 +36,7 @@ pub struct Nodes {
 #[derive(Default)]
 pub struct Row<S> {
     /// The node's id, if it is known.
-    pub id: Option<u64>,
+    pub id: Option<NodeId>,
     /// The node's admin address, if it is known.
     pub admin: Option<Address>,
     /// The node's status, if it answered.
@@ -53,7 +54,7 @@ pub struct Row<S> {
 impl<S> Row<S> {
     /// Returns the node's name, such as `n1`, or a question mark if its id is unknown.
     pub fn name(&self) -> String {
-        self.id.map_or("?".to_string(), |id| format!("n{id}"))
+        self.id.map_or("?".to_string(), |id| id.to_string())
     }
 }
 
@@ -116,15 +117,15 @@ fn named_cluster<S: Default + DeserializeOwned + Send>(
 
 /// Queries the nodes in parallel.
 fn ask_all<S: Default + DeserializeOwned + Send>(
-    nodes: Vec<(Option<u64>, Address)>,
+    nodes: Vec<(Option<NodeId>, Address)>,
     timeout: Duration,
 ) -> Vec<Row<S>> {
-    let ask = |(id, admin): (Option<u64>, Address)| {
+    let ask = |(id, admin): (Option<NodeId>, Address)| {
         let answer = ask_status_within::<S>(admin.clone(), timeout);
         let closed = answer.as_ref().is_err_and(is_closed);
         // Any JSON object parses as a status, so require a nonzero id to confirm that the reply
         // came from a Quorate node.
-        let status = answer.ok().filter(|status| status.id != 0);
+        let status = answer.ok().filter(|status| status.id != NodeId(0));
         let id = status.as_ref().map(|status| status.id).or(id);
         let is_worker = status.as_ref().is_some_and(NodeStatus::is_worker);
         let rack = status.as_ref().map(|status| status.rack.clone()).unwrap_or_default();

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_contracts::NodeId;
 use quorate_management::roles::Operation;
 pub use quorate_management::roles::{DrainProgress, REMOVED, RoleList};
 use serde::de::IgnoredAny;
@@ -31,8 +32,8 @@ pub struct NodeArgument {
 
 impl NodeArgument {
     /// The node's id.
-    pub fn id(&self) -> u64 {
-        self.node.or(self.id).unwrap_or_default()
+    pub fn id(&self) -> NodeId {
+        NodeId(self.node.or(self.id).unwrap_or_default())
     }
 }
 
@@ -50,7 +51,7 @@ pub struct Subject {
 
 impl Subject {
     /// The node's id.
-    pub fn id(&self) -> u64 {
+    pub fn id(&self) -> NodeId {
         self.node.id()
     }
 
@@ -117,11 +118,15 @@ pub fn send_to_cluster(
 
 /// Chooses a node that is in touch with the cluster, and if possible not the subject, which may
 /// be about to restart.
-fn choose(addresses: Vec<Address>, subject: Option<u64>, what: &str) -> Result<Address, Failure> {
+fn choose(
+    addresses: Vec<Address>,
+    subject: Option<NodeId>,
+    what: &str,
+) -> Result<Address, Failure> {
     let mut fallback = None;
     for address in addresses {
         let status = ask_status_within::<Services>(address.clone(), STATUS_TIMEOUT);
-        let Some(status) = status.ok().filter(|it| it.id != 0) else { continue };
+        let Some(status) = status.ok().filter(|it| it.id != NodeId(0)) else { continue };
         let is_led = status.groups.iter().any(|group| group.leader.is_some());
         if !is_led && status.links.is_empty() {
             fallback.get_or_insert(address);

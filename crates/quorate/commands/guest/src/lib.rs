@@ -18,6 +18,7 @@ use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
 use quorate_cli::terminal::colours;
 use quorate_cli::terminal::harmless;
+use quorate_contracts::NodeId;
 use quorate_server::health::GuestSurvey;
 use quorate_server::{GuestsConfig, ServicesStatus};
 use serde_json::{Value, json};
@@ -116,7 +117,7 @@ impl Guest {
                 target.call("stop", ("DELETE", ""), &[])?;
                 tell(&format!("{} is stopped", target.name));
             }
-            Self::Move { target, to } => relocate(&target, to)?,
+            Self::Move { target, to } => relocate(&target, NodeId(to))?,
             Self::Edge { name, listen, nodes } => {
                 let nodes = Endpoints::find(Api::Guests, &nodes, false)?.addresses;
                 let arguments = [name, listen.to_string()].into_iter().chain(nodes);
@@ -174,15 +175,15 @@ fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
     }
 }
 
-fn relocate(target: &Target, to: u64) -> Result<(), Failure> {
-    target.call("move", ("POST", &format!("/move/{to}")), &[])?;
+fn relocate(target: &Target, to: NodeId) -> Result<(), Failure> {
+    target.call("move", ("POST", &format!("/move/{}", to.0)), &[])?;
     let moved = target.wait(MOVE_TIMEOUT, |guest, is_alone| {
         let is_protected = is_alone || guest.record.backup.is_some();
         (guest.record.primary == Some(to) && is_protected).then(|| placement(guest))
     })?;
     let Some(placement) = moved else {
         target.call("move", ("DELETE", "/move"), &[])?;
-        let cause = format!("the move to n{to} did not finish within a minute, and was withdrawn");
+        let cause = format!("the move to {to} did not finish within a minute, and was withdrawn");
         return Err(target.failure(Kind::Unknown, "move", &cause));
     };
     tell(&placement);

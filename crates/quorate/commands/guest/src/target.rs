@@ -57,9 +57,9 @@ pub(super) fn placement(guest: &GuestSurvey<'_>) -> String {
     let backup = guest
         .record
         .backup
-        .map_or("without a backup".into(), |it| format!("with its backup on n{it}"));
+        .map_or("without a backup".into(), |it| format!("with its backup on {it}"));
     format!(
-        "{name} runs on n{primary}, {backup}; clients connect to {}",
+        "{name} runs on {primary}, {backup}; clients connect to {}",
         guest.addresses().join(" or ")
     )
 }

@@ -65,11 +65,11 @@ impl Drain {
     }
 
     fn what(&self) -> String {
-        format!("{} node {}", if self.cancel { "stop draining" } else { "drain" }, self.node.id())
+        format!("{} node {}", if self.cancel { "stop draining" } else { "drain" }, self.node.id().0)
     }
 
     fn ask(&self, method: &str) -> Result<DrainProgress, Failure> {
-        let request = format!("{method} /drain/{}", self.node.id());
+        let request = format!("{method} /drain/{}", self.node.id().0);
         let body = self.node.send(&request, &self.what(), "nothing was changed")?;
         serde_json::from_str(&body).map_err(|error| {
             Failure::new(Kind::Unknown, self.what(), error, "is it a Quorate node?")
@@ -107,7 +107,7 @@ impl Drain {
 
     /// Fails if waiting is pointless.
     fn check(&self, progress: &DrainProgress, is_stalled: bool) -> Result<(), Failure> {
-        let node = progress.node;
+        let node = progress.node.0;
         let left = progress.left();
         let stays = format!("the node stays draining until `quorate node drain {node} --cancel`");
         let (kind, cause, help) = match &progress.obstacle {
@@ -138,7 +138,7 @@ fn has_moved(old: &DrainProgress, new: &DrainProgress) -> bool {
 }
 
 fn state(progress: &DrainProgress) -> String {
-    let node = progress.node;
+    let node = progress.node.0;
     match progress {
         DrainProgress { draining: false, .. } => format!("node {node} is not draining"),
         DrainProgress { drained: true, .. } => format!(
@@ -150,7 +150,7 @@ fn state(progress: &DrainProgress) -> String {
 
 impl Remove {
     pub(crate) fn run(self) -> Result<Done, Failure> {
-        let id = self.node.id();
+        let id = self.node.id().0;
         let what = format!("remove node {id}");
         let done = if self.is_member(&what)? {
             member::remove(&self.node, &what)?;
@@ -172,7 +172,7 @@ impl Remove {
     }
 
     fn remove_worker(&self, what: &str) -> Result<String, Failure> {
-        let id = self.node.id();
+        let id = self.node.id().0;
         let query = if self.force { "?force=true" } else { "" };
         let help = format!(
             "nothing was changed; `quorate node drain {id}` empties a node, and --force removes a worker with what it holds"

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_cli::cluster::{NodeEntry, Role, node_directory};
+use quorate_contracts::NodeId;
 use quorate_server::{ETCD_PORT, MemberAddress, ServeConfig, ZOOKEEPER_PORT, ZOOKEEPER_TLS_PORT};
 
 /// Configures a node to share this machine with the other nodes. Each node gets task slots for its
@@ -14,7 +15,7 @@ fn share_machine(config: &mut ServeConfig, directory: &Path, nodes: usize) {
     let jobs = &mut services.jobs;
     jobs.slots.get_or_insert(cores.div_ceil(nodes) as u32);
     for disk in services.files.directories.iter().map(PathBuf::as_path).chain([directory]) {
-        jobs.hidden.extend((1..=nodes as u64).map(|id| node_directory(disk, id)));
+        jobs.hidden.extend((1..=nodes as u64).map(|id| node_directory(disk, NodeId(id))));
     }
     jobs.hidden.push(crate::up::s3::environment_file(directory));
     jobs.hidden.extend(own.source.clone());
@@ -47,7 +48,7 @@ pub(crate) fn local_config(
     let mut base = base.clone();
     share_machine(&mut base, directory, all.len());
     base.services.guests.listen = entry.guests;
-    base.services.guests.port_offset = entry.id.saturating_sub(1) as u16;
+    base.services.guests.port_offset = entry.id.0.saturating_sub(1) as u16;
     base.services.redis.listen = entry.redis;
     base.services.redis.sentinel_listen = entry.sentinel;
     base.services.files.listen = entry.webhdfs;

@@ -304,9 +304,9 @@ fn as_json(identity: Identity, found: &Inspection) -> Value {
     };
     let group = |group: &GroupReport| {
         json!({
-            "group": group.group.0,
+            "group": group.group,
             "term": group.hard_state.term.0,
-            "voted_for": group.hard_state.voted_for.map(|node| node.0),
+            "voted_for": group.hard_state.voted_for,
             "mark": group.mark.0,
             "base": group.base.to_string(),
             "last": group.last.to_string(),
@@ -318,7 +318,7 @@ fn as_json(identity: Identity, found: &Inspection) -> Value {
     let snapshot = |snapshot: &quorate_storage::SnapshotReport| {
         json!({
             "file": snapshot.file,
-            "group": snapshot.group.0,
+            "group": snapshot.group,
             "last": snapshot.last.to_string(),
             "bytes": snapshot.bytes,
         })
@@ -326,7 +326,7 @@ fn as_json(identity: Identity, found: &Inspection) -> Value {
     let problem = |problem: &Problem| json!({"file": problem.file, "byte": problem.byte, "what": problem.what});
     json!({
         "cluster": format!("{:x}", identity.cluster.0),
-        "node": identity.node.0,
+        "node": identity.node,
         "incarnation": format!("{:x}", identity.incarnation.0),
         "segments": found.segments.iter().map(segment).collect::<Vec<_>>(),
         "groups": found.groups.iter().map(group).collect::<Vec<_>>(),

@@ -104,7 +104,7 @@ impl Member {
 
 /// A demotion goes to an admin port, which `--servers` cannot name. So it must not name another cluster.
 fn check_same_cluster(reach: &Reach, node: &Subject) -> Result<(), Failure> {
-    let what = format!("demote member {}", node.id());
+    let what = format!("demote member {}", node.id().0);
     let cluster_id = |reach: &Reach| {
         reach.with_client(async |client| {
             let request = pb::MemberListRequest { linearizable: false };
@@ -125,7 +125,7 @@ fn check_same_cluster(reach: &Reach, node: &Subject) -> Result<(), Failure> {
 
 /// Removes a voter or a learner, and prints nothing.
 pub(crate) fn remove(node: &Subject, what: &str) -> Result<Done, Failure> {
-    let action = Action::Remove(Id { id: node.id() });
+    let action = Action::Remove(Id { id: node.id().0 });
     Reach::of(node.endpoints(Api::Etcd)?).with_client(async move |client| {
         action.ask(&client, false).await.map_err(|error| explain(what, error))?;
         Ok(Done::Yes)
@@ -133,7 +133,7 @@ pub(crate) fn remove(node: &Subject, what: &str) -> Result<Done, Failure> {
 }
 
 pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
-    let id = node.id();
+    let id = node.id().0;
     let help = "nothing was changed";
     let body = node.send(&format!("POST /demote/{id}"), &format!("demote member {id}"), help)?;
     tell(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });

@@ -124,7 +124,7 @@ impl Node {
 
 /// Any voter forwards the request to the leaders.
 fn lead(node: &Subject) -> Result<Done, Failure> {
-    let id = node.id();
+    let id = node.id().0;
     let help = "`quorate status` shows who leads";
     let body = node.send_to_member(
         &format!("POST /lead/{id}"),
@@ -138,7 +138,7 @@ fn lead(node: &Subject) -> Result<Done, Failure> {
 impl Target {
     fn start(self) -> Result<Done, Failure> {
         let id = self.node.id();
-        let what = format!("start node {id}");
+        let what = format!("start node {}", id.0);
         let directory =
             self.dir.map_or_else(up_directory, Ok)?.canonicalize().map_err(|error| {
                 Failure::new(Kind::Data, &what, error, "give the cluster's directory with --dir")
@@ -178,7 +178,7 @@ impl Target {
         }
         let address = entry.webhdfs.filter(|_| entry.role == Role::Worker);
         let address = address.unwrap_or(entry.zookeeper);
-        tell(&format!("node {id} serves {address}, as process {pid}"));
+        tell(&format!("node {} serves {address}, as process {pid}", id.0));
         Ok(Done::Yes)
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli_data::RevisionOptions;
-use quorate_contracts::{ClusterId, GroupId};
+use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_server::{CATALOG, LogEnd, RecoverError, Recovery, ServeConfig, Survivor, rejoin};
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ impl Recover {
     pub fn run(self) -> Result<Done, Failure> {
         let mut config = read_config(&self.config)?;
         config.check().map_err(|error| {
-            let what = format!("recover node {}", config.node);
+            let what = format!("recover node {}", config.node.0);
             Failure::new(Kind::Config, what, error, "docs/reference/settings.md lists the keys")
         })?;
         config.take_stored_role();
@@ -61,7 +61,7 @@ impl Recover {
         let explained = |error| explain(config, error);
         if let Some(cluster) = self.join {
             let done = rejoin(config, CATALOG, cluster).map_err(explained)?;
-            let node = config.node;
+            let node = config.node.0;
             let cluster = format!("{:x}", cluster.0);
             let value =
                 json!({ "node": node, "new_cluster": cluster, "old_files": done.old_files });
@@ -75,8 +75,10 @@ impl Recover {
         let survivor = Survivor::open(config, CATALOG).map_err(explained)?;
         let mut plan = Plan::new(&self.config, config, &survivor);
         if let Some(given_up) = &self.give_up {
-            plan.done =
-                Some(survivor.skipping(self.revisions.gap()).recover(given_up).map_err(explained)?);
+            let given_up = Vec::from_iter(given_up.iter().copied().map(NodeId));
+            plan.done = Some(
+                survivor.skipping(self.revisions.gap()).recover(&given_up).map_err(explained)?,
+            );
         }
         print(self.json, &plan.json(), &plan.in_words());
         Ok(if plan.done.is_some() { Done::Yes } else { Done::No })
@@ -92,41 +94,41 @@ struct Plan {
     config: PathBuf,
     /// Whether `init` or `join` has made the node.
     is_managed: bool,
-    node: u64,
+    node: NodeId,
     data_dir: PathBuf,
-    cluster: u64,
-    others: Vec<(u64, String)>,
+    cluster: ClusterId,
+    others: Vec<(NodeId, String)>,
     log_ends: Vec<LogEnd>,
     done: Option<Recovery>,
 }
 
 impl Plan {
     fn new(file: &std::path::Path, config: &ServeConfig, survivor: &Survivor) -> Self {
-        let others = survivor.members().iter().filter(|(id, _)| id.0 != config.node);
+        let others = survivor.members().iter().filter(|(id, _)| **id != config.node);
         Self {
             config: file.to_path_buf(),
             is_managed: config.managed,
             node: config.node,
             data_dir: config.data_dir.clone(),
-            cluster: survivor.cluster().0,
-            others: others.map(|(id, member)| (id.0, member.address.clone())).collect(),
+            cluster: survivor.cluster(),
+            others: others.map(|(id, member)| (*id, member.address.clone())).collect(),
             log_ends: survivor.log_ends(),
             done: None,
         }
     }
 
     fn other_ids(&self) -> String {
-        let ids: Vec<String> = self.others.iter().map(|(id, _)| id.to_string()).collect();
+        let ids: Vec<String> = self.others.iter().map(|(id, _)| id.0.to_string()).collect();
         ids.join(",")
     }
 
     fn in_words(&self) -> String {
         let others: Vec<String> =
-            self.others.iter().map(|(id, at)| format!("{id} ({at})")).collect();
+            self.others.iter().map(|(id, at)| format!("{} ({at})", id.0)).collect();
         let mut text = format!(
             "node {} of cluster {:x}, in {}\n\nWhat it has:\n",
-            self.node,
-            self.cluster,
+            self.node.0,
+            self.cluster.0,
             self.data_dir.display()
         );
         for LogEnd { group, term, last } in &self.log_ends {
@@ -156,7 +158,7 @@ Do this only if the other disks are lost for good. If the members can be started
 newer, restore it.
 Nothing was changed. To do it:
   quorate recover --config {config} --give-up {ids}",
-            node = self.node,
+            node = self.node.0,
             config = self.config.display(),
             ids = self.other_ids(),
         )
@@ -183,7 +185,7 @@ What to do next:
   quorate recover --config FILE --join {cluster:x}    on each stopped worker, which keeps its chunks; then start it
   {replace}
   rm -r {files}    the old files, once everything works",
-            node = self.node,
+            node = self.node.0,
             config = self.config.display(),
             files = files.join(" "),
         )
@@ -202,7 +204,7 @@ What to do next:
             self.others.iter().map(|(id, at)| json!({"id": id, "member": at})).collect();
         json!({
             "node": self.node,
-            "cluster": format!("{:x}", self.cluster),
+            "cluster": format!("{:x}", self.cluster.0),
             "groups": self.log_ends.iter().map(group).collect::<Vec<_>>(),
             "others": others,
             "done": self.done.is_some(),
@@ -227,7 +229,7 @@ fn name_of(group: GroupId) -> String {
 }
 
 fn explain(config: &ServeConfig, error: RecoverError) -> Failure {
-    let what = format!("recover node {}", config.node);
+    let what = format!("recover node {}", config.node.0);
     let (kind, help) = match error {
         RecoverError::DataDir(error) => return explain_data_dir(&what, error),
         RecoverError::OtherMembers { .. } => (

@@ -111,7 +111,7 @@ impl Serve {
         if let Some(parent) = parent {
             end_with(parent);
         }
-        let span = tracing::info_span!("node", n = config.node);
+        let span = tracing::info_span!("node", n = config.node.0);
         let _entered = span.enter();
         install_panic_hook(|_| false);
         continue_after_restart();
@@ -123,7 +123,7 @@ impl Serve {
         flush_backtraces();
         let ended = ended.map_err(|error| explain(&config, error))?;
         if ended != Ended::Stopped && !is_signalled.load(Ordering::Relaxed) {
-            let what = format!("restart node {}", config.node);
+            let what = format!("restart node {}", config.node.0);
             let error = restart.execute(ended, began.elapsed());
             return Err(Failure::new(Kind::Data, what, error, "start it again"));
         }
@@ -160,7 +160,7 @@ impl Source {
         config.check().map_err(|error| explained(error.into()))?;
         let owner =
             DataDir::identity_of(&config.data_dir).map_err(|error| explained(error.into()))?.node;
-        if owner.0 == config.node {
+        if owner == config.node {
             return Ok(());
         }
         let cause = format!("{} belongs to node {}", config.data_dir.display(), owner.0);
@@ -184,14 +184,14 @@ impl Format {
                 let config = read_zoo_cfg(path)?;
                 (config.own.data_dir, config.own.node)
             }
-            None => (self.dir.clone().unwrap_or_default(), self.node.unwrap_or_default()),
+            None => (self.dir.clone().unwrap_or_default(), NodeId(self.node.unwrap_or_default())),
         };
         let dir = absolute(&dir);
         let what = format!("make {} a data directory", dir.display());
         let cluster = self.cluster(&what)?;
-        let format = || DataDir::format(&dir, ClusterId(cluster), NodeId(node));
+        let format = || DataDir::format(&dir, ClusterId(cluster), node);
         as_owner_of(&dir, || format().map_err(|error| explain_data_dir(&what, error)))?;
-        tell(&format!("{} is node {node} of cluster {cluster:x}", dir.display()));
+        tell(&format!("{} is node {} of cluster {cluster:x}", dir.display(), node.0));
         Ok(Done::Yes)
     }
 
@@ -266,7 +266,7 @@ async fn stop(parent: Option<u32>, is_signalled: &Arc<AtomicBool>) -> Stop {
 }
 
 fn explain(config: &ServeConfig, error: ServeError) -> Failure {
-    let what = format!("run node {}", config.node);
+    let what = format!("run node {}", config.node.0);
     match error {
         ServeError::Config(error @ ConfigError::Unreadable { .. }) => {
             let help =

@@ -114,7 +114,7 @@ impl Up {
         let directory = self.make_directory()?;
         let _lock = lock(&directory)?;
         let stored = ClusterFile::read(&directory).unwrap_or_default();
-        if self.secure || is_enrolled(&directory, 1) {
+        if self.secure || is_enrolled(&directory, NodeId(1)) {
             return secure::run(&self, &directory, &stored, note);
         }
         let mut base = match &self.config {
@@ -259,9 +259,9 @@ impl Up {
                 "start it without --workers and --playground, or make a new one with another --dir";
             return Err(Failure::new(Kind::Usage, &what, cause, help));
         }
-        let is_formatted = |id: &u64| DataDir::is_formatted(&node_directory(directory, *id));
-        let is_founder = |id: &u64| !is_worker(directory, *id);
-        let there = (1..=9).filter(is_formatted).filter(is_founder).count();
+        let is_formatted = |id: &NodeId| DataDir::is_formatted(&node_directory(directory, *id));
+        let is_founder = |id: &NodeId| !is_worker(directory, *id);
+        let there = (1..=9).map(NodeId).filter(is_formatted).filter(is_founder).count();
         if there != 0 && there != usize::from(self.nodes) {
             let cause = format!("it holds a cluster of {there} nodes, not {}", self.nodes);
             let help = format!(
@@ -270,7 +270,7 @@ impl Up {
             );
             return Err(Failure::new(Kind::Usage, &what, cause, help));
         }
-        let cluster = match DataDir::identity_of(&node_directory(directory, 1)) {
+        let cluster = match DataDir::identity_of(&node_directory(directory, NodeId(1))) {
             Ok(identity) => identity.cluster,
             Err(_) => ClusterId(random_id(&what)?),
         };
@@ -282,8 +282,8 @@ impl Up {
             // prevents overwriting the configuration of a running node.
             let usable =
                 match there == 0 || (entry.role == Role::Worker && !is_formatted(&entry.id)) {
-                    true => DataDir::format(&node, cluster, NodeId(entry.id)),
-                    false => DataDir::open(&node, NodeId(entry.id)).map(drop),
+                    true => DataDir::format(&node, cluster, entry.id),
+                    false => DataDir::open(&node, entry.id).map(drop),
                 };
             usable.map_err(|error| explain_data_dir(&what, error))?;
             if there == 0 {
@@ -312,7 +312,7 @@ fn handle_signals() -> Result<Stop, Failure> {
 }
 
 /// Whether a node was first started as a worker.
-fn is_worker(directory: &Path, id: u64) -> bool {
+fn is_worker(directory: &Path, id: NodeId) -> bool {
     ServeConfig::read(&node_config(directory, id)).is_ok_and(|config| config.is_worker())
 }
 
@@ -349,8 +349,12 @@ fn lock(directory: &Path) -> Result<File, Failure> {
 /// Starts a node's process, which logs to a file in its data directory. The node exits when the
 /// process with pid `lives_for` exits. `None` stands for the current process, and `Some(0)` lets
 /// the node run independently.
-pub(crate) fn start(directory: &Path, id: u64, lives_for: Option<u32>) -> Result<Child, Failure> {
-    let what = format!("start node {id}");
+pub(crate) fn start(
+    directory: &Path,
+    id: NodeId,
+    lives_for: Option<u32>,
+) -> Result<Child, Failure> {
+    let what = format!("start node {}", id.0);
     let failed = |error: io::Error| {
         Failure::new(
             Kind::Data,
@@ -395,7 +399,7 @@ fn is_ready(status: &NodeStatus, waited: Duration) -> bool {
 
 /// The nodes that `up` started.
 #[derive(Default)]
-struct Children(Vec<(u64, Child)>);
+struct Children(Vec<(NodeId, Child)>);
 
 impl Children {
     /// Waits until all nodes are serving requests. Returns false if a signal arrives first.
@@ -427,7 +431,7 @@ impl Children {
     }
 
     /// Restarts a node and returns its pid.
-    fn start(&mut self, directory: &Path, id: u64) -> Result<u32, String> {
+    fn start(&mut self, directory: &Path, id: NodeId) -> Result<u32, String> {
         let in_words = |failure: Failure| failure.cause().to_owned();
         let child = start(directory, id, None).map_err(in_words)?;
         let pid = child.id();
@@ -437,7 +441,7 @@ impl Children {
     }
 
     /// Removes and returns a node that has exited.
-    fn ended(&mut self) -> Option<(u64, ExitStatus)> {
+    fn ended(&mut self) -> Option<(NodeId, ExitStatus)> {
         let found = self.0.iter_mut().enumerate().find_map(|(at, (id, child))| {
             child.try_wait().ok().flatten().map(|status| (at, *id, status))
         });
@@ -470,7 +474,7 @@ impl Drop for Children {
 /// Nodes that were restarted by `quorate node start`. They are not child processes of `quorate up`,
 /// but are monitored in the same way.
 #[derive(Default)]
-struct Adopted(BTreeMap<u64, u32>);
+struct Adopted(BTreeMap<NodeId, u32>);
 
 impl Adopted {
     fn look(&mut self, directory: &Path, children: &Children) {
@@ -478,13 +482,13 @@ impl Adopted {
         for node in &cluster.nodes {
             let own = children.0.iter().any(|(_, child)| child.id() == node.pid);
             if !own && is_alive(node.pid) && self.0.insert(node.id, node.pid) != Some(node.pid) {
-                say(&format!("node {} is back, as process {}", node.id, node.pid));
+                say(&format!("node {} is back, as process {}", node.id.0, node.pid));
             }
         }
         self.0.retain(|id, pid| {
             let alive = is_alive(*pid);
             if !alive {
-                say(&format!("node {id} ended"));
+                say(&format!("node {} ended", id.0));
             }
             alive
         });
@@ -501,7 +505,7 @@ pub(crate) enum NotStarted {
 
 /// Builds a failure message from the last lines of the node's log. If the node exited with a data
 /// or configuration error, the failure uses the same exit code.
-pub(crate) fn did_not_start(directory: &Path, id: u64, why: NotStarted) -> Failure {
+pub(crate) fn did_not_start(directory: &Path, id: NodeId, why: NotStarted) -> Failure {
     let (kind, cause) = match why {
         Ended(status) => {
             let kind = match status.code() {
@@ -519,7 +523,7 @@ pub(crate) fn did_not_start(directory: &Path, id: u64, why: NotStarted) -> Failu
     let last: Vec<&str> = last.into_iter().rev().collect();
     let cause = format!("{cause}; its log ends with:\n    {}", last.join("\n    "));
     let help = format!("the whole log is {}", log.display());
-    Failure::new(kind, format!("start node {id}"), cause, help)
+    Failure::new(kind, format!("start node {}", id.0), cause, help)
 }
 
 /// Checks that `up` has the credentials to poll the nodes' admin ports.
@@ -565,7 +569,7 @@ fn watch_over(
                     let _ = order.answer.send(done);
                 }
                 _ = tick.tick() => {
-                    while let Some((id, status)) = children.ended() {
+                    while let Some((NodeId(id), status)) = children.ended() {
                         say(&format!("node {id} ended with {status}; start it again with\n  \
                             quorate node start {id} --dir {}", announce::quoted(directory)));
                     }
@@ -607,7 +611,7 @@ mod tests {
             status.services.etcd.clients.serving = true;
             status
         };
-        assert!(is_ready(&node(Some(1)), Duration::ZERO));
+        assert!(is_ready(&node(Some(NodeId(1))), Duration::ZERO));
         assert!(!is_ready(&node(None), Duration::ZERO));
         assert!(is_ready(&node(None), TIMEOUT));
     }

@@ -10,6 +10,7 @@ use quorate_cli::request;
 use quorate_cli::target::{Api, Survey};
 use quorate_cli::terminal::{Table, bytes, colours, counted, left, right};
 use quorate_cli::units::parse_size;
+use quorate_contracts::NodeId;
 use quorate_runtime::users::check_name;
 use quorate_server::health::{Shard, shards};
 use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
@@ -184,7 +185,7 @@ fn create(mut cluster: Cluster, name: &str, options: &Value) -> Output {
 /// Whether each shard takes writes, and has every replica that it can have.
 fn has_started(cluster: &Cluster, instance: &RedisInstance) -> bool {
     let shards = shards_of(cluster, &instance.name);
-    let is_up = |id: &u64| cluster.nodes().any(|node| node.id == *id);
+    let is_up = |id: &NodeId| cluster.nodes().any(|node| node.id == *id);
     let is_ready =
         |shard: &Shard<'_>| shard.takes_writes() && !shard.missing().any(|id| is_up(&id));
     shards.len() == instance.shards.len() && shards.iter().all(is_ready)

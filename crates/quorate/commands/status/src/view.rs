@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::terminal::{Cell, Table, colours, left, right};
+use quorate_contracts::NodeId;
 use quorate_server::{ServicesStatus, ViewStatus};
 use serde_json::json;
 
@@ -78,9 +79,9 @@ fn list(views: &[ViewStatus]) -> String {
     if views.is_empty() {
         return NONE_YET.into();
     }
-    let names = |nodes: &[u64]| match nodes {
+    let names = |nodes: &[NodeId]| match nodes {
         [] => "-".into(),
-        _ => nodes.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(" "),
+        _ => nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" "),
     };
     let mut table = Table::new([
         left("view"),
@@ -111,6 +112,6 @@ fn show(view: &ViewStatus) -> String {
     let leaving =
         view.leaving.iter().map(|node| (node, "leaving: writes wait until its lease ends"));
     let lines =
-        serving.chain(joining).chain(leaving).map(|(node, role)| format!("\n  n{node}  {role}"));
+        serving.chain(joining).chain(leaving).map(|(node, role)| format!("\n  {node}  {role}"));
     format!("{}, epoch {}{}", view.name, view.epoch, lines.collect::<String>())
 }

@@ -1,5 +1,7 @@
 //! The chain of the default Redis. There is none until a client has used it.
 
+use quorate_contracts::NodeId;
+
 use super::{Cluster, Findings, Name};
 use crate::{NodeStatus, REDIS_CHAIN, RedisState, RedisStatus, ViewStatus};
 
@@ -30,7 +32,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     };
     let behind = cluster.answers().filter(is_behind).map(|node| node.id);
     let missing = replica.row.placed.iter().copied().filter(|id| !view.serving.contains(id));
-    let is_explained = |id: &u64| cluster.answer_of(*id).is_some_and(|it| trouble(it).is_some());
+    let is_explained = |id: &NodeId| cluster.answer_of(*id).is_some_and(|it| trouble(it).is_some());
     for id in missing.chain(behind).filter(|id| !is_explained(id)) {
         let next = "start that node; another one replaces it if there is one";
         found.add_on(Name::RedundancyLow, id, ["the Redis replica on ", " does not serve"], next);
@@ -39,7 +41,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
 
 fn examine_replica(node: &NodeStatus, found: &mut Findings) {
     if let Some((name, state, next)) = trouble(node) {
-        found.add(name, format!("n{} {state}", node.id), next);
+        found.add(name, format!("{} {state}", node.id), next);
     }
 }
 

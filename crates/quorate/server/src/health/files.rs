@@ -49,7 +49,7 @@ fn examine_disks(node: &NodeStatus, found: &mut Findings) {
         none if none.is_empty() => "its log says which".into(),
         problems => problems,
     };
-    let mut add = |name, state: &str, next| found.add(name, format!("n{} {state}", node.id), next);
+    let mut add = |name, state: &str, next| found.add(name, format!("{} {state}", node.id), next);
     if files.state == FilesState::Failed {
         add(Name::ComponentDown, "has stopped serving files", "its log says why");
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_contracts::NodeId;
+
 use super::{Cluster, Findings, Name};
 use crate::GuestStatus;
 
@@ -10,7 +12,7 @@ pub struct GuestSurvey<'a> {
     /// The report that contains the most recent version of the guest's record.
     pub record: &'a GuestStatus,
     /// Each node's report.
-    pub reports: BTreeMap<u64, &'a GuestStatus>,
+    pub reports: BTreeMap<NodeId, &'a GuestStatus>,
 }
 
 impl<'a> GuestSurvey<'a> {
@@ -39,7 +41,7 @@ impl<'a> GuestSurvey<'a> {
     pub fn problems(&self) -> impl Iterator<Item = String> {
         self.reports
             .iter()
-            .filter_map(|(node, it)| Some(format!("n{node}: {}", it.problem.as_ref()?)))
+            .filter_map(|(node, it)| Some(format!("{node}: {}", it.problem.as_ref()?)))
     }
 
     /// Whether the nodes of the view have lost their replicas, and have only their disks.
@@ -58,7 +60,7 @@ impl<'a> GuestSurvey<'a> {
     pub fn exposure(&self) -> String {
         let live = self.record.primary.and_then(|node| self.reports.get(&node));
         match self.record.backup {
-            Some(node) => format!("its backup's node n{node} is down"),
+            Some(node) => format!("its backup's node {node} is down"),
             None => live
                 .and_then(|it| it.unprotected.clone())
                 .unwrap_or("its primary is taking over".into()),

@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_contracts::NodeId;
+
 use super::{Cluster, Findings, Name};
 use crate::{NodeStatus, RedisReplicaStatus, RedisState};
 
 /// The replicas of one shard, by the nodes that have answered.
-pub struct Shard<'a>(BTreeMap<u64, &'a RedisReplicaStatus>);
+pub struct Shard<'a>(BTreeMap<NodeId, &'a RedisReplicaStatus>);
 
 impl<'a> Shard<'a> {
     /// The replicas that serve, with their nodes.
-    pub fn serving(&self) -> impl Iterator<Item = (u64, &'a RedisReplicaStatus)> {
+    pub fn serving(&self) -> impl Iterator<Item = (NodeId, &'a RedisReplicaStatus)> {
         let serves = |state| matches!(state, RedisState::Serving | RedisState::Leaving);
         self.0.iter().filter(move |(_, it)| serves(it.state)).map(|(id, it)| (*id, *it))
     }
@@ -26,7 +28,7 @@ impl<'a> Shard<'a> {
     }
 
     /// The nodes on which a replica is placed, but does not serve.
-    pub fn missing(&self) -> impl Iterator<Item = u64> {
+    pub fn missing(&self) -> impl Iterator<Item = NodeId> {
         let placed =
             BTreeSet::from_iter(self.0.values().flat_map(|it| it.row.placed.iter().copied()));
         placed.into_iter().filter(|id| self.serving().all(|(serving, _)| serving != *id))
@@ -56,7 +58,7 @@ pub fn shards<'a>(
 pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     let chains = cluster.answers().flat_map(|node| &node.services.redis.instance_chains);
     let mut unserved = BTreeSet::from_iter(chains);
-    let mut missing = BTreeMap::<u64, BTreeSet<&str>>::new();
+    let mut missing = BTreeMap::<NodeId, BTreeSet<&str>>::new();
     for (name, shards) in shards(cluster.answers()) {
         for shard in shards {
             shard.missing().for_each(|id| _ = missing.entry(id).or_default().insert(name));

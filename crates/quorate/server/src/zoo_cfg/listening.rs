@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use quorate_contracts::NodeId;
 use quorate_runtime::config::{ConfigError, MemberAddress};
 use quorate_zookeeper_service::{PORT, TLS_PORT};
 
@@ -76,7 +77,7 @@ impl Listening {
         }
         let everywhere = SocketAddr::new(self.everywhere, server.port);
         Ok(MemberAddress {
-            id: server.id,
+            id: NodeId(server.id),
             member_listen: (is_own && self.members_everywhere).then(|| everywhere.to_string()),
             member: format!("{}:{}", server.host, server.port),
             clients: Default::default(),

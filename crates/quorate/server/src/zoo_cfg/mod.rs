@@ -24,6 +24,7 @@ mod settings;
 
 use std::path::{Path, PathBuf};
 
+use quorate_contracts::NodeId;
 use quorate_runtime::config::{ConfigError, NodeConfig, directory_of};
 use quorate_zk::server::OpenWords;
 use quorate_zookeeper_service::Config;
@@ -103,7 +104,7 @@ impl Reader {
     fn read_config(&mut self, servers: Vec<Server>) -> Result<ServeConfig, ConfigError> {
         let own = NodeConfig {
             is_dual_stack: true,
-            node: self.node,
+            node: NodeId(self.node),
             data_dir: self.data_dir.clone(),
             ..NodeConfig::default()
         };

@@ -193,8 +193,8 @@ mod tests {
             let text = format!("dataDir=HERE\nclientPort=2181\n{lines}\n");
             let ZooCfg { config, warnings } = read(&[("myid", "0"), ("zoo.cfg", &text)]);
             config.check().unwrap();
-            let roles = config.members.iter().map(|member| (member.id, member.observer));
-            (config.node, roles.collect::<Vec<_>>(), warnings)
+            let roles = config.members.iter().map(|member| (member.id.0, member.observer));
+            (config.node.0, roles.collect::<Vec<_>>(), warnings)
         };
         let (own, roles, warnings) = ensemble(
             "server.0=a:1:2\nserver.1=b:1:2:OBSERVER\nserver.2=c:1:2\npeerType=Participant",

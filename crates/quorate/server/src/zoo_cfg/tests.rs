@@ -57,7 +57,7 @@ fn an_ensembles_file_is_read_as_is() {
     ]);
     assert_eq!(warnings, [""; 0]);
     config.check().unwrap();
-    assert_eq!(config.node, 2);
+    assert_eq!(config.node.0, 2);
     let zookeeper = &config.services.zookeeper;
     let timeouts = (zookeeper.session_timeout_min_ms, zookeeper.session_timeout_max_ms);
     assert_eq!(timeouts, (4_000, 40_000));
@@ -96,7 +96,7 @@ fn a_dynamic_file_holds_the_servers() {
 fn a_standalone_server_needs_neither_server_lines_nor_myid() {
     let ZooCfg { config, .. } = read(&[("zoo.cfg", "dataDir = HERE\nclientPort = 2181\n")]);
     config.check().unwrap();
-    assert_eq!((config.node, config.members.len()), (1, 1));
+    assert_eq!((config.node.0, config.members.len()), (1, 1));
     assert_eq!(config.services.zookeeper.connections_per_address_max, 60);
 }
 
@@ -217,7 +217,7 @@ fn the_only_server_needs_no_myid() {
     let text = "dataDir=HERE\nclientPort=2181\nserver.3=localhost:2888:3888\n";
     let ZooCfg { config, .. } = read(&[("zoo.cfg", text)]);
     config.check().unwrap();
-    assert_eq!((config.node, config.members.len()), (3, 1));
+    assert_eq!((config.node.0, config.members.len()), (3, 1));
 }
 
 #[test]

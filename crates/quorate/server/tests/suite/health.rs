@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_contracts::NodeId;
 use quorate_server::health::{Cluster, Health, Name, Node, Severity, assess};
 use quorate_server::{NodeStatus, REDIS_CHAIN};
 use serde_json::{Value, json};
@@ -55,7 +56,7 @@ fn health_with(changed: &[u64], change: &Value) -> Health {
     };
     let statuses = Vec::from_iter(ALL.iter().map(status));
     let nodes = ALL.iter().zip(&statuses).map(|(id, status)| Node {
-        id: Some(*id),
+        id: Some(NodeId(*id)),
         status: status.as_ref(),
         is_worker: false,
         is_removed: false,
@@ -210,7 +211,7 @@ fn observers_count_for_no_majority_and_a_part_of_the_cluster_is_not_whole() {
     let statuses = [1, 2, 3, 4, 5].map(status);
     let health = |asked: &[usize], up: &[usize]| {
         let nodes = asked.iter().map(|id| Node {
-            id: Some(*id as u64),
+            id: Some(NodeId(*id as u64)),
             status: up.contains(id).then(|| &statuses[id - 1]),
             is_worker: false,
             is_removed: false,

@@ -77,7 +77,7 @@ pub(crate) fn client_addresses(placement: &Placement) -> BTreeMap<NodeId, String
 /// The instances, for the Sentinel clients of the default one.
 pub(crate) fn masters(instances: &Instances, placement: &Placement) -> Vec<KnownMaster> {
     let addresses = client_addresses(placement);
-    let located = |node: &NodeId| Some((node.0, addresses.get(node)?.clone()));
+    let located = |node: &NodeId| Some((*node, addresses.get(node)?.clone()));
     let master = |(name, instance): (&String, &Instance)| {
         let shard = instance.shards.first()?;
         let others = shard.serving.iter().filter(|node| **node != shard.primary);

@@ -73,11 +73,11 @@ pub struct DescribedShard {
     /// Its first and its last slot.
     pub slots: [u16; 2],
     /// The nodes that must run a replica.
-    pub placed: Vec<u64>,
+    pub placed: Vec<NodeId>,
     /// The nodes with a serving replica, from head to tail. This may be a second out of date.
-    pub serving: Vec<u64>,
+    pub serving: Vec<NodeId>,
     /// The node that cluster and Sentinel clients are sent to.
-    pub primary: u64,
+    pub primary: NodeId,
 }
 
 impl Described {
@@ -88,9 +88,9 @@ impl Described {
             DescribedShard {
                 chain: instance.chain(name, number),
                 slots: [first, last],
-                placed: shard.nodes.iter().map(|node| node.0).collect(),
-                serving: shard.serving.iter().map(|node| node.0).collect(),
-                primary: shard.primary.0,
+                placed: shard.nodes.iter().copied().collect(),
+                serving: shard.serving.clone(),
+                primary: shard.primary,
             }
         };
         Self {

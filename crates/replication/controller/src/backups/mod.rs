@@ -8,6 +8,7 @@
 
 mod runner;
 
+use quorate_contracts::NodeId;
 use quorate_roster::{RecordEdit, Records, Section};
 use quorate_users::digest;
 use serde::{Deserialize, Serialize};
@@ -134,7 +135,7 @@ pub struct Schedule {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Claim {
     /// The voter.
-    pub node: u64,
+    pub node: NodeId,
     started_unix_s: u64,
     /// The digest of the token with which the run reads the cluster's data.
     token_sha256: String,
@@ -147,7 +148,7 @@ pub struct Run {
     pub number: u64,
     pub started_unix_ms: u64,
     pub ended_unix_ms: u64,
-    pub node: u64,
+    pub node: NodeId,
     pub backup: Option<String>,
     pub error: Option<String>,
 }

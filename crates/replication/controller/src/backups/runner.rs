@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, Time};
+use quorate_contracts::Time;
 use quorate_roster::{RecordEdit, Section};
 use quorate_users::digest;
 
@@ -92,7 +92,7 @@ impl Runner {
             return Some(Step::Stop);
         }
         let schedule = schedule?;
-        let changed = match (&self.state, schedule.running.as_ref().map(|it| NodeId(it.node))) {
+        let changed = match (&self.state, schedule.running.as_ref().map(|it| it.node)) {
             (State::Idle, _) if is_own => {
                 self.state = State::Running;
                 return Some(Step::Start);
@@ -145,7 +145,7 @@ impl Schedule {
         // The lowest ids tend to lead the groups, so they are asked last.
         let mut voters = Vec::from_iter(view.placement.roster.voters().into_iter().rev());
         if let Some(last) = self.runs.first()
-            && let Some(at) = voters.iter().position(|it| it.0 == last.node)
+            && let Some(at) = voters.iter().position(|it| *it == last.node)
         {
             voters.rotate_left(at + usize::from(last.error.is_some()));
         }
@@ -157,7 +157,7 @@ impl Schedule {
     fn claimed(self, view: View<'_>, token: &str) -> Self {
         let token_sha256 = digest(token.as_bytes());
         Self {
-            running: Some(Claim { node: view.node.0, started_unix_s: view.unix_s, token_sha256 }),
+            running: Some(Claim { node: view.node, started_unix_s: view.unix_s, token_sha256 }),
             next_unix_s: self.time_after(view.unix_s),
             keys_version: view.records.section_version(Section::KEYS),
             runs_begun: self.runs_begun + 1,

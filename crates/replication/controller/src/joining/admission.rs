@@ -16,7 +16,7 @@ pub enum Replaces {
     /// None.
     Nothing,
     /// The node with this id.
-    Node(u64),
+    Node(NodeId),
     /// The node with the new one's address, if there is one.
     SameAddress,
 }
@@ -92,7 +92,7 @@ fn find_replaced(
     let holder = addresses.iter().find(|(_, it)| **it == applicant.address).map(|(id, _)| *id);
     let replaced = match replaces {
         Replaces::Nothing => None,
-        Replaces::Node(id) => Some(NodeId(id)),
+        Replaces::Node(id) => Some(id),
         Replaces::SameAddress => holder,
     };
     if let Some(NodeId(id)) = holder.filter(|it| Some(*it) != replaced) {

@@ -183,7 +183,7 @@ impl World {
         assert!(self.nodes.iter().filter(|it| schedule.accepts(&it.token)).count() <= 1);
         assert!(schedule.runs.is_sorted_by(|newer, older| newer.number > older.number));
         if let Some(run) = schedule.runs.first().filter(|run| run.error.is_none()) {
-            let own = format!("{} of {}", run.number, run.node);
+            let own = format!("{} of {}", run.number, run.node.0);
             assert!(run.backup.as_ref() == Some(&own) && self.stored.contains(&own), "{run:?}");
         }
     }

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, LEVEL, Setup, assert_outcome};
 
 fn restart(cluster: &mut Cluster, only: &[u64]) -> Result<u64, Refusal> {
     let wish = RestartRequest {
-        only: only.iter().copied().collect(),
+        only: only.iter().copied().map(NodeId).collect(),
         timeout_s: 60,
         ..RestartRequest::default()
     };

@@ -25,7 +25,10 @@ fn the_records_of_level_6_keep_their_meaning() {
     let text = r#"{"restart":{"id":9,"cluster":7,"wish":{"only":[],"timeout_s":600,"allow_downtime":false,"by_command":false},"waiting":[1],"turn":{"node":2,"run":2,"is_granted":true},"done":[3],"end":null}}"#;
     let mut restart = with(Section::CONTROLLER, "operation", text);
     assert_eq!(restart.lead(0), "restarts n2");
-    assert_eq!(restart.survey(|it| restarts::last(it.view)).unwrap().done, [3]);
+    assert_eq!(
+        restart.survey(|it| restarts::last(it.view)).unwrap().done,
+        [quorate_contracts::NodeId(3)]
+    );
 }
 
 #[test]

@@ -16,6 +16,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body::Frame;
+use quorate_contracts::NodeId;
 use quorate_management::calls::ClusterQuery;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
@@ -52,7 +53,7 @@ pub(super) struct Broadcaster {
 
 impl Broadcaster {
     /// Starts the hub's task, which runs until the node stops.
-    pub(super) fn start(admin: AdminHandle, by: u64) -> Arc<Self> {
+    pub(super) fn start(admin: AdminHandle, by: NodeId) -> Arc<Self> {
         let latest = watch::Sender::default();
         let opened = Notify::new();
         let broadcaster = Arc::new(Self {

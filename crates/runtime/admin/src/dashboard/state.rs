@@ -8,17 +8,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use quorate_contracts::NodeId;
 use quorate_management::calls::{ClusterAnswers, Cursor, POINTS_MAX};
 use serde_json::{Value, json};
 
 /// The cluster's state, and the time series for the last few minutes.
 pub(super) struct ClusterState {
     /// The node that serves the pages.
-    by: u64,
+    by: NodeId,
     state: Value,
     /// The time at which `state` was collected, in milliseconds on this node's clock.
     at_ms: u64,
-    nodes: BTreeMap<u64, TimeSeries>,
+    nodes: BTreeMap<NodeId, TimeSeries>,
 }
 
 /// The time series of one node. Each data point starts with a timestamp, which uses the clock of
@@ -30,18 +31,18 @@ struct TimeSeries {
 }
 
 impl ClusterState {
-    pub(super) fn new(by: u64) -> Self {
+    pub(super) fn new(by: NodeId) -> Self {
         Self { by, state: Value::Null, at_ms: 0, nodes: BTreeMap::new() }
     }
 
     /// The newest data point received so far from each node.
-    pub(super) fn seen(&self) -> BTreeMap<u64, Cursor> {
+    pub(super) fn seen(&self) -> BTreeMap<NodeId, Cursor> {
         self.nodes.iter().map(|(id, curves)| (*id, curves.seen)).collect()
     }
 
     /// Returns the full state, which is sent to a newly opened page.
     pub(super) fn whole(&self) -> Value {
-        let points: BTreeMap<u64, _> =
+        let points: BTreeMap<NodeId, _> =
             self.nodes.iter().map(|(id, curves)| (*id, &curves.points)).collect();
         json!({ "at": self.at_ms, "whole": self.state, "points": points })
     }
@@ -164,19 +165,19 @@ mod tests {
         let status =
             json!({ "uptime_ms": uptime_ms, "groups": [{ "name": "kv", "commit": commit }] });
         let update = json!({ "status": status, "life": 7, "points": points, "trips_us": {} });
-        let answers = [(1, Some(update)), (2, None)].into();
+        let answers = [(NodeId(1), Some(update)), (NodeId(2), None)].into();
         ClusterAnswers {
             workers: BTreeMap::new(),
             answers,
-            members: [(1, Default::default()), (2, Default::default())].into(),
+            members: [(NodeId(1), Default::default()), (NodeId(2), Default::default())].into(),
         }
     }
 
     #[test]
     fn up_to_date_pages_receive_only_the_diff() {
-        let mut cluster = ClusterState::new(1);
+        let mut cluster = ClusterState::new(NodeId(1));
         cluster.take(100_000, answers_at(5_000, 8, &json!([[2_000, 1], [4_000, 2]])), &Value::Null);
-        assert_eq!(cluster.seen()[&1], Cursor { incarnation: 7, through_ms: 4_000 });
+        assert_eq!(cluster.seen()[&NodeId(1)], Cursor { incarnation: 7, through_ms: 4_000 });
         let next = cluster.take(101_000, answers_at(6_000, 9, &json!([[6_000, 3]])), &Value::Null);
         let changed = json!({ "nodes": { "0": { "uptime_ms": [6_000], "groups": { "0": { "commit": [9] } } } } });
         assert_eq!(
@@ -192,7 +193,7 @@ mod tests {
     /// Only the last few minutes of data are kept, no matter how long pages stay open.
     #[test]
     fn the_oldest_points_are_dropped_at_the_limit() {
-        let mut cluster = ClusterState::new(1);
+        let mut cluster = ClusterState::new(NodeId(1));
         for at in 1..=POINTS_MAX as u64 + 10 {
             cluster.take(
                 at * 2_000,

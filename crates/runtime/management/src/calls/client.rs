@@ -43,16 +43,16 @@ pub struct ClusterStatus<N = Value> {
     /// The status of each voter and learner that responded.
     pub nodes: Vec<N>,
     /// The ids of the members that did not respond.
-    pub unreachable: Vec<u64>,
+    pub unreachable: Vec<NodeId>,
     /// The round-trip time to each member, in microseconds.
     #[serde(default)]
-    pub round_trips_us: BTreeMap<u64, u64>,
+    pub round_trips_us: BTreeMap<NodeId, u64>,
     /// The member list, according to the node that handled the request.
     #[serde(default)]
-    pub members: BTreeMap<u64, MemberListed>,
+    pub members: BTreeMap<NodeId, MemberListed>,
     /// The workers, which are not members.
     #[serde(default = "BTreeMap::new", skip_serializing_if = "BTreeMap::is_empty")]
-    pub workers: BTreeMap<u64, WorkerListed<N>>,
+    pub workers: BTreeMap<NodeId, WorkerListed<N>>,
 }
 
 /// An entry of the member list.
@@ -130,7 +130,7 @@ impl MemberClient {
         let listed = roster
             .members
             .iter()
-            .map(|(id, member)| (id.0, MemberListed::new(member, self.catalog)));
+            .map(|(id, member)| (*id, MemberListed::new(member, self.catalog)));
         let mut cluster = ClusterStatus { members: listed.collect(), ..ClusterStatus::default() };
         let own = self.status().await.filter(|status| !status.is_worker());
         cluster.nodes.extend(own.map(|status| serde_json::json!(status)));
@@ -143,10 +143,10 @@ impl MemberClient {
                     // an unreachable member.
                     if cluster.unreachable.is_empty() {
                         let took = began.elapsed().as_micros() as u64;
-                        cluster.round_trips_us.insert(member.0, took);
+                        cluster.round_trips_us.insert(member, took);
                     }
                 }
-                None => cluster.unreachable.push(member.0),
+                None => cluster.unreachable.push(member),
             }
         }
         cluster.nodes.sort_by_key(|node| node["id"].as_u64());
@@ -164,12 +164,12 @@ impl MemberClient {
             return Err("this node is a worker; ask a voter".to_owned());
         }
         self.hand_over_unused(&status, to).await;
-        let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to.0));
+        let led_by_others = status.groups.into_iter().filter(|group| group.leader != Some(to));
         // Start the transfers in parallel, so that no group waits for another group's election.
         let asked: Vec<_> = led_by_others
             .map(|GroupStatus { id, name, leader, .. }| {
                 let client = self.clone();
-                let handed = async move { client.hand_over(GroupId(id), leader, to).await };
+                let handed = async move { client.hand_over(id, leader, to).await };
                 (name, spawn_local(handed))
             })
             .collect();
@@ -198,11 +198,11 @@ impl MemberClient {
         let mut up = self.members.connected();
         up.insert(self.own);
         let mut asked = Vec::new();
-        for group in groups.filter(|id| status.groups.iter().all(|it| it.id != id.0)) {
+        for group in groups.filter(|id| status.groups.iter().all(|it| it.id != *id)) {
             for voter in (&self.members.roster().voters() & &up).into_iter().filter(|it| *it != to)
             {
                 let client = self.clone();
-                let ask = async move { client.hand_over(group, Some(voter.0), to).await };
+                let ask = async move { client.hand_over(group, Some(voter), to).await };
                 asked.push(spawn_local(tokio::time::timeout(STATUS_TIMEOUT, ask)));
             }
         }
@@ -215,10 +215,10 @@ impl MemberClient {
     async fn hand_over(
         &self,
         group: GroupId,
-        leader: Option<u64>,
+        leader: Option<NodeId>,
         to: NodeId,
     ) -> Result<(), String> {
-        let leader = leader.map(NodeId).ok_or("no leader is known; try again in a moment")?;
+        let leader = leader.ok_or("no leader is known; try again in a moment")?;
         if leader == self.own {
             return calls::lead(&self.inbox, group, to).await.map(drop);
         }

@@ -18,19 +18,19 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default, Serialize)]
 pub struct AuditPage {
     /// Each entry with its node, the newest first.
-    entries: Vec<(u64, AuditLine)>,
+    entries: Vec<(NodeId, AuditLine)>,
     /// Whether older entries may match too.
     has_more: bool,
-    unanswered: Vec<u64>,
+    unanswered: Vec<NodeId>,
 }
 
 /// The figures of a cluster.
 #[derive(Default, Serialize)]
 pub struct ClusterHistory {
-    members: BTreeMap<u64, Series>,
+    members: BTreeMap<NodeId, Series>,
     /// The sum over the workers.
     workers: Series,
-    unanswered: Vec<u64>,
+    unanswered: Vec<NodeId>,
 }
 
 impl MemberClient {
@@ -38,14 +38,14 @@ impl MemberClient {
     pub(super) async fn ask_others<T: DeserializeOwned>(
         &self,
         request: &MemberRequest,
-    ) -> BTreeMap<u64, Option<T>> {
+    ) -> BTreeMap<NodeId, Option<T>> {
         let mut others: Vec<NodeId> = self.members.roster().members.into_keys().collect();
-        others.extend(self.members.placement().workers().map(|(id, _)| NodeId(id.0)));
+        others.extend(self.members.placement().workers().map(|(id, _)| id));
         others.retain(|node| *node != self.own);
         let mut answers = BTreeMap::new();
         // Relayed calls all count against the limit of one peer.
         for batch in others.chunks(CALLS_MAX / 2) {
-            let ask = |to: &NodeId| (to.0, self.ask(*to, request.clone(), TIMEOUT));
+            let ask = |to: &NodeId| (*to, self.ask(*to, request.clone(), TIMEOUT));
             for (node, answer) in Vec::from_iter(batch.iter().map(ask)) {
                 let json = answer.await.ok().and_then(Result::ok);
                 answers.insert(node, json.and_then(|json| serde_json::from_slice(&json).ok()));
@@ -61,7 +61,7 @@ impl MemberClient {
         let (own, others) =
             tokio::join!(self.users.audit().search(search), self.ask_others(&request));
         let mut page = AuditPage::default();
-        for (node, lines) in others.into_iter().chain([(self.own.0, own.ok())]) {
+        for (node, lines) in others.into_iter().chain([(self.own, own.ok())]) {
             page.unanswered.extend(lines.is_none().then_some(node));
             page.entries.extend(lines.into_iter().flatten().map(|line| (node, line)));
         }
@@ -76,16 +76,14 @@ impl Reporter {
     /// Collects the figures of all nodes.
     pub async fn cluster_history(&self, range: Range) -> ClusterHistory {
         let client = self.client();
-        let own = (client.own.0, self.history(range).await);
+        let own = (client.own, self.history(range).await);
         let members = client.members.roster().members;
         let others = client.ask_others(&MemberRequest::History(range)).await;
         let mut history = ClusterHistory::default();
         for (node, series) in others.into_iter().chain([own]) {
             match series {
                 None => history.unanswered.push(node),
-                Some(own) if members.contains_key(&NodeId(node)) => {
-                    _ = history.members.insert(node, own)
-                }
+                Some(own) if members.contains_key(&node) => _ = history.members.insert(node, own),
                 Some(own) => add_up(&mut history.workers, own),
             }
         }

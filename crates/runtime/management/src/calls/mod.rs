@@ -348,9 +348,9 @@ impl Calls {
 
 impl Administered for Calls {
     fn report(&self, status: &mut NodeStatus) {
-        status.links = self.link.peers().into_iter().map(|peer| peer.0).collect();
+        status.links = self.link.peers();
         let refusals = self.refusals.borrow();
-        status.rejections.extend(refusals.iter().map(|(voter, reason)| (voter.0, reason.clone())));
+        status.rejections.extend(refusals.iter().map(|(voter, reason)| (*voter, reason.clone())));
     }
 }
 

@@ -90,7 +90,7 @@ pub struct Cursor {
 /// A query to all members.
 pub enum ClusterQuery {
     /// Each member's status, and the data points that the caller has not received yet.
-    News(BTreeMap<u64, Cursor>),
+    News(BTreeMap<NodeId, Cursor>),
     /// Each member's clients.
     Clients,
     /// The clients that are watching this item on each member.
@@ -100,9 +100,7 @@ pub enum ClusterQuery {
 impl ClusterQuery {
     fn of(&self, member: NodeId) -> MemberRequest {
         match self {
-            Self::News(seen) => {
-                MemberRequest::News(seen.get(&member.0).copied().unwrap_or_default())
-            }
+            Self::News(seen) => MemberRequest::News(seen.get(&member).copied().unwrap_or_default()),
             Self::Clients => MemberRequest::Clients,
             Self::Watches(watched) => MemberRequest::Watches(watched.clone()),
         }
@@ -113,11 +111,11 @@ impl ClusterQuery {
 #[derive(Default)]
 pub struct ClusterAnswers {
     /// The member list.
-    pub members: BTreeMap<u64, MemberListed>,
+    pub members: BTreeMap<NodeId, MemberListed>,
     /// Each member's response, or `None` if the member did not respond.
-    pub answers: BTreeMap<u64, Option<Value>>,
+    pub answers: BTreeMap<NodeId, Option<Value>>,
     /// The workers' recent status, in answer to [`ClusterQuery::News`].
-    pub workers: BTreeMap<u64, WorkerListed>,
+    pub workers: BTreeMap<NodeId, WorkerListed>,
 }
 
 /// Answers dashboard queries.
@@ -129,10 +127,10 @@ struct Samples {
     incarnation: u64,
     history: RefCell<History>,
     /// The round-trip time to each member, in microseconds.
-    trips_us: RefCell<BTreeMap<u64, u64>>,
+    trips_us: RefCell<BTreeMap<NodeId, u64>>,
     measured: Cell<Option<Instant>>,
     /// The workers' status, and when to fetch it again.
-    workers: RefCell<Option<(BTreeMap<u64, WorkerListed>, Instant)>>,
+    workers: RefCell<Option<(BTreeMap<NodeId, WorkerListed>, Instant)>>,
 }
 
 impl Reporter {
@@ -247,9 +245,9 @@ impl Reporter {
         // round-trip time.
         if matches!(answer, Ok(Ok(_) | Err(Failure::Failed(_)))) {
             // Use a moving average, so that the displayed number is steady enough to read.
-            trips.entry(member.0).and_modify(|us| *us = (3 * *us + took) / 4).or_insert(took);
+            trips.entry(member).and_modify(|us| *us = (3 * *us + took) / 4).or_insert(took);
         } else {
-            trips.remove(&member.0);
+            trips.remove(&member);
         }
     }
 
@@ -259,7 +257,7 @@ impl Reporter {
         let members = members.roster().members;
         let listed = members
             .iter()
-            .map(|(id, member)| (id.0, MemberListed::new(member, self.0.client.catalog)))
+            .map(|(id, member)| (*id, MemberListed::new(member, self.0.client.catalog)))
             .collect();
         let others = members.into_keys().filter(|member| member != own);
         let ask = |to: NodeId| (to, self.0.client.ask(to, wanted.of(to), STATUS_TIMEOUT));
@@ -269,10 +267,10 @@ impl Reporter {
             ClusterQuery::News(_) => self.recent_workers().await,
             _ => BTreeMap::new(),
         };
-        if !workers.contains_key(&own.0)
+        if !workers.contains_key(own)
             && let Outcome::Done(json) = wanted.of(*own).run(self).await
         {
-            answers.insert(own.0, serde_json::from_slice(&json).ok());
+            answers.insert(*own, serde_json::from_slice(&json).ok());
         }
         for (member, answer) in asked {
             let answer = match answer.await {
@@ -280,12 +278,12 @@ impl Reporter {
                 Ok(Err(Failure::Failed(_))) => self.ask_older(member, &wanted).await,
                 _ => None,
             };
-            answers.insert(member.0, answer);
+            answers.insert(member, answer);
         }
         ClusterAnswers { members: listed, answers, workers }
     }
 
-    async fn recent_workers(&self) -> BTreeMap<u64, WorkerListed> {
+    async fn recent_workers(&self) -> BTreeMap<NodeId, WorkerListed> {
         if let Some((workers, until)) = &*self.0.workers.borrow()
             && Instant::now() < *until
         {

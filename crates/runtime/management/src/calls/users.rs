@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
 use quorate_rpc::{Failure, Outcome};
 use quorate_runtime::service::Services;
 use quorate_runtime::users::{Refusal, User};
@@ -40,9 +41,9 @@ impl MemberClient {
     }
 
     /// What each node has refused a user. A node that is down, or has an older build, gives `None`.
-    pub async fn refusals(&self, user: &str) -> BTreeMap<u64, Option<Vec<Refusal>>> {
+    pub async fn refusals(&self, user: &str) -> BTreeMap<NodeId, Option<Vec<Refusal>>> {
         let mut answers = self.ask_others(&MemberRequest::Refusals(user.into())).await;
-        answers.insert(self.own.0, Some(self.users.refusals().of(user)));
+        answers.insert(self.own, Some(self.users.refusals().of(user)));
         answers
     }
 }

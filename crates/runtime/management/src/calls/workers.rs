@@ -42,23 +42,22 @@ impl WorkerListed {
 
 impl MemberClient {
     /// Lists the workers, and fetches their status in parallel.
-    pub async fn workers(&self) -> BTreeMap<u64, WorkerListed> {
+    pub async fn workers(&self) -> BTreeMap<NodeId, WorkerListed> {
         let placement = self.members.placement();
         let mut workers: BTreeMap<_, _> =
-            placement.workers().map(|(id, row)| (id.0, WorkerListed::new(row))).collect();
-        let others: Vec<u64> = workers.keys().copied().filter(|id| *id != self.own.0).collect();
+            placement.workers().map(|(id, row)| (id, WorkerListed::new(row))).collect();
+        let others: Vec<NodeId> = workers.keys().copied().filter(|id| *id != self.own).collect();
         // Relayed calls all count against the limit of one peer.
         let batch = if self.relay.get().is_some() { CALLS_MAX / 2 } else { usize::MAX };
         for ids in others.chunks(batch) {
-            let ask =
-                |id: &u64| (*id, self.ask(NodeId(*id), MemberRequest::Status, STATUS_TIMEOUT));
+            let ask = |id: &NodeId| (*id, self.ask(*id, MemberRequest::Status, STATUS_TIMEOUT));
             for (id, answer) in ids.iter().map(ask).collect::<Vec<_>>() {
                 let json = answer.await.ok().and_then(Result::ok);
                 let status = json.and_then(|json| serde_json::from_slice(&json).ok());
                 workers.entry(id).and_modify(|worker| worker.status = status);
             }
         }
-        if let Some(own) = workers.get_mut(&self.own.0) {
+        if let Some(own) = workers.get_mut(&self.own) {
             own.status = self.status().await.map(|status| serde_json::json!(status));
         }
         workers

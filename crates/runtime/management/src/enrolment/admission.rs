@@ -23,13 +23,13 @@ pub(super) fn join_statement(applicant: &Applicant) -> String {
 }
 
 /// What a node signs to renew.
-pub(super) fn renew_statement(node: u64) -> String {
-    format!("quorate renew {node}")
+pub(super) fn renew_statement(node: NodeId) -> String {
+    format!("quorate renew {}", node.0)
 }
 
 /// What a node signs to change its address or its names.
-pub(super) fn move_statement(node: u64, claim: &Claim) -> String {
-    format!("quorate move {node} {}", serde_json::json!(claim))
+pub(super) fn move_statement(node: NodeId, claim: &Claim) -> String {
+    format!("quorate move {} {}", node.0, serde_json::json!(claim))
 }
 
 /// Checks that other nodes could dial a node, and that its names are well formed.
@@ -80,7 +80,7 @@ impl Enrolment {
         tracing::info!(node = node.0, address, replaced, "admitted a node");
         Ok(Welcome {
             cluster: known.view().cluster,
-            node: node.0,
+            node,
             shape: Shape::wanted(&records).ok_or_else(not_ready)?,
             voters: voters(&self.placement()),
             certificates,
@@ -105,18 +105,19 @@ impl Enrolment {
     fn verify(&self, request: &RenewRequest) -> Result<Applicant, EnrolError> {
         let RenewRequest { node, ref signature, ref claim, .. } = *request;
         let (records, authority) = self.authority()?;
-        if records.is_revoked(&node_name(NodeId(node))) {
-            return Err(Denied(format!("node {node} was removed from the cluster")));
+        if records.is_revoked(&node_name(node)) {
+            return Err(Denied(format!("node {} was removed from the cluster", node.0)));
         }
-        let known = Enrolled::read(&records, NodeId(node));
-        let known = known.ok_or_else(|| Unavailable(format!("node {node} is not known here")))?;
+        let known = Enrolled::read(&records, node);
+        let known =
+            known.ok_or_else(|| Unavailable(format!("node {} is not known here", node.0)))?;
         let is_own =
             |text: &str, signature| is_signed(&known.applicant.public_key, text, signature);
         let is_claimed = |(claim, signature): &(Claim, String)| {
             is_signed(&known.applicant.public_key, &move_statement(node, claim), signature)
         };
         if !is_own(&renew_statement(node), signature) || !claim.iter().all(is_claimed) {
-            return Err(Denied(format!("the key is not that of node {node}")));
+            return Err(Denied(format!("the key is not that of node {}", node.0)));
         }
         let Some((claim, _)) = claim else { return Ok(known.applicant) };
         let applicant = claim.applied_to(&known.applicant);
@@ -128,7 +129,7 @@ impl Enrolment {
     /// The certificates also name the host in the roster, which `node move` may have changed.
     pub(super) fn issue(&self, request: &RenewRequest) -> Result<NodeCertificates, EnrolError> {
         let Applicant { public_key, mut hosts, .. } = self.verify(request)?;
-        let node = NodeId(request.node);
+        let node = request.node;
         let listed = self.placement().roster.members.remove(&node);
         let listed = listed.map(|member| host_of(&member.address).to_owned());
         hosts.extend(listed.filter(|host| !hosts.contains(host)));
@@ -136,7 +137,7 @@ impl Enrolment {
     }
 
     async fn record(&self, request: &RenewRequest, claim: &Applicant) -> Result<(), EnrolError> {
-        let node = NodeId(request.node);
+        let node = request.node;
         let catalog = self.reporter.client().catalog;
         // A node that is cut off has an old view, and would only wait for its proposal to time out.
         let progress = self.roles.node.membership.has_converged().await;

@@ -6,6 +6,7 @@ use std::net::{IpAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
 use quorate_controller::RunId;
 use quorate_http1::{Connection, Head, connect};
 use quorate_runtime::address::host_of;
@@ -65,7 +66,7 @@ pub fn join(
 }
 
 pub(super) fn renew_request(
-    node: u64,
+    node: NodeId,
     run: RunId,
     key: &NodeKey,
     claim: Option<&Claim>,

@@ -41,7 +41,7 @@ impl Founding {
         edits.extend(first.add(&records, FIRST));
         records.apply(edits).map_err(io::Error::other)?;
         let voters = Default::default();
-        let welcome = Welcome { cluster, node: FIRST.0, shape, voters, certificates };
+        let welcome = Welcome { cluster, node: FIRST, shape, voters, certificates };
         Ok(Self { records, welcome, fingerprint: authority.fingerprint() })
     }
 

@@ -120,7 +120,7 @@ pub struct JoinRequest {
 /// The body of `POST /renew`.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct RenewRequest {
-    node: u64,
+    node: NodeId,
     signature: String,
     /// The node's new address or names, and a signature for them. Older builds ignore both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -146,11 +146,11 @@ pub struct Welcome {
     /// The cluster's id.
     pub cluster: ClusterId,
     /// The node's id.
-    pub node: u64,
+    pub node: NodeId,
     /// What `init` has chosen.
     pub shape: Shape,
     /// Each other voter's member address, and the address that its admin port listens on.
-    pub voters: BTreeMap<u64, (String, String)>,
+    pub voters: BTreeMap<NodeId, (String, String)>,
     /// The node's certificates.
     pub certificates: NodeCertificates,
 }
@@ -205,20 +205,20 @@ impl Enrolment {
 
     /// The voters' admin addresses, this node's first.
     fn admin_addresses(&self) -> Vec<String> {
-        let own = self.reporter.client().own.0;
+        let own = self.reporter.client().own;
         let mut voters = Vec::from_iter(voters(&self.placement()));
         voters.sort_by_key(|(id, _)| *id != own);
-        let address = |(id, (member, admin)): &(u64, (String, String))| {
-            reachable(admin, &self.roles.node.moves.resolve(NodeId(*id), member))
+        let address = |(id, (member, admin)): &(NodeId, (String, String))| {
+            reachable(admin, &self.roles.node.moves.resolve(*id, member))
         };
         voters.iter().map(address).collect()
     }
 }
 
-fn voters(placement: &Placement) -> BTreeMap<u64, (String, String)> {
+fn voters(placement: &Placement) -> BTreeMap<NodeId, (String, String)> {
     let voters = placement.roster.members.iter().filter(|(_, member)| member.votes);
     voters
-        .filter_map(|(id, it)| Some((id.0, (it.address.clone(), it.published.get(ADMIN)?.clone()))))
+        .filter_map(|(id, it)| Some((*id, (it.address.clone(), it.published.get(ADMIN)?.clone()))))
         .collect()
 }
 

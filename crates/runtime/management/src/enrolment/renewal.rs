@@ -161,7 +161,7 @@ impl Enrolment {
 
     pub(super) fn request(&self, claim: Option<&Claim>) -> io::Result<RenewRequest> {
         let key = NodeKey::read(&self.folder.0.join(KEY))?;
-        client::renew_request(self.reporter.client().own.0, self.roles.node.run, &key, claim)
+        client::renew_request(self.reporter.client().own, self.roles.node.run, &key, claim)
     }
 
     /// Sends a request to a voter's admin port.

@@ -53,17 +53,17 @@ pub enum RecoverError {
     #[error("{path}: {error}")]
     Io { path: PathBuf, error: io::Error },
     #[error("the other members are {}, not {}", names(.others), names(.named))]
-    OtherMembers { others: Vec<u64>, named: Vec<u64> },
+    OtherMembers { others: Vec<NodeId>, named: Vec<NodeId> },
     #[error("member {member} answers at {address}: it is not lost")]
     Answers { member: NodeId, address: String },
     #[error("the node is a worker, which holds no log")]
     Worker,
-    #[error("cluster {new:x} was not recovered from this node's cluster, {old:x}")]
-    Unrelated { old: u64, new: u64 },
+    #[error("cluster {:x} was not recovered from this node's cluster, {:x}", .new.0, .old.0)]
+    Unrelated { old: ClusterId, new: ClusterId },
 }
 
-fn names(ids: &[u64]) -> String {
-    let names: Vec<String> = ids.iter().map(u64::to_string).collect();
+fn names(ids: &[NodeId]) -> String {
+    let names: Vec<String> = ids.iter().map(|id| id.0.to_string()).collect();
     if names.is_empty() { "none".to_owned() } else { names.join(",") }
 }
 
@@ -103,7 +103,7 @@ impl Survivor {
     /// Opens a stopped node's data directory. Fails if the data is damaged, because no other member
     /// is left to repair it.
     pub fn open(config: &NodeConfig, catalog: Catalog) -> Result<Self, RecoverError> {
-        let data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
+        let data_dir = DataDir::open(&config.data_dir, config.node)?;
         if config.is_worker() {
             return Err(RecoverError::Worker);
         }
@@ -114,7 +114,7 @@ impl Survivor {
         }
         groups.remove(&views::GROUP);
         let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
-        let listed = roster.members.get(&NodeId(config.node)).cloned();
+        let listed = roster.members.get(&config.node).cloned();
         let own = listed
             .or_else(|| config.own_address().map(|own| catalog.member(own)))
             .unwrap_or_default();
@@ -134,9 +134,9 @@ impl Survivor {
     }
 
     /// The ids of the other members, which a recovery would remove from the cluster.
-    pub fn others(&self) -> Vec<u64> {
+    pub fn others(&self) -> Vec<NodeId> {
         let own = self.data_dir.identity().node;
-        self.roster.members.keys().filter(|id| **id != own).map(|id| id.0).collect()
+        self.roster.members.keys().filter(|id| **id != own).copied().collect()
     }
 
     /// The cluster that this member belongs to.
@@ -156,7 +156,7 @@ impl Survivor {
 
     /// Makes this node the only member. `given_up` must list all other members, and they must all
     /// be unreachable.
-    pub fn recover(mut self, given_up: &[u64]) -> Result<Recovery, RecoverError> {
+    pub fn recover(mut self, given_up: &[NodeId]) -> Result<Recovery, RecoverError> {
         self.check(given_up)?;
         let path = self.data_dir.log();
         let io = |error| RecoverError::Io { path: path.clone(), error };
@@ -182,10 +182,10 @@ impl Survivor {
         Ok(Recovery { cluster, old_files })
     }
 
-    fn check(&self, given_up: &[u64]) -> Result<(), RecoverError> {
+    fn check(&self, given_up: &[NodeId]) -> Result<(), RecoverError> {
         let others = self.others();
         let named = given_up.to_vec();
-        let sorted = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
+        let sorted = |ids: &[NodeId]| ids.iter().copied().collect::<BTreeSet<NodeId>>();
         if sorted(&others) != sorted(&named) {
             return Err(RecoverError::OtherMembers { others, named });
         }
@@ -365,7 +365,7 @@ mod tests {
     /// The configuration of node 3 in a three-node cluster whose other nodes are down.
     fn config(data_dir: PathBuf) -> NodeConfig {
         let member = |id| MemberAddress {
-            id,
+            id: NodeId(id),
             member: format!("127.0.0.1:{id}"),
             member_listen: None,
             clients: BTreeMap::new(),
@@ -374,7 +374,7 @@ mod tests {
             worker: false,
         };
         let members = (1..=3).map(member).collect();
-        NodeConfig { node: 3, data_dir, members, ..NodeConfig::default() }
+        NodeConfig { node: NodeId(3), data_dir, members, ..NodeConfig::default() }
     }
 
     /// Creates node 3's data directory, with a snapshot for one group and log entries for two
@@ -411,8 +411,8 @@ mod tests {
     fn recovery_makes_the_survivor_the_only_voter_and_keeps_its_data() {
         let config = directory("recover");
         let survivor = Survivor::open(&config, CATALOG).unwrap();
-        assert_eq!(survivor.others(), [1, 2]);
-        let recovery = survivor.recover(&[2, 1]).unwrap();
+        assert_eq!(survivor.others(), [NodeId(1), NodeId(2)]);
+        let recovery = survivor.recover(&[NodeId(2), NodeId(1)]).unwrap();
         assert_ne!(recovery.cluster, ClusterId(7));
         let data_dir = DataDir::open(&config.data_dir, NodeId(3)).unwrap();
         assert_eq!(data_dir.identity().cluster, recovery.cluster);
@@ -453,7 +453,7 @@ mod tests {
         stored.insert(GroupId::KEY_VALUE, id(10, 4), Skip::Proposed);
         stored.insert(views::GROUP, id(2, 1), Skip::Decided);
         stored.write(&path()).unwrap();
-        Survivor::open(&config, CATALOG).unwrap().recover(&[1, 2]).unwrap();
+        Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)]).unwrap();
         let kept = Vec::from_iter(StoredSkips::read(&path()).unwrap().all());
         assert_eq!(kept, [(GroupId::COORDINATION, id(3, 4), Skip::Decided)]);
         std::fs::remove_dir_all(&config.data_dir).unwrap();
@@ -474,7 +474,7 @@ mod tests {
         let again = Survivor::open(&config, CATALOG).unwrap();
         assert_eq!(again.cluster(), ClusterId(7));
         assert_eq!(again.log_ends()[1].last, EntryId::new(LogIndex(3), Term(4)));
-        again.recover(&[1, 2]).unwrap();
+        again.recover(&[NodeId(1), NodeId(2)]).unwrap();
         assert!(!generation.log().exists(), "what the first attempt left is gone");
         std::fs::remove_dir_all(&config.data_dir).unwrap();
     }
@@ -484,12 +484,13 @@ mod tests {
     fn recovery_refuses_a_wrong_member_list_or_a_reachable_member() {
         let mut config = directory("recover-refused");
         for named in [&[][..], &[1], &[1, 2, 3], &[1, 4]] {
-            let refused = Survivor::open(&config, CATALOG).unwrap().recover(named);
+            let named = Vec::from_iter(named.iter().copied().map(NodeId));
+            let refused = Survivor::open(&config, CATALOG).unwrap().recover(&named);
             assert!(matches!(refused, Err(RecoverError::OtherMembers { .. })), "{named:?}");
         }
         let there = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         config.members[1].member = there.local_addr().unwrap().to_string();
-        let refused = Survivor::open(&config, CATALOG).unwrap().recover(&[1, 2]);
+        let refused = Survivor::open(&config, CATALOG).unwrap().recover(&[NodeId(1), NodeId(2)]);
         assert!(matches!(refused, Err(RecoverError::Answers { member: NodeId(2), .. })));
         assert_eq!(DataDir::identity_of(&config.data_dir).unwrap().cluster, ClusterId(7));
         std::fs::remove_dir_all(&config.data_dir).unwrap();

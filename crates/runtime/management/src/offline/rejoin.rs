@@ -6,7 +6,7 @@
 
 use std::io;
 
-use quorate_contracts::{ClusterId, NodeId};
+use quorate_contracts::ClusterId;
 use quorate_roster::RosterVersion;
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::chains::Directory;
@@ -34,13 +34,13 @@ pub fn rejoin(
     catalog: Catalog,
     cluster: ClusterId,
 ) -> Result<Recovery, RecoverError> {
-    let data_dir = DataDir::open(&config.data_dir, NodeId(config.node))?;
+    let data_dir = DataDir::open(&config.data_dir, config.node)?;
     let old = data_dir.identity().cluster;
     if old == cluster {
         return Ok(Recovery { cluster, old_files: Vec::new() });
     }
     if with_checksum(cluster, old) != cluster {
-        return Err(RecoverError::Unrelated { old: old.0, new: cluster.0 });
+        return Err(RecoverError::Unrelated { old, new: cluster });
     }
     // A recovery starts the epochs of chains again, so equal ids no longer mean equal entries.
     for service in catalog.services() {
@@ -51,7 +51,7 @@ pub fn rejoin(
     // Any former member may be the survivor, and its roster may have a lower version.
     let mut roster = catalog.roster(&config.members);
     roster.members.extend(data_dir.roster()?.into_iter().flat_map(|stored| stored.members));
-    roster.members.remove(&NodeId(config.node));
+    roster.members.remove(&config.node);
     roster.members.values_mut().for_each(|member| member.votes = true);
     roster.version = RosterVersion(0);
 
@@ -64,13 +64,16 @@ pub fn rejoin(
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::NodeId;
+
     use super::*;
 
     #[test]
     fn a_node_joins_only_a_cluster_that_was_recovered_from_its_own() {
         let data_dir = std::env::temp_dir().join(format!("quorate-rejoin-{}", std::process::id()));
         DataDir::format(&data_dir, ClusterId(7), NodeId(4)).unwrap();
-        let config = NodeConfig { node: 4, data_dir: data_dir.clone(), ..NodeConfig::default() };
+        let config =
+            NodeConfig { node: NodeId(4), data_dir: data_dir.clone(), ..NodeConfig::default() };
         let recovered = successor(ClusterId(7)).unwrap();
         for (cluster, belongs_to) in [
             (ClusterId(8), ClusterId(7)),

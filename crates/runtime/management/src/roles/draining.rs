@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, LogIndex, NodeId};
+use quorate_contracts::{LogIndex, NodeId};
 use quorate_controller::draining::{Counts, DrainProgress, Holdings, successor};
 
 use super::{Request, Roles};
@@ -17,7 +17,7 @@ impl Roles {
         let held = self.node.services.holdings(node).await;
         let mut counts: Counts = held.iter().map(|it| (it.what.to_owned(), it.count)).collect();
         let groups = self.node.client.inbox.status().await.map(|status| status.groups);
-        let led = groups.map(|all| all.iter().filter(|it| it.leader == Some(node.0)).count());
+        let led = groups.map(|all| all.iter().filter(|it| it.leader == Some(node)).count());
         counts.insert(LEADERSHIPS.into(), led.map(|count| count as u64));
         let is_up = node == self.node.client.own || self.heard().contains(&node);
         Holdings { is_up, is_draining, counts }
@@ -49,10 +49,10 @@ impl Roles {
         let connected = client.members.connected();
         for group in client.inbox.status().await?.groups {
             let voters = group.followers.iter().filter(|it| group.voters.contains(&it.id));
-            let followers = voters.map(|it| (NodeId(it.id), LogIndex(it.matched)));
+            let followers = voters.map(|it| (it.id, LogIndex(it.matched)));
             let followers = followers.filter(|(id, _)| connected.contains(id));
             if let Some(successor) = successor(&placement, client.own, followers) {
-                _ = lead(&client.inbox, GroupId(group.id), successor).await;
+                _ = lead(&client.inbox, group.id, successor).await;
             }
         }
         Some(())

@@ -142,7 +142,7 @@ impl Roles {
         let (witness, _) = reports.into_iter().find(|(_, body)| is_newer(body))?;
         let to = client.ask_address(witness, moved).await?;
         let from = roster.members[&moved].address.clone();
-        self.node.moves.update(|moves| moves.insert(moved.0, Move { from, to }));
+        self.node.moves.update(|moves| moves.insert(moved, Move { from, to }));
         Some(())
     }
 

@@ -117,7 +117,7 @@ pub struct RoleList {
     /// The version of the placement table. It is 0 while the workers are not known.
     pub table_version: u64,
     /// `voter`, `learner` or `worker`, by id.
-    pub roles: BTreeMap<u64, String>,
+    pub roles: BTreeMap<NodeId, String>,
 }
 
 type Outcome = Result<Value, OperationError>;
@@ -126,7 +126,7 @@ impl Roles {
     /// Lists the nodes' roles.
     pub fn list(&self) -> RoleList {
         let placement = self.placement();
-        let role = |id: NodeId| Some((id.0, placement.role(id)?.name().to_owned()));
+        let role = |id: NodeId| Some((id, placement.role(id)?.name().to_owned()));
         RoleList {
             roster_version: placement.roster.version.0,
             table_version: placement.table.version.0,

@@ -114,7 +114,7 @@ impl Roles {
             let status: NodeStatus<BTreeMap<String, IgnoredAny>> =
                 serde_json::from_slice(&status.ok()?).ok()?;
             let roster = RosterReport::from_bytes(rosters.get(&node)?).ok()?;
-            let hears = status.links.iter().map(|id| NodeId(*id)).collect();
+            let hears = status.links.iter().copied().collect();
             Some((node, Report { roster, hears, ..from_status(&status) }))
         };
         statuses.into_iter().filter_map(report).collect()
@@ -188,14 +188,14 @@ impl Roles {
 }
 
 pub(super) fn system_group(status: &NodeStatus) -> Option<&GroupStatus> {
-    status.groups.iter().find(|group| group.id == GroupId::SYSTEM.0)
+    status.groups.iter().find(|group| group.id == GroupId::SYSTEM)
 }
 
 /// Whether a service's own group is parked, or the group that keeps the view of its chain.
 fn is_parked(service: &Descriptor, groups: &[GroupStatus]) -> bool {
     let has_chain = matches!(service.backup, Backup::Chain(..));
     let mut parked = groups.iter().filter(|group| group.parked_at().is_some());
-    parked.any(|group| group.service == service.name || has_chain && group.id == views::GROUP.0)
+    parked.any(|group| group.service == service.name || has_chain && group.id == views::GROUP)
 }
 
 /// A promise counts only if the replica has made it with the newest skips.
@@ -206,7 +206,7 @@ fn replica_report(group: &GroupStatus, has_all_skips: bool) -> (GroupId, Replica
         stuck_at: group.outage.and_then(|it| it.outage().entry()),
         has_promised: is_current && group.outage.is_some_and(|it| it.has_promised),
     };
-    (GroupId(group.id), report)
+    (group.id, report)
 }
 
 /// The part of a report that every build has in its status.

@@ -130,7 +130,7 @@ impl Roles {
         let status = self.node.client.inbox.status().await;
         let groups = status.ok_or_else(|| Refused("this node is stopping".into()))?.groups;
         let group = find_group(&groups, &request.group)?;
-        let id = GroupId(group.id);
+        let id = group.id;
         let entry = match self.recorded(id, request.index) {
             Some((entry, _)) => entry,
             None => {

@@ -184,7 +184,7 @@ impl Run {
             (Kind::Join | Kind::Replace, ..15) => self.operator.invite(site, at),
             (Kind::Join, ..25) => self.operator.add_joiner(Replaces::Nothing),
             (Kind::Replace, ..20) if voters.len() > 2 => {
-                self.operator.add_joiner(Replaces::Node(node.0))
+                self.operator.add_joiner(Replaces::Node(node))
             }
             (Kind::Join | Kind::Replace, _) => self.operator.join(site, at)?,
             (Kind::Restart, ..10) => site.hang_disk(node),

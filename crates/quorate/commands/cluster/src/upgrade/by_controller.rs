@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind, say};
+use quorate_contracts::NodeId;
 use quorate_management::roles::{End, RestartProgress, RestartRequest};
 use serde_json::{Value, json};
 
@@ -19,15 +20,15 @@ const GRACE: Duration = Duration::from_secs(15);
 #[derive(Default)]
 struct Shown {
     done: usize,
-    restarting: Option<u64>,
+    restarting: Option<NodeId>,
     waits_for: Option<String>,
 }
 
 impl Upgrade {
     pub(super) fn by_controller(&self, first: &Survey) -> Result<(), Failure> {
-        check_downtime(first, &order(first, &self.only)?, self.allow_downtime)?;
+        check_downtime(first, &order(first, &self.only())?, self.allow_downtime)?;
         let wish = RestartRequest {
-            only: self.only.iter().copied().collect(),
+            only: self.only().into_iter().collect(),
             timeout_s: self.timeout,
             allow_downtime: self.allow_downtime,
             by_command: self.run.is_some(),
@@ -85,10 +86,10 @@ impl Upgrade {
         &self,
         survey: &Survey,
         admins: &[Address],
-        node: u64,
+        node: NodeId,
     ) -> Result<(), Failure> {
         let Some(command) = &self.run else { return Ok(()) };
-        run_command(command, survey, node, &format!("restart n{node}")).inspect_err(|_| {
+        run_command(command, survey, node, &format!("restart {node}")).inspect_err(|_| {
             admins
                 .iter()
                 .find(|admin| request::<Value>(admin, "DELETE /restarts", "", WHAT).is_ok());
@@ -98,16 +99,16 @@ impl Upgrade {
 
 impl Shown {
     /// Says that a node restarts. Returns false if that has been said.
-    fn restart(&mut self, node: u64) -> bool {
+    fn restart(&mut self, node: NodeId) -> bool {
         let is_new = self.restarting.replace(node) != Some(node);
         if is_new {
-            say(&format!("restarting n{node}"));
+            say(&format!("restarting {node}"));
         }
         is_new
     }
 
     /// Whether a record is not from a member that lags.
-    fn is_new(&self, done: &[u64]) -> bool {
+    fn is_new(&self, done: &[NodeId]) -> bool {
         done.len() == self.done
     }
 }

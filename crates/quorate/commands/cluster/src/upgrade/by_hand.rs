@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Failure, Kind, say};
+use quorate_contracts::NodeId;
 use quorate_management::roles::Restarter;
 use quorate_server::NodeStatus;
 use quorate_server::health::assess_gathered;
@@ -20,14 +21,14 @@ const VOTERS_MIN: usize = 3;
 impl Upgrade {
     /// `is_held` says whether the level is held already, if --hold asks for that.
     pub(super) fn by_hand(&self, first: &Survey, mut is_held: bool) -> Result<(), Failure> {
-        let order = order(first, &self.only)?;
+        let order = order(first, &self.only())?;
         self.check(first, &order)?;
         let cluster = first.nodes().next().map(|node| node.cluster.clone()).unwrap_or_default();
         let timeout = Duration::from_secs(self.timeout);
         let watch = Watch { admins: first.admins(), cluster, timeout };
         let mut survey = watch.until_whole("begin the upgrade", None)?;
         for &id in &order {
-            let what = format!("restart n{id}");
+            let what = format!("restart {id}");
             let before = survey.nodes().find(|node| node.id == id).ok_or_else(|| {
                 Failure::new(
                     Kind::Refused,
@@ -39,13 +40,13 @@ impl Upgrade {
             if self.hold && !is_held {
                 hold::before_restart(&survey, id)?;
             }
-            say(&format!("restarting n{id}"));
+            say(&format!("restarting {id}"));
             match &self.run {
                 Some(command) => run_command(command, &survey, id, &what)?,
                 None => ask_to_restart(&survey, id, &what)?,
             }
             let restarted = Some((id, before.unix_ms));
-            survey = watch.until_whole(&format!("go on after n{id}"), restarted)?;
+            survey = watch.until_whole(&format!("go on after {id}"), restarted)?;
             print_return(&survey, id);
             if self.hold && !is_held {
                 is_held = hold::set(&survey)?;
@@ -55,11 +56,11 @@ impl Upgrade {
     }
 
     /// Refuses an upgrade that would cause an outage, or that could not be finished.
-    fn check(&self, survey: &Survey, order: &[u64]) -> Result<(), Failure> {
+    fn check(&self, survey: &Survey, order: &[NodeId]) -> Result<(), Failure> {
         check_downtime(survey, order, self.allow_downtime)?;
         match order.iter().find(|id| self.run.is_none() && survey.admin_of(**id).is_none()) {
             Some(id) => {
-                let cause = format!("the admin port of n{id} cannot be reached from here");
+                let cause = format!("the admin port of {id} cannot be reached from here");
                 Err(Failure::new(Kind::Refused, "begin the upgrade", cause, USE_RUN))
             }
             None => Ok(()),
@@ -69,7 +70,7 @@ impl Upgrade {
 
 pub(super) fn check_downtime(
     survey: &Survey,
-    order: &[u64],
+    order: &[NodeId],
     is_allowed: bool,
 ) -> Result<(), Failure> {
     let voters = || survey.cluster.members.iter().filter(|(_, member)| member.votes);
@@ -86,15 +87,15 @@ const USE_RUN: &str = "restart the nodes with a command of your own, with --run"
 
 /// The nodes in the order of their restarts. Workers come first, because the members take up a new
 /// build's formats as soon as all members have it. Leaders come last, which saves elections.
-pub(super) fn order(survey: &Survey, only: &[u64]) -> Result<Vec<u64>, Failure> {
-    let groups_led = |id: &u64| {
+pub(super) fn order(survey: &Survey, only: &[NodeId]) -> Result<Vec<NodeId>, Failure> {
+    let groups_led = |id: &NodeId| {
         let groups = survey.nodes().filter(|node| node.id == *id).flat_map(|node| &node.groups);
         groups.filter(|group| group.role.is_leader()).count()
     };
-    let mut ids: Vec<u64> =
+    let mut ids: Vec<NodeId> =
         survey.cluster.workers.keys().chain(survey.cluster.members.keys()).copied().collect();
     if let Some(id) = only.iter().find(|id| !ids.contains(id)) {
-        let what = format!("restart n{id}");
+        let what = format!("restart {id}");
         let help = "`quorate status` lists the nodes";
         return Err(Failure::new(Kind::Refused, what, "the cluster has no such node", help));
     }
@@ -103,12 +104,13 @@ pub(super) fn order(survey: &Survey, only: &[u64]) -> Result<Vec<u64>, Failure> 
     Ok(ids)
 }
 
-fn ask_to_restart(survey: &Survey, id: u64, what: &str) -> Result<(), Failure> {
+fn ask_to_restart(survey: &Survey, id: NodeId, what: &str) -> Result<(), Failure> {
     let failed = |kind, cause: String| Failure::new(kind, what, cause, USE_RUN);
     let admin = survey.admin_of(id);
     let admin = admin.ok_or_else(|| failed(Kind::Unreachable, "it has no admin port".into()))?;
-    let answer = admin::request(admin.clone(), &format!("POST /restart/{id}"), Restarter::TIMEOUT)
-        .and_then(|answer| Ok((answer.status, answer.text()?)));
+    let answer =
+        admin::request(admin.clone(), &format!("POST /restart/{}", id.0), Restarter::TIMEOUT)
+            .and_then(|answer| Ok((answer.status, answer.text()?)));
     match answer.map_err(|error| failed(Kind::Unknown, format!("{admin}: {error}")))? {
         (200, _) => Ok(()),
         (404, _) => Err(failed(Kind::Refused, "its build cannot restart itself".into())),
@@ -127,7 +129,7 @@ struct Watch {
 impl Watch {
     /// Waits until any one node can stop. `restarted` is a node, and a time on its clock after which
     /// it must have started.
-    fn until_whole(&self, what: &str, restarted: Option<(u64, u64)>) -> Result<Survey, Failure> {
+    fn until_whole(&self, what: &str, restarted: Option<(NodeId, u64)>) -> Result<Survey, Failure> {
         let began = Instant::now();
         let mut calm = 0;
         let mut told = String::new();
@@ -150,7 +152,7 @@ impl Watch {
     }
 
     /// Returns the cluster's status, or why no node may stop.
-    fn look(&self, restarted: Option<(u64, u64)>) -> Result<Survey, String> {
+    fn look(&self, restarted: Option<(NodeId, u64)>) -> Result<Survey, String> {
         let survey = Survey::take(&self.admins).map_err(|failure| failure.cause().to_owned())?;
         if survey.nodes().any(|node| node.cluster != self.cluster) {
             return Err(format!("{} belongs to another cluster", survey.via));
@@ -158,7 +160,7 @@ impl Watch {
         if let Some((id, after_ms)) = restarted {
             let is_old = |node: &NodeStatus| node.unix_ms.saturating_sub(node.uptime_ms) < after_ms;
             if survey.nodes().any(|node| node.id == id && is_old(node)) {
-                return Err(format!("n{id} has not restarted"));
+                return Err(format!("{id} has not restarted"));
             }
         }
         let health = assess_gathered(&survey.cluster);
@@ -182,8 +184,11 @@ mod tests {
         });
         let via = Address::resolve("127.0.0.1:1").unwrap();
         let survey = Survey { via, cluster: serde_json::from_value(cluster).unwrap() };
-        assert_eq!(order(&survey, &[]).unwrap(), [4, 2, 3, 1]);
-        assert_eq!(order(&survey, &[1, 3]).unwrap(), [3, 1]);
-        assert_eq!(order(&survey, &[9]).unwrap_err().cause(), "the cluster has no such node");
+        assert_eq!(order(&survey, &[]).unwrap(), [4, 2, 3, 1].map(NodeId));
+        assert_eq!(order(&survey, &[1, 3].map(NodeId)).unwrap(), [3, 1].map(NodeId));
+        assert_eq!(
+            order(&survey, &[NodeId(9)]).unwrap_err().cause(),
+            "the cluster has no such node"
+        );
     }
 }

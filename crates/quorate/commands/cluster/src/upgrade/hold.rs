@@ -7,6 +7,7 @@ use quorate_cli::admin::Address;
 use quorate_cli::data_dir::{as_owner_of, unwritable};
 use quorate_cli::failure::{Failure, Kind, tell};
 use quorate_cli::target::Target;
+use quorate_contracts::NodeId;
 use quorate_management::level::HOLD_FILE;
 use quorate_management::roles::Level;
 use quorate_runtime::disk::write_atomically;
@@ -32,7 +33,7 @@ pub(super) fn set(survey: &Survey) -> Result<bool, Failure> {
 }
 
 /// The only member raises the level as soon as it has the new build, so it gets the hold as a file.
-pub(super) fn before_restart(survey: &Survey, id: u64) -> Result<(), Failure> {
+pub(super) fn before_restart(survey: &Survey, id: NodeId) -> Result<(), Failure> {
     let is_last =
         |node: &quorate_server::NodeStatus| node.id == id || node.build_level >= CONTROLLER;
     if !survey.cluster.members.contains_key(&id) || !survey.cluster.nodes.iter().all(is_last) {
@@ -43,10 +44,10 @@ pub(super) fn before_restart(survey: &Survey, id: u64) -> Result<(), Failure> {
     let cluster = survey.nodes().next().map(|node| node.cluster.clone());
     let is_its_own = |data_dir: &std::path::PathBuf| {
         let identity = DataDir::identity_of(data_dir);
-        identity.is_ok_and(|it| it.node.0 == id && Some(format!("{:x}", it.cluster.0)) == cluster)
+        identity.is_ok_and(|it| it.node == id && Some(format!("{:x}", it.cluster.0)) == cluster)
     };
     let Some(data_dir) = data_dir.filter(is_its_own) else {
-        let cause = format!("n{id} would raise the level as soon as it has the new build");
+        let cause = format!("{id} would raise the level as soon as it has the new build");
         let help = format!(
             "run the command on its host; or create the file {HOLD_FILE} in its data directory, and leave out --hold"
         );

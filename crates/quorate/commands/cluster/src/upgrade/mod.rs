@@ -19,6 +19,7 @@ use quorate_cli::failure::{Done, Failure, Kind, tell};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target;
 use quorate_cli::units;
+use quorate_contracts::NodeId;
 use quorate_management::roles::Operation;
 use quorate_runtime::level::CONTROLLER;
 use quorate_server::{ServicesStatus, host_of};
@@ -96,6 +97,10 @@ impl Upgrade {
         }
         Ok(Done::Yes)
     }
+
+    fn only(&self) -> Vec<NodeId> {
+        self.only.iter().copied().map(NodeId).collect()
+    }
 }
 
 /// Sends a request for the controller. `what` names it in an error message.
@@ -120,17 +125,17 @@ fn request<T: DeserializeOwned>(
     }
 }
 
-fn print_return(survey: &Survey, id: u64) {
+fn print_return(survey: &Survey, id: NodeId) {
     let version = survey.nodes().find(|node| node.id == id).map_or("", |it| &it.version);
-    tell(&format!("n{id} is back, with version {version}"));
+    tell(&format!("{id} is back, with version {version}"));
 }
 
-fn run_command(command: &str, survey: &Survey, id: u64, what: &str) -> Result<(), Failure> {
+fn run_command(command: &str, survey: &Survey, id: NodeId, what: &str) -> Result<(), Failure> {
     let member = survey.cluster.members.get(&id).map(|member| &*member.address);
     let address = member.or(survey.cluster.workers.get(&id).map(|worker| &*worker.address));
     let ended = Command::new("sh")
         .args(["-c", command])
-        .env("QUORATE_NODE_ID", id.to_string())
+        .env("QUORATE_NODE_ID", id.0.to_string())
         .env("QUORATE_NODE_HOST", host_of(address.unwrap_or_default()))
         .status();
     let cause = match ended {

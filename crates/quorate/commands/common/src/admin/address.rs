@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
 use quorate_runtime::address::check_address;
 use serde::Deserialize;
 
@@ -76,12 +77,12 @@ pub(crate) fn local_addresses() -> Vec<SocketAddr> {
 fn installed_address() -> Option<SocketAddr> {
     #[derive(Deserialize)]
     struct Config {
-        node: u64,
+        node: NodeId,
         members: Vec<Member>,
     }
     #[derive(Deserialize)]
     struct Member {
-        id: u64,
+        id: NodeId,
         admin: SocketAddr,
     }
     let config: Config = toml::from_str(&std::fs::read_to_string(INSTALLED_CONFIG).ok()?).ok()?;

@@ -3,6 +3,8 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
+use quorate_contracts::NodeId;
+
 use super::{NodeEntry, Role};
 
 /// A kind of port that every node has.
@@ -176,7 +178,7 @@ impl Layout {
     /// The nodes' entries for `cluster.json`.
     pub fn entries(&self) -> Vec<NodeEntry> {
         let entry = |index: u16| {
-            let mut node = NodeEntry::without_ports(u64::from(index) + 1);
+            let mut node = NodeEntry::without_ports(NodeId(u64::from(index) + 1));
             node.role = if index < self.voters { Role::Voter } else { Role::Worker };
             for (port, first) in &self.ports {
                 (port.set)(&mut node, loopback(first + index));

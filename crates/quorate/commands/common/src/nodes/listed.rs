@@ -1,5 +1,6 @@
 //! Reconciles the nodes that the user specified with the cluster's current member list.
 
+use quorate_contracts::NodeId;
 use quorate_management::calls::{ClusterStatus, WorkerListed};
 use quorate_runtime::status::NodeStatus;
 use serde::de::DeserializeOwned;
@@ -58,7 +59,7 @@ fn put_right<S: Default>(
 }
 
 /// The row of a worker that another node has listed.
-pub fn worker_row<S>((id, worker): (u64, WorkerListed<NodeStatus<S>>)) -> Row<S> {
+pub fn worker_row<S>((id, worker): (NodeId, WorkerListed<NodeStatus<S>>)) -> Row<S> {
     let WorkerListed { admin, rack, status, .. } = worker;
     let admin = admin.and_then(|admin| Address::resolve(&admin).ok());
     Row { id: Some(id), admin, status, closed: false, removed: false, is_worker: true, rack }
@@ -71,28 +72,28 @@ mod tests {
     use super::*;
 
     fn node(id: u64) -> NodeStatus<()> {
-        NodeStatus { id, roster_version: 3, ..NodeStatus::default() }
+        NodeStatus { id: NodeId(id), roster_version: 3, ..NodeStatus::default() }
     }
 
     fn row(id: u64, answers: bool) -> Row<()> {
-        Row { id: Some(id), status: answers.then(|| node(id)), ..Row::default() }
+        Row { id: Some(NodeId(id)), status: answers.then(|| node(id)), ..Row::default() }
     }
 
     /// n1 and n2 were removed, but n1 is still running. n4 and n5 were added, but n5 has not
     /// started.
     #[test]
     fn rows_follow_the_member_list_rather_than_the_queried_nodes() {
-        let member = |id| (id, MemberListed { votes: true, ..MemberListed::default() });
+        let member = |id| (NodeId(id), MemberListed { votes: true, ..MemberListed::default() });
         let cluster = ClusterStatus {
             nodes: vec![node(3), node(4)],
-            unreachable: vec![5],
+            unreachable: vec![NodeId(5)],
             members: [3, 4, 5].into_iter().map(member).collect(),
-            workers: [6, 7].map(|id| (id, WorkerListed::default())).into(),
+            workers: [6, 7].map(|id| (NodeId(id), WorkerListed::default())).into(),
             ..ClusterStatus::default()
         };
         let rows =
             put_right(vec![row(1, true), row(2, false), row(3, true), row(6, false)], cluster);
-        let told = |row: &Row<()>| (row.id.unwrap_or(0), row.status.is_some(), row.removed);
+        let told = |row: &Row<()>| (row.id.unwrap().0, row.status.is_some(), row.removed);
         let expected = [(1, true, true), (3, true, false), (4, true, false), (5, false, false)];
         let (workers, members): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_worker);
         assert_eq!(members.into_iter().map(told).collect::<Vec<_>>(), expected);

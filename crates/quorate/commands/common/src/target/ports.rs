@@ -4,6 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorate_contracts::NodeId;
 use quorate_management::calls::ClusterStatus;
 use quorate_runtime::address::host_of;
 use quorate_runtime::status::{ClientPort, NodeStatus};
@@ -108,7 +109,7 @@ impl<S> Survey<S> {
     }
 
     /// A node's admin port, if this machine can reach it.
-    pub fn admin_of(&self, id: u64) -> Option<Address> {
+    pub fn admin_of(&self, id: NodeId) -> Option<Address> {
         let member = self.cluster.members.get(&id).map(|member| &member.admin);
         let admin = member.or(self.cluster.workers.get(&id).map(|worker| &worker.admin))?.as_ref();
         Address::resolve(admin.filter(|admin| is_reachable(&self.via, admin))?).ok()

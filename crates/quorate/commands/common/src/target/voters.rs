@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use quorate_contracts::NodeId;
 use quorate_management::calls::ClusterStatus;
 use quorate_runtime::status::NodeStatus;
 use serde_json::Value;
@@ -23,7 +24,7 @@ fn addresses<S>(
     via: &Address,
     cluster: &ClusterStatus<NodeStatus<S>>,
 ) -> Vec<String> {
-    let is_up = |id: u64| cluster.nodes.iter().any(|node| node.id == id);
+    let is_up = |id: NodeId| cluster.nodes.iter().any(|node| node.id == id);
     let mut voters: Vec<_> = cluster.members.iter().filter(|(_, member)| member.votes).collect();
     voters.sort_by_key(|(id, member)| {
         (!is_up(**id), !member.admin.as_ref().is_some_and(|it| via.is(it)))
@@ -83,13 +84,20 @@ mod tests {
             ("a node that is cut off", &[2, 6, 7], 2, &[2], &[2, 6, 7, 3, 4]),
         ] {
             let voter = |id| {
-                (id, MemberListed { votes: true, admin: Some(admin(&id)), ..Default::default() })
+                let admin = Some(admin(&id));
+                (NodeId(id), MemberListed { votes: true, admin, ..Default::default() })
             };
             let cluster = ClusterStatus::<NodeStatus<()>> {
-                nodes: up.iter().map(|id| NodeStatus { id: *id, ..Default::default() }).collect(),
+                nodes: up
+                    .iter()
+                    .map(|id| NodeStatus { id: NodeId(*id), ..Default::default() })
+                    .collect(),
                 members: [2, 3, 4].map(voter).into(),
-                workers: [(5, WorkerListed { admin: Some(admin(&5)), ..Default::default() })]
-                    .into(),
+                workers: [(
+                    NodeId(5),
+                    WorkerListed { admin: Some(admin(&5)), ..Default::default() },
+                )]
+                .into(),
                 ..Default::default()
             };
             let known: Vec<_> = known.iter().map(admin).collect();

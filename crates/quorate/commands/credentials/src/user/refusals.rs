@@ -2,6 +2,7 @@
 
 use quorate_cli::failure::say;
 use quorate_cli::terminal::{Table, colours, left, printable, right, second};
+use quorate_contracts::NodeId;
 use quorate_runtime::users::Refusal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -13,7 +14,7 @@ use super::connection::Connection;
 struct Listed {
     /// The newest first.
     refusals: Vec<Refusal>,
-    unanswered: Vec<u64>,
+    unanswered: Vec<NodeId>,
 }
 
 pub(super) fn show(cluster: &Connection, name: &str) -> Output {
@@ -21,7 +22,7 @@ pub(super) fn show(cluster: &Connection, name: &str) -> Output {
     let listed: Listed = cluster.send(&what, &format!("GET /users/{name}/refusals"), &json!({}))?;
     for node in &listed.unanswered {
         say(&format!(
-            "warning: the refusals of n{node} are missing: it is down, or has an older build"
+            "warning: the refusals of {node} are missing: it is down, or has an older build"
         ));
     }
     if listed.refusals.is_empty() {

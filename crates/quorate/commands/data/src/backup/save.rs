@@ -7,7 +7,6 @@ use quorate_backup::Step;
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::terminal::{bytes, duration};
-use quorate_contracts::NodeId;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
 use quorate_server::CATALOG;
@@ -28,7 +27,7 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
         id: random_id("back up")?,
         cluster: cluster.survey.nodes().next().map(|it| it.cluster.clone()).unwrap_or_default(),
         begun_ms,
-        voters: voters.map(|(id, _)| NodeId(*id)).collect(),
+        voters: voters.map(|(id, _)| *id).collect(),
         ..Manifest::default()
     };
     let records = fetch_records(&cluster, options)?;

@@ -42,7 +42,7 @@ impl Described {
             ("last success", it.last_success_unix_ms.map_or("none".into(), time)),
             (
                 "next run",
-                it.running_on.map_or(time(it.next_unix_ms), |node| format!("under way on n{node}")),
+                it.running_on.map_or(time(it.next_unix_ms), |node| format!("under way on {node}")),
             ),
         ];
         let mut lines = Vec::from(facts.map(|(name, value)| format!("{name:<14}{value}")));
@@ -63,7 +63,7 @@ impl Described {
             table.row([
                 plain(second(run.started_unix_ms)),
                 plain(duration(run.ended_unix_ms.saturating_sub(run.started_unix_ms))),
-                plain(format!("n{}", run.node)),
+                plain(run.node.to_string()),
                 plain(printable(run.backup.as_deref().unwrap_or("-"))),
                 run.error
                     .as_ref()

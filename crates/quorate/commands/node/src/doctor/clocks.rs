@@ -52,7 +52,8 @@ fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
     let told = nodes.iter().filter(|node| !node.cluster.is_empty());
     for NodeStatus { id, cluster, .. } in told.filter(|node| node.cluster != own) {
         let what = format!(
-            "node {id} belongs to cluster {cluster}, this one to cluster {own}: they refuse each other"
+            "node {} belongs to cluster {cluster}, this one to cluster {own}: they refuse each other",
+            id.0
         );
         let remedy = "of the two, remove the data directory that is new and still empty, and make it again with `quorate format --cluster-id` and the other cluster's id";
         found.bad(what, remedy);
@@ -84,12 +85,12 @@ fn others(config: &ServeConfig) -> (Vec<NodeStatus>, bool) {
 fn compare(found: &mut Findings, node: &NodeStatus, began: u64, ended: u64) {
     let apart = began.saturating_sub(node.unix_ms).max(node.unix_ms.saturating_sub(ended));
     if apart > SKEW_MAX_MS {
-        let what = format!("the clock of node {} differs by at least {} ms", node.id, apart);
+        let what = format!("the clock of node {} differs by at least {} ms", node.id.0, apart);
         found.warn(what, "synchronize both clocks (`timedatectl set-ntp true`, chrony)");
     } else {
         found.ok(format!(
             "the clock of node {} agrees within {} ms",
-            node.id,
+            node.id.0,
             apart + (ended - began)
         ));
     }
@@ -99,6 +100,8 @@ fn compare(found: &mut Findings, node: &NodeStatus, began: u64, ended: u64) {
 mod tests {
     use std::net::TcpListener;
     use std::path::Path;
+
+    use quorate_contracts::NodeId;
 
     use super::super::{Level, would_be};
     use super::*;
@@ -122,7 +125,7 @@ mod tests {
     #[test]
     fn members_of_another_cluster_are_reported() {
         let node = |id, cluster: &str| NodeStatus {
-            id,
+            id: NodeId(id),
             cluster: cluster.to_string(),
             ..NodeStatus::default()
         };
@@ -140,7 +143,7 @@ mod tests {
             (2_600, Level::Warn),
             (400, Level::Warn),
         ] {
-            let node = NodeStatus { id: 2, unix_ms: theirs, ..NodeStatus::default() };
+            let node = NodeStatus { id: NodeId(2), unix_ms: theirs, ..NodeStatus::default() };
             let mut found = Findings::about("clocks");
             compare(&mut found, &node, 1_000, 2_000);
             assert_eq!(found.all[0].level, level, "{theirs}: {:?}", found.all);

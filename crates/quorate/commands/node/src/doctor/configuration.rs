@@ -5,7 +5,6 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use quorate_cli::data_dir::IF_MANAGED_DATA_IS_GONE;
-use quorate_contracts::NodeId;
 use quorate_server::{CATALOG, DataDir, DataDirError, EtcdJwt, ServeConfig};
 
 use super::{AS_THE_NODE, Findings};
@@ -24,7 +23,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     let members = roster.members.len();
     let voters = roster.voters().len();
     let place = if config.is_worker() { "is a worker beside" } else { "of" };
-    found.ok(format!("node {} {place} {members} members, {voters} of them voting", config.node));
+    found.ok(format!("node {} {place} {members} members, {voters} of them voting", config.node.0));
     if voters > 0 && voters.is_multiple_of(2) && !config.is_worker() {
         let remedy =
             format!("add one, or make one an `observer`: {} survive as many failures", voters - 1);
@@ -52,15 +51,18 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
 fn data_directory(found: &mut Findings, config: &ServeConfig) {
     let path = config.data_dir.display();
     match DataDir::identity_of(&config.data_dir) {
-        Ok(identity) if identity.node == NodeId(config.node) => {
-            found.ok(format!("{path} is node {} of cluster {:x}", config.node, identity.cluster.0));
+        Ok(identity) if identity.node == config.node => {
+            found.ok(format!(
+                "{path} is node {} of cluster {:x}",
+                config.node.0, identity.cluster.0
+            ));
             if let Ok(directory) = config.data_dir.metadata() {
                 ownership(found, &config.data_dir, directory.uid());
             }
         }
         Ok(identity) => {
             let what =
-                format!("{path} belongs to node {}, not to {}", identity.node.0, config.node);
+                format!("{path} belongs to node {}, not to {}", identity.node.0, config.node.0);
             found.bad(what, "check `node` and `data_dir`");
         }
         Err(error @ DataDirError::NotFormatted { .. }) if config.managed => {
@@ -167,7 +169,7 @@ fn secrecy(found: &mut Findings, path: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use quorate_contracts::ClusterId;
+    use quorate_contracts::{ClusterId, NodeId};
     use quorate_server::{ClientCertificate, ClientTls};
 
     use super::super::would_be;

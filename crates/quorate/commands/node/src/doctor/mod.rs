@@ -211,6 +211,7 @@ fn in_words(findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::NodeId;
     use quorate_server::MemberAddress;
 
     use super::*;
@@ -237,7 +238,7 @@ mod tests {
         let found = configuration::examine(&config);
         assert_eq!(level_of(&found, "does not exist yet"), Some(Level::Ok), "{found:?}");
         let mut twice = config.clone();
-        twice.members[1].id = 1;
+        twice.members[1].id = NodeId(1);
         assert_eq!(level_of(&configuration::examine(&twice), "twice"), Some(Level::Bad));
         let mut two = config.clone();
         two.members.pop();
@@ -250,9 +251,9 @@ mod tests {
     #[test]
     fn a_worker_is_no_voter_and_has_no_ports_for_zookeeper() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
-        let own = MemberAddress { id: 4, worker: true, ..config.members[0].clone() };
+        let own = MemberAddress { id: NodeId(4), worker: true, ..config.members[0].clone() };
         config.members.push(own);
-        config.node = 4;
+        config.node = NodeId(4);
         let found = configuration::examine(&config);
         assert_eq!(level_of(&found, "node 4 is a worker"), Some(Level::Ok), "{found:?}");
         assert_eq!(level_of(&found, "for a majority"), None, "{found:?}");

@@ -21,7 +21,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
                 Some(pid) if error.kind() == ErrorKind::AddrInUse => {
                     found.ok(format!(
                         "{address} ({what}) is in use by this node: node {} runs as process {pid}",
-                        config.node
+                        config.node.0
                     ));
                 }
                 _ => found.bad(format!("{address} ({what}): {error}"), remedy(&error, &address)),
@@ -66,7 +66,7 @@ fn remedy(error: &io::Error, address: &str) -> String {
 /// Checks that another member's port is reachable. If the member is down, this reports only a
 /// warning.
 fn reach(found: &mut Findings, member: &MemberAddress) {
-    let who = format!("member {} at {}", member.id, member.member);
+    let who = format!("member {} at {}", member.id.0, member.member);
     let mut addresses = match member.member.to_socket_addrs() {
         Ok(addresses) => addresses,
         Err(error) => {

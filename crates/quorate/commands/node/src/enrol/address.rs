@@ -7,6 +7,7 @@ use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::target::own_node;
+use quorate_contracts::NodeId;
 use quorate_management::addresses::{
     AddressFiles, check_hosts, is_same_host, read_moves, write_moves,
 };
@@ -185,7 +186,7 @@ impl Changes {
     }
 
     /// Where the other members are, by the addresses that the roster still has for them.
-    fn moves(&self, config: &ServeConfig, own: &str) -> Result<BTreeMap<u64, Move>, Failure> {
+    fn moves(&self, config: &ServeConfig, own: &str) -> Result<BTreeMap<NodeId, Move>, Failure> {
         for (position, Renumbering { old, new }) in self.renumber.iter().enumerate() {
             if self.renumber.iter().any(|it| is_same_host(&it.old, new)) {
                 let help = "leave out hosts that stay, and swap addresses by way of unused ones";
@@ -197,8 +198,8 @@ impl Changes {
         }
         let data_dir = &config.data_dir;
         let mut moves = read_moves(data_dir).map_err(|error| unwritable(data_dir, error))?;
-        let mut listed: BTreeMap<u64, String> = match DataDir::roster_at(data_dir) {
-            Some(roster) => roster.members.into_iter().map(|(id, it)| (id.0, it.address)).collect(),
+        let mut listed: BTreeMap<NodeId, String> = match DataDir::roster_at(data_dir) {
+            Some(roster) => roster.members.into_iter().map(|(id, it)| (id, it.address)).collect(),
             None => config.members.iter().map(|it| (it.id, it.member.clone())).collect(),
         };
         listed.remove(&config.node);

@@ -41,7 +41,7 @@ pub(super) fn check_data(path: &Path) -> Result<(), Failure> {
     let is_lost =
         |it: &ServeConfig| matches!(it.data_dir.join("identity.json").try_exists(), Ok(false));
     let Some(config) = config.filter(is_lost) else { return Ok(()) };
-    let id = config.node;
+    let id = config.node.0;
     let cause = format!("{} is not a data directory", config.data_dir.display());
     let help = format!(
         "is its disk mounted? If the data is lost, empty {} and run `quorate join TOKEN --replace {id}`",

@@ -86,11 +86,11 @@ impl Join {
     fn create(&self, token: &Token, directory: &Unfinished) -> Result<(), Failure> {
         let unwritable = |error| unwritable(&directory.path, error);
         let (applicant, welcome) = self.ask(token, &directory.tls().key().map_err(unwritable)?)?;
-        DataDir::format(&directory.data(), welcome.cluster, NodeId(welcome.node))
+        DataDir::format(&directory.data(), welcome.cluster, welcome.node)
             .map_err(|error| explain_data_dir(WHAT, error))?;
         let secrets = [self.secret_file.as_deref(), self.token_file.as_deref()];
         self.host.finish(directory, &applicant, &welcome, &secrets).map_err(unwritable)?;
-        tell(&format!("{} has joined as node {}.", applicant.hosts[0], welcome.node));
+        tell(&format!("{} has joined as node {}.", applicant.hosts[0], welcome.node.0));
         Ok(())
     }
 
@@ -98,7 +98,7 @@ impl Join {
     fn ask(&self, token: &Token, key: &NodeKey) -> Result<(Applicant, Welcome), Failure> {
         let other =
             if self.replace_same_address { Replaces::SameAddress } else { Replaces::Nothing };
-        let replaces = self.replace.map_or(other, Replaces::Node);
+        let replaces = self.replace.map(NodeId).map_or(other, Replaces::Node);
         let start = Instant::now();
         let mut told = Vec::new();
         loop {

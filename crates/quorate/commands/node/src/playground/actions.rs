@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_cli::cluster::{ClusterFile, NodeEntry, node_directory};
 use quorate_cli::process::{self, is_alive, kernel_pid};
+use quorate_contracts::NodeId;
 use rustix::process::{Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 #[serde(expecting = "struct Act")]
 pub(crate) struct NodeAction {
     /// The node's id.
-    pub(crate) node: u64,
+    pub(crate) node: NodeId,
     /// The action.
     #[serde(rename = "do")]
     pub(crate) what: ActionKind,
@@ -72,7 +73,7 @@ impl Nodes<'_> {
     pub(crate) fn act(
         &self,
         act: NodeAction,
-        start: impl FnOnce(u64) -> Result<u32, String>,
+        start: impl FnOnce(NodeId) -> Result<u32, String>,
     ) -> Result<String, String> {
         let node = self.node(act.node)?;
         let state = State::of(node.pid);
@@ -82,33 +83,33 @@ impl Nodes<'_> {
             ActionKind::Stop => {
                 // Send SIGCONT as well, because a paused process cannot handle SIGTERM.
                 send(&node, Signal::TERM).and(send(&node, Signal::CONT))?;
-                format!("stopping n{id}")
+                format!("stopping {id}")
             }
-            ActionKind::Kill => send(&node, Signal::KILL).map(|()| format!("killed n{id} (-9)"))?,
-            ActionKind::Pause => send(&node, Signal::STOP).map(|()| format!("n{id} is paused"))?,
+            ActionKind::Kill => send(&node, Signal::KILL).map(|()| format!("killed {id} (-9)"))?,
+            ActionKind::Pause => send(&node, Signal::STOP).map(|()| format!("{id} is paused"))?,
             ActionKind::Resume => {
-                send(&node, Signal::CONT).map(|()| format!("n{id} has resumed"))?
+                send(&node, Signal::CONT).map(|()| format!("{id} has resumed"))?
             }
-            ActionKind::Start => start(id).map(|pid| format!("started n{id}, as process {pid}"))?,
+            ActionKind::Start => start(id).map(|pid| format!("started {id}, as process {pid}"))?,
             ActionKind::Slow(ms) => {
                 self.delay(id, ms)?;
                 match ms {
-                    0 => format!("the disk of n{id} is fast again"),
-                    _ => format!("each fdatasync of n{id} takes {ms} ms longer"),
+                    0 => format!("the disk of {id} is fast again"),
+                    _ => format!("each fdatasync of {id} takes {ms} ms longer"),
                 }
             }
         })
     }
 
-    fn node(&self, id: u64) -> Result<NodeEntry, String> {
+    fn node(&self, id: NodeId) -> Result<NodeEntry, String> {
         let unreadable = |_| "cluster.json cannot be read".to_owned();
         let nodes = ClusterFile::read(self.directory).map_err(unreadable)?.nodes;
-        nodes.into_iter().find(|node| node.id == id).ok_or_else(|| format!("there is no n{id}"))
+        nodes.into_iter().find(|node| node.id == id).ok_or_else(|| format!("there is no {id}"))
     }
 
-    fn delay(&self, id: u64, ms: u32) -> Result<(), String> {
+    fn delay(&self, id: NodeId, ms: u32) -> Result<(), String> {
         std::fs::write(delay_file(self.directory, id), ms.to_string())
-            .map_err(|error| format!("the disk of n{id} cannot be slowed: {error}"))
+            .map_err(|error| format!("the disk of {id} cannot be slowed: {error}"))
     }
 }
 
@@ -120,29 +121,29 @@ fn allowed(act: NodeAction, state: State) -> Result<(), String> {
             Err(format!("a disk can be slowed by {DELAY_MAX_MS} ms at most"))
         }
         (ActionKind::Slow(_), _) | (ActionKind::Start, State::Stopped) => Ok(()),
-        (ActionKind::Start, _) => Err(format!("n{id} runs")),
-        (_, State::Stopped) => Err(format!("n{id} is not running")),
-        (ActionKind::Pause, State::Paused) => Err(format!("n{id} is already paused")),
-        (ActionKind::Resume, State::Runs) => Err(format!("n{id} is not paused")),
+        (ActionKind::Start, _) => Err(format!("{id} runs")),
+        (_, State::Stopped) => Err(format!("{id} is not running")),
+        (ActionKind::Pause, State::Paused) => Err(format!("{id} is already paused")),
+        (ActionKind::Resume, State::Runs) => Err(format!("{id} is not paused")),
         _ => Ok(()),
     }
 }
 
 /// Returns the path of the file that sets a node's disk delay. The node ignores this file unless it
 /// existed when the node started.
-pub(crate) fn delay_file(directory: &Path, id: u64) -> PathBuf {
+pub(crate) fn delay_file(directory: &Path, id: NodeId) -> PathBuf {
     node_directory(directory, id).join("disk-delay-ms")
 }
 
 /// Returns a node's injected disk delay, in milliseconds.
-pub(super) fn delay_ms(directory: &Path, id: u64) -> u32 {
+pub(super) fn delay_ms(directory: &Path, id: NodeId) -> u32 {
     let text = std::fs::read_to_string(delay_file(directory, id)).unwrap_or_default();
     text.trim().parse().unwrap_or(0)
 }
 
 fn send(node: &NodeEntry, signal: Signal) -> Result<(), String> {
-    let pid = kernel_pid(node.pid).ok_or_else(|| format!("n{} has no process", node.id))?;
-    kill_process(pid, signal).map_err(|error| format!("n{}: {error}", node.id))
+    let pid = kernel_pid(node.pid).ok_or_else(|| format!("{} has no process", node.id))?;
+    kill_process(pid, signal).map_err(|error| format!("{}: {error}", node.id))
 }
 
 #[cfg(test)]
@@ -151,8 +152,9 @@ mod tests {
 
     #[test]
     fn invalid_actions_are_refused_with_a_reason() {
-        let told =
-            |what, state| allowed(NodeAction { node: 2, what }, state).err().unwrap_or_default();
+        let told = |what, state| {
+            allowed(NodeAction { node: NodeId(2), what }, state).err().unwrap_or_default()
+        };
         for (what, state, expected) in [
             (ActionKind::Kill, State::Runs, ""),
             (ActionKind::Kill, State::Paused, ""),
@@ -176,9 +178,9 @@ mod tests {
         let read = |text: &str| serde_json::from_str::<NodeAction>(text).ok();
         assert_eq!(
             read(r#"{"node":1,"do":"kill"}"#),
-            Some(NodeAction { node: 1, what: ActionKind::Kill })
+            Some(NodeAction { node: NodeId(1), what: ActionKind::Kill })
         );
-        let slow = NodeAction { node: 3, what: ActionKind::Slow(200) };
+        let slow = NodeAction { node: NodeId(3), what: ActionKind::Slow(200) };
         assert_eq!(read(r#"{"node":3,"do":{"slow":200}}"#), Some(slow));
         for wrong in [r#"{"node":1}"#, r#"{"node":1,"do":"melt"}"#, r#"{"node":-1,"do":"kill"}"#] {
             assert_eq!(read(wrong), None, "{wrong}");
@@ -189,7 +191,7 @@ mod tests {
     #[test]
     fn process_state_follows_stop_continue_and_kill_signals() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
-        let node = NodeEntry { pid: child.id(), ..NodeEntry::without_ports(1) };
+        let node = NodeEntry { pid: child.id(), ..NodeEntry::without_ports(NodeId(1)) };
         let becomes = |state| {
             let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
             while State::of(node.pid) != state {

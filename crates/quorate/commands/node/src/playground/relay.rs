@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_cli::cluster::NodeEntry;
+use quorate_contracts::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -25,10 +26,10 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pair of members, with the smaller id first. Cutting a link affects both directions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Link(u64, u64);
+pub(super) struct Link(NodeId, NodeId);
 
 impl Link {
-    pub(super) fn between(a: u64, b: u64) -> Self {
+    pub(super) fn between(a: NodeId, b: NodeId) -> Self {
         Self(a.min(b), a.max(b))
     }
 }
@@ -48,7 +49,7 @@ impl Cuts {
         self.0.send_if_modified(|cuts| cuts.remove(&link))
     }
 
-    pub(super) fn all(&self) -> Vec<[u64; 2]> {
+    pub(super) fn all(&self) -> Vec<[NodeId; 2]> {
         self.0.borrow().iter().map(|link| [link.0, link.1]).collect()
     }
 
@@ -68,13 +69,13 @@ pub(super) fn open(
     cuts: &Cuts,
 ) -> io::Result<Vec<impl Future<Output = ()> + Send + use<>>> {
     let own = |node: &NodeEntry| Some((node.id, node.member, node.member_listen?));
-    let relay = |(id, listener, member): (u64, SocketAddr, SocketAddr)| {
+    let relay = |(id, listener, member): (NodeId, SocketAddr, SocketAddr)| {
         Ok(relay(bind(listener)?, id, member, cuts.clone()))
     };
     nodes.iter().filter_map(own).map(relay).collect()
 }
 
-async fn relay(listener: TcpListener, to: u64, member: SocketAddr, cuts: Cuts) {
+async fn relay(listener: TcpListener, to: NodeId, member: SocketAddr, cuts: Cuts) {
     loop {
         match listener.accept().await {
             Ok((dials, _)) => drop(tokio::spawn(carry(dials, to, member, cuts.clone()))),
@@ -85,7 +86,7 @@ async fn relay(listener: TcpListener, to: u64, member: SocketAddr, cuts: Cuts) {
 
 /// Forwards traffic on one connection until either end closes it, or until the link is restored
 /// after being cut. If an error occurs, the member will reconnect.
-async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) -> io::Result<()> {
+async fn carry(mut dials: TcpStream, to: NodeId, member: SocketAddr, cuts: Cuts) -> io::Result<()> {
     let mut hello = [0; HELLO_BYTES];
     tokio::time::timeout(HELLO_TIMEOUT, dials.read_exact(&mut hello)).await??;
     let link = Link::between(dialler_of(&hello), to);
@@ -107,10 +108,10 @@ async fn carry(mut dials: TcpStream, to: u64, member: SocketAddr, cuts: Cuts) ->
 }
 
 /// The id of the member that sent this hello.
-fn dialler_of(hello: &[u8; HELLO_BYTES]) -> u64 {
+fn dialler_of(hello: &[u8; HELLO_BYTES]) -> NodeId {
     let mut id = [0; 8];
     id.copy_from_slice(&hello[16..24]);
-    u64::from_be_bytes(id)
+    NodeId(u64::from_be_bytes(id))
 }
 
 #[cfg(test)]
@@ -125,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_hello_identifies_the_dialling_node() {
-        assert_eq!(dialler_of(&hello(3)), 3);
+        assert_eq!(dialler_of(&hello(3)), NodeId(3));
     }
 
     /// An intact link forwards data. A cut link forwards nothing, and its connections stay open
@@ -137,7 +138,7 @@ mod tests {
         let at = member.local_addr().unwrap();
         let address = listener.local_addr().unwrap();
         let cuts = Cuts::default();
-        tokio::spawn(relay(listener, 2, at, cuts.clone()));
+        tokio::spawn(relay(listener, NodeId(2), at, cuts.clone()));
 
         let mut said = [0; HELLO_BYTES];
         let mut one = [0; 1];
@@ -149,8 +150,11 @@ mod tests {
         first.write_all(b"a").await.unwrap();
         heard.read_exact(&mut one).await.unwrap();
 
-        assert!(cuts.cut(Link::between(2, 1)) && !cuts.cut(Link::between(1, 2)));
-        assert_eq!(cuts.all(), [[1, 2]]);
+        assert!(
+            cuts.cut(Link::between(NodeId(2), NodeId(1)))
+                && !cuts.cut(Link::between(NodeId(1), NodeId(2)))
+        );
+        assert_eq!(cuts.all(), [[NodeId(1), NodeId(2)]]);
         tokio::task::yield_now().await;
         let mut second = TcpStream::connect(address).await.unwrap();
         second.write_all(&hello(1)).await.unwrap();
@@ -160,7 +164,7 @@ mod tests {
         of_third.read_exact(&mut said).await.unwrap();
         assert_eq!(said, hello(3), "what was said over the cut link arrived");
 
-        assert!(cuts.heal(Link::between(1, 2)));
+        assert!(cuts.heal(Link::between(NodeId(1), NodeId(2))));
         assert_eq!(heard.read(&mut one).await.unwrap(), 0, "the old connection went on");
         assert_eq!(second.read(&mut one).await.unwrap_or(0), 0);
     }

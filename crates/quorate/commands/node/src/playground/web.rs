@@ -26,6 +26,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use quorate_cli::cluster::{ClusterFile, NodeEntry, ask_status_within};
+use quorate_contracts::NodeId;
 use quorate_server::{
     ClusterStatus, MemberListed, NodeStatus, Port, ServicesStatus, cross_site_error,
     dashboard_file, serve_router,
@@ -63,7 +64,7 @@ pub(super) struct Web {
 struct ObservedCluster {
     #[serde(flatten)]
     cluster: ClusterStatus,
-    processes: BTreeMap<u64, Process>,
+    processes: BTreeMap<NodeId, Process>,
 }
 
 #[derive(Clone, Serialize)]
@@ -77,7 +78,7 @@ struct Process {
 struct StateReply<'a> {
     #[serde(flatten)]
     seen: &'a ObservedCluster,
-    cuts: Vec<[u64; 2]>,
+    cuts: Vec<[NodeId; 2]>,
     tally: super::judge::Tally,
     story: Vec<Done>,
 }
@@ -87,7 +88,7 @@ struct StateReply<'a> {
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 #[serde(expecting = "struct Tie")]
 struct LinkRequest {
-    link: [u64; 2],
+    link: [NodeId; 2],
     cut: bool,
 }
 
@@ -207,14 +208,13 @@ async fn tie(State(web): State<Web>, request: Request) -> Response {
     };
     let known = web.look().await.processes;
     if a == b || !known.contains_key(&a) || !known.contains_key(&b) {
-        return respond_to_action(&web, Err(format!("there is no link between n{a} and n{b}")))
-            .await;
+        return respond_to_action(&web, Err(format!("there is no link between {a} and {b}"))).await;
     }
     let cuts = &web.shared.cuts;
     let link = Link::between(a, b);
     let (changed, word) =
         if cut { (cuts.cut(link), "cut") } else { (cuts.heal(link), "whole again") };
-    let text = format!("the link between n{a} and n{b} is {word}");
+    let text = format!("the link between {a} and {b} is {word}");
     respond_to_action(&web, if changed { Ok(text) } else { Err(format!("{text} already")) }).await
 }
 

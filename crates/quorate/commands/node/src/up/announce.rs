@@ -12,7 +12,7 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
         format!("{} nodes serve, with their data in {}\n", nodes.len(), directory.display());
     let scheme = if admin::speaks_tls() { "https" } else { "http" };
     for (index, node) in nodes.iter().take(nodes.len() - usize::from(cluster.workers)).enumerate() {
-        text += &format!("  n{}  pid {:<8} ", node.id, node.pid);
+        text += &format!("  {}  pid {:<8} ", node.id, node.pid);
         for (port, addresses) in layout.client_ports() {
             text += &format!("{} {}   ", port.name.to_lowercase(), addresses[index]);
         }
@@ -22,7 +22,7 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
         let ports = layout.client_ports().filter(|(port, _)| port.is_on_workers);
         let ports: Vec<&str> = ports.map(|(port, _)| port.name).collect();
         text += &format!(
-            "  n{} to n{} are workers, and serve {} on the next ports; cluster.json lists them\n",
+            "  {} to n{} are workers, and serve {} on the next ports; cluster.json lists them\n",
             first.id,
             nodes.len(),
             ports.join(" and ")
@@ -31,8 +31,8 @@ pub(super) fn text(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> 
     let founders = nodes.len() - usize::from(cluster.workers);
     for (index, node) in nodes.iter().enumerate() {
         match (index < founders, node.role == Role::Worker) {
-            (true, true) => text += &format!("  n{} has become a worker\n", node.id),
-            (false, false) => text += &format!("  n{} has been promoted\n", node.id),
+            (true, true) => text += &format!("  {} has become a worker\n", node.id),
+            (false, false) => text += &format!("  {} has been promoted\n", node.id),
             _ => {}
         }
     }
@@ -57,8 +57,8 @@ fn commands(directory: &Path, cluster: &ClusterFile, layout: &Layout) -> Vec<Str
     commands.extend(
         layout.client_ports().filter_map(|(port, all)| Some(port.example?(&directory, all[0]))),
     );
-    commands.push(format!("kill -9 {}   # crash node {}", first.pid, first.id));
-    commands.push(format!("quorate node start {} --dir {directory}", first.id));
+    commands.push(format!("kill -9 {}   # crash node {}", first.pid, first.id.0));
+    commands.push(format!("quorate node start {} --dir {directory}", first.id.0));
     commands
 }
 
@@ -68,7 +68,7 @@ pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path)
     let mut text =
         format!("The cluster serves with TLS, with its data in {}\n", directory.display());
     for node in nodes {
-        text += &format!("  n{}  pid {:<8}", node.id, node.pid);
+        text += &format!("  {}  pid {:<8}", node.id, node.pid);
         let on_members = [("zookeeper", node.zookeeper_tls), ("etcd", node.etcd)];
         let on_members = on_members.into_iter().filter(|_| node.role != Role::Worker);
         let on_all = [
@@ -92,8 +92,8 @@ pub(super) fn secure_text(directory: &Path, cluster: &ClusterFile, admin: &Path)
         "quorate kv put greeting hello".into(),
         "quorate user add ann --grant etcd:/ann/   # writes the folder ./ann".into(),
         "quorate dashboard   # prints a link that logs in".into(),
-        format!("kill -9 {}   # crash node {}", first.pid, first.id),
-        format!("quorate node start {} --dir {}", first.id, quoted(directory)),
+        format!("kill -9 {}   # crash node {}", first.pid, first.id.0),
+        format!("quorate node start {} --dir {}", first.id.0, quoted(directory)),
     ]);
     format!(
         "{text}\nEvery port asks for a user's credentials; {} shows how to connect clients.\n\

@@ -98,8 +98,8 @@ impl<'a> Enrolment<'a> {
         };
         let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
         let old: Value = toml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
-        if old["node"] != node.id {
-            return Err(invalid(format!("it is that of node {}, not {}", old["node"], node.id)));
+        if old["node"] != node.id.0 {
+            return Err(invalid(format!("it is that of node {}, not {}", old["node"], node.id.0)));
         }
         crate::serve::read_config(&path)?;
         let mut new = old.clone();
@@ -141,7 +141,7 @@ fn run(node: &NodeEntry, command: &mut Command) -> Result<String, Failure> {
         let help = "correct that, and repeat the command: it continues where it has stopped";
         Failure::new(
             kind,
-            format!("create node {}", node.id),
+            format!("create node {}", node.id.0),
             cause.trim().replace('\n', "\n    "),
             help,
         )

@@ -39,7 +39,7 @@ impl RoleWatch {
                 let Some(name) = list.roles.get(&node.id) else { continue };
                 let role = serde_json::from_value(name.as_str().into()).unwrap_or(node.role);
                 if std::mem::replace(&mut node.role, role) != role {
-                    say(&format!("node {} is a {name}", node.id));
+                    say(&format!("node {} is a {name}", node.id.0));
                 }
             }
         };

@@ -37,15 +37,15 @@ pub(super) fn run(
     let mut cluster = plan(up, directory, stored)?;
     let stop = handle_signals()?;
     let mut enrolment = Enrolment::new(directory, cluster.nodes.len(), up.edit);
-    if !is_enrolled(directory, 1) {
+    if !is_enrolled(directory, NodeId(1)) {
         enrolment.init(&cluster.nodes[0], up.nodes)?;
     }
     let (old, new): (Vec<_>, Vec<_>) =
         (0..cluster.nodes.len()).partition(|at| is_enrolled(directory, cluster.nodes[*at].id));
     // This fails if a node runs outside `quorate up`.
     for id in old.iter().map(|at| cluster.nodes[*at].id) {
-        let opened = DataDir::open(&node_data(directory, id), NodeId(id));
-        opened.map_err(|error| explain_data_dir(&format!("start node {id}"), error))?;
+        let opened = DataDir::open(&node_data(directory, id), id);
+        opened.map_err(|error| explain_data_dir(&format!("start node {}", id.0), error))?;
     }
     cluster.write(directory)?;
     target::select(Some(directory.display().to_string()));
@@ -96,14 +96,15 @@ fn plan(up: &Up, directory: &Path, stored: &ClusterFile) -> Result<ClusterFile, 
             help,
         );
     }
-    if DataDir::is_formatted(&node_directory(directory, 1)) {
+    if DataDir::is_formatted(&node_directory(directory, NodeId(1))) {
         return refuse(
             "it holds a cluster without users",
             "leave out --secure, or choose another --dir",
         );
     }
-    let first =
-        is_enrolled(directory, 1).then(|| read_config(&node_config(directory, 1))).transpose()?;
+    let first = is_enrolled(directory, NodeId(1))
+        .then(|| read_config(&node_config(directory, NodeId(1))))
+        .transpose()?;
     let fixed =
         first.and_then(|it| it.own_address()?.admin.port().checked_sub(NewNode::ADMIN_PORT));
     let none = ClusterFile::default();

@@ -1,6 +1,7 @@
 //! The budgets in `quorate status`.
 
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, left, right};
+use quorate_contracts::NodeId;
 use quorate_server::{MeterStatus, MeterUnit, NodeStatus};
 
 use crate::Row;
@@ -14,7 +15,7 @@ fn members(rows: &[Row]) -> impl Iterator<Item = &NodeStatus> {
 
 /// The table of all budgets, or of those near their limit. It is omitted if it is empty.
 pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
-    let mut meters: Vec<(&MeterStatus, u64)> = members(rows)
+    let mut meters: Vec<(&MeterStatus, NodeId)> = members(rows)
         .flat_map(|node| node.budgets.iter().map(|meter| (meter, node.id)))
         .filter(|(meter, _)| all || meter.is_near_limit())
         .collect();
@@ -34,7 +35,7 @@ pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
         table.row([
             meter.service.as_str().into(),
             meter.name.as_str().into(),
-            format!("n{node}").into(),
+            node.to_string().into(),
             Cell::new(amount(meter.used), tone),
             amount(meter.limit).into(),
             meter.refusals.into(),
@@ -78,7 +79,7 @@ mod tests {
             refusals: 3,
         };
         let status = NodeStatus {
-            id,
+            id: NodeId(id),
             budgets: vec![meter("data", 90 << 20), meter("output", 0)],
             ..NodeStatus::default()
         };
@@ -100,7 +101,7 @@ mod tests {
                 |it: &str| Capacity { service: it.into(), used_bytes: 0, free_bytes: mib << 20 };
             let capacities = vec![capacity("redis"), capacity("files")];
             Row {
-                status: Some(NodeStatus { id, capacities, ..NodeStatus::default() }),
+                status: Some(NodeStatus { id: NodeId(id), capacities, ..NodeStatus::default() }),
                 ..Row::default()
             }
         });

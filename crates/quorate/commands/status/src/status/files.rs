@@ -25,8 +25,8 @@ fn scrub<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let scrub = node.services.files.scrub;
     let age = duration(scrub.age_seconds.saturating_mul(1_000));
     let mut text = match scrub.passes {
-        0 => format!("Scrub: n{id} has no whole pass after {age}"),
-        _ => format!("Scrub: the oldest whole pass ended {age} ago, on n{id}"),
+        0 => format!("Scrub: {id} has no whole pass after {age}"),
+        _ => format!("Scrub: the oldest whole pass ended {age} ago, on {id}"),
     };
     if scrub.left_bytes > 0 {
         let done = bytes(scrub.done_bytes);
@@ -39,12 +39,13 @@ fn scrub<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::NodeId;
     use serde_json::{Value, json};
 
     use super::*;
 
     fn node(id: u64, files: Value) -> NodeStatus {
-        let mut node = NodeStatus { id, ..NodeStatus::default() };
+        let mut node = NodeStatus { id: NodeId(id), ..NodeStatus::default() };
         node.services.files = serde_json::from_value(files).unwrap();
         node
     }

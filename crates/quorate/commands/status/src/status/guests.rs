@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_cli::terminal::{Cell, Table, Tone, left, right};
+use quorate_contracts::NodeId;
 use quorate_guests::NOT_LISTENING;
 use quorate_server::health::GuestSurvey;
 
@@ -54,7 +55,7 @@ pub fn table(rows: &[Row], colours: bool) -> Option<String> {
     for (name, guest) in &all {
         let record = guest.record;
         let state = guest.state(&cluster_of(rows));
-        let node = |id: Option<u64>| id.map_or("-".into(), |id| Cell::from(format!("n{id}")));
+        let node = |id: Option<NodeId>| id.map_or("-".into(), Cell::from);
         let live = record.primary.and_then(|node| guest.reports.get(&node));
         table.row([
             name.into(),

@@ -58,6 +58,6 @@ fn of_member(name: &str, row: &Row, group: &GroupStatus, newest: u64) -> [Cell; 
         group.commit.into(),
         group.applied.into(),
         Cell::new(lag, lag_tone),
-        group.leader.map_or(Cell::new("none", Tone::Bad), |id| format!("n{id}").into()),
+        group.leader.map_or(Cell::new("none", Tone::Bad), Cell::from),
     ]
 }

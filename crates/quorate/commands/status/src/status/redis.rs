@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use quorate_cli::terminal::{bytes, counted};
+use quorate_contracts::NodeId;
 use quorate_runtime::status::names;
 use quorate_server::ViewStatus;
 use quorate_server::health::{Cluster, Shard, newest_chain, shards};
 
 pub(super) fn chain(cluster: &Cluster<'_>) -> Option<String> {
     let (ViewStatus { serving, epoch, .. }, replica) = newest_chain(cluster)?;
-    let order = Vec::from_iter(serving.iter().map(|node| format!("n{node}"))).join(" -> ");
+    let order = Vec::from_iter(serving.iter().map(NodeId::to_string)).join(" -> ");
     // A node without a replica does not know the data.
     let data = match replica.epoch {
         0 => String::new(),

@@ -133,6 +133,7 @@ fn leads(status: &NodeStatus) -> String {
 #[cfg(test)]
 mod tests {
     use quorate_cli::admin::Address;
+    use quorate_contracts::NodeId;
     use quorate_server::health::assess;
     use quorate_server::{GroupStatus, RaftRole};
 
@@ -145,12 +146,12 @@ mod tests {
             term: 3,
             commit: 20_120,
             applied,
-            leader: Some(1),
-            voters: vec![1, 2, 3],
+            leader: Some(NodeId(1)),
+            voters: vec![NodeId(1), NodeId(2), NodeId(3)],
             ..GroupStatus::default()
         };
         let mut status = NodeStatus {
-            id,
+            id: NodeId(id),
             version: "0.1.0".into(),
             resident_bytes: 23 << 20,
             disk_free_bytes: Some(50 << 30),
@@ -162,7 +163,7 @@ mod tests {
         status.services.zookeeper.clients.serving = true;
         status.services.zookeeper.sessions = 12;
         status.services.etcd.clients.serving = true;
-        Row { id: Some(id), status: Some(status), ..Row::default() }
+        Row { id: Some(NodeId(id)), status: Some(status), ..Row::default() }
     }
 
     #[test]
@@ -175,8 +176,11 @@ mod tests {
 
     #[test]
     fn the_findings_come_first_and_the_indexes_only_on_request() {
-        let down =
-            Row { id: Some(3), admin: Address::resolve("127.0.0.1:8082").ok(), ..Row::default() };
+        let down = Row {
+            id: Some(NodeId(3)),
+            admin: Address::resolve("127.0.0.1:8082").ok(),
+            ..Row::default()
+        };
         let rows = [row(1, RaftRole::Leader, 20_120), row(2, RaftRole::Follower, 7), down];
         let health = assess(&cluster_of(&rows));
         let shown =

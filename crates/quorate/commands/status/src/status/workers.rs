@@ -79,18 +79,20 @@ fn table(workers: &[&Row]) -> Table<7> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_contracts::NodeId;
+
     use super::*;
 
     fn hundred(is_up: impl Fn(u64) -> bool) -> Vec<Row> {
         let status = |id| NodeStatus {
-            id,
+            id: NodeId(id),
             node_role: "worker".into(),
-            links: vec![1],
+            links: vec![NodeId(1)],
             draining: id == 7,
             ..NodeStatus::default()
         };
         let row = |id| Row {
-            id: Some(id),
+            id: Some(NodeId(id)),
             is_worker: true,
             rack: format!("r{}", id % 4),
             status: is_up(id).then(|| status(id)),

@@ -41,7 +41,7 @@ impl Faults {
             return Err(Failure::new(
                 Kind::Unreachable,
                 "inject faults into the local cluster",
-                format!("node {} is not running", dead.id),
+                format!("node {} is not running", dead.id.0),
                 "start it first: quorate up, or quorate node start",
             ));
         }
@@ -70,16 +70,16 @@ impl Faults {
             made += 1;
             if self.random.below(2) == 0 {
                 send(node, Signal::KILL)?;
-                recorder.note(&format!("kill -9 n{}", node.id));
+                recorder.note(&format!("kill -9 {}", node.id));
                 rest(stopped, hurt);
                 self.start(node)?;
-                recorder.note(&format!("n{} is back", node.id));
+                recorder.note(&format!("{} is back", node.id));
             } else {
                 send(node, Signal::STOP)?;
-                recorder.note(&format!("pause n{}", node.id));
+                recorder.note(&format!("pause {}", node.id));
                 rest(stopped, hurt);
                 send(node, Signal::CONT)?;
-                recorder.note(&format!("n{} resumes", node.id));
+                recorder.note(&format!("{} resumes", node.id));
             }
         }
         Ok(made)
@@ -87,9 +87,10 @@ impl Faults {
 
     /// Restarts a node with `quorate node start`.
     fn start(&self, node: &NodeEntry) -> Result<(), Failure> {
-        let what = format!("start node {} again", node.id);
+        let what = format!("start node {} again", node.id.0);
         let failed = |cause: &dyn std::fmt::Display| {
-            let help = format!("quorate node start {} --dir {}", node.id, self.directory.display());
+            let help =
+                format!("quorate node start {} --dir {}", node.id.0, self.directory.display());
             Failure::new(Kind::Data, &what, cause, help)
         };
         while is_alive(node.pid) {
@@ -99,7 +100,7 @@ impl Faults {
         let output = Command::new(program)
             .args(["node", "start", "--dir"])
             .arg(&self.directory)
-            .arg(node.id.to_string())
+            .arg(node.id.0.to_string())
             .stdin(Stdio::null())
             .output()
             .map_err(|error| failed(&error))?;
@@ -134,7 +135,7 @@ fn rest(stopped: &mpsc::Receiver<()>, duration: Duration) -> bool {
 
 fn send(node: &NodeEntry, signal: Signal) -> Result<(), Failure> {
     let failed = |cause: &dyn std::fmt::Display| {
-        let what = format!("send a signal to node {}", node.id);
+        let what = format!("send a signal to node {}", node.id.0);
         Failure::new(Kind::Data, what, cause, "is another test running on this cluster?")
     };
     let pid = kernel_pid(node.pid).ok_or_else(|| failed(&"it has no process"))?;
