@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_contracts::{Incarnation, Malformed, NodeId, Time};
-use quorate_guests::{Action, Condition, Hash, Peer, Record, ReplicaStats};
+use quorate_guests::{Action, Condition, Hash, Peer, Record, ReplicaRole, ReplicaStats};
 use quorate_machine::{ConnectionId, Origin, Output, Pause, Turn};
 use quorate_views::{Epoch, Member};
 
@@ -362,15 +362,17 @@ impl Replica {
     /// The current statistics.
     pub fn stats(&self) -> ReplicaStats {
         let (role, stats) = match &self.role {
-            Role::Primary(primary) => ("primary", primary.stats(&self.cx)),
-            Role::Backup(it) if it.is_recovering() => ("recovering", ReplicaStats::default()),
-            Role::Backup(_) if self.is_in_view() => ("backup", ReplicaStats::default()),
-            Role::Backup(_) => ("joining", ReplicaStats::default()),
-            _ if self.cx.code.is_none() => ("compiling", ReplicaStats::default()),
-            _ => ("spare", ReplicaStats::default()),
+            Role::Primary(primary) => (ReplicaRole::Primary, primary.stats(&self.cx)),
+            Role::Backup(it) if it.is_recovering() => {
+                (ReplicaRole::Recovering, ReplicaStats::default())
+            }
+            Role::Backup(_) if self.is_in_view() => (ReplicaRole::Backup, ReplicaStats::default()),
+            Role::Backup(_) => (ReplicaRole::Joining, ReplicaStats::default()),
+            _ if self.cx.code.is_none() => (ReplicaRole::Compiling, ReplicaStats::default()),
+            _ => (ReplicaRole::Spare, ReplicaStats::default()),
         };
         let connections = self.cx.streams.connections().len() as u64;
-        ReplicaStats { role: role.into(), turns: self.cx.streams.turns, connections, ..stats }
+        ReplicaStats { role, turns: self.cx.streams.turns, connections, ..stats }
     }
 
     fn is_in_view(&self) -> bool {

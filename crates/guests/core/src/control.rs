@@ -11,6 +11,7 @@ use crate::Leb128;
 use crate::image::Export;
 use crate::record::{NAME_BYTES_MAX, Record};
 use crate::registry::Action;
+use crate::role::ReplicaRole;
 
 /// The version of the control protocol. The node passes it to each process on the command line.
 pub const CONTROL_VERSION: u32 = 2;
@@ -69,8 +70,8 @@ wire_format!(Leb128: enum Report { 1 => Dial(node), 2 => Propose(action), 3 => F
 /// A replica's statistics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplicaStats {
-    /// `compiling`, `spare`, `recovering`, `joining`, `backup` or `primary`.
-    pub role: String,
+    /// The replica's role.
+    pub role: ReplicaRole,
     /// The number of turns that the guest has run.
     pub turns: u64,
     /// The number of connections that the guest has open.
@@ -133,7 +134,7 @@ mod tests {
     #[test]
     fn reports_keep_their_encoding() {
         let stats = ReplicaStats {
-            role: "primary".into(),
+            role: ReplicaRole::Primary,
             turns: u64::MAX,
             lag_us: 128,
             ..ReplicaStats::default()

@@ -11,6 +11,7 @@
 //! | `hosts`, `draining` | the nodes that host each guest; moves off nodes that are leaving |
 //! | `remote` | the protocol between voters and workers |
 //! | `control` | messages between a node and a guest's processes |
+//! | `role` | the role that a replica reports |
 //! | `codec` | the encoding of all these, and of the replicas' protocol |
 
 mod codec;
@@ -23,6 +24,7 @@ mod record;
 mod registrar;
 mod registry;
 mod remote;
+mod role;
 mod supervision;
 
 pub use codec::Leb128;
@@ -36,4 +38,5 @@ pub use record::{EXITED_WELL, MODULE_BYTES_MAX, Record, Spec, check_name};
 pub use registrar::{Notice, Registrar, Request};
 pub use registry::{Action, Command, Registry, Rejection};
 pub use remote::{Excerpt, Follower};
+pub use role::ReplicaRole;
 pub use supervision::{Condition, Control, NOT_LISTENING, Observation, Phase, Supervision};

@@ -184,7 +184,7 @@ impl Guest {
             address: self.address.borrow().clone(),
             problem: self.problem(),
             pid: self.replica.borrow().as_ref().and_then(|process| process.id),
-            role: stats.role.clone(),
+            role: stats.role,
             turns: stats.turns,
             connections: stats.connections,
             lag_us: stats.lag_us,

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use quorate_contracts::NodeId;
+use quorate_guests::ReplicaRole;
 use quorate_runtime::status::{Metrics, ServiceStatus};
 use serde::{Deserialize, Serialize};
 
@@ -61,8 +62,8 @@ pub struct GuestStatus {
     pub problem: Option<String>,
     /// The process id of this node's replica.
     pub pid: Option<u32>,
-    /// `compiling`, `spare`, `recovering`, `joining`, `backup` or `primary`; empty if no process is running.
-    pub role: String,
+    /// The role of this node's replica. It is unknown if no process is running.
+    pub role: ReplicaRole,
     /// The number of turns that the replica has run.
     pub turns: u64,
     /// The number of connections that the guest has open.

@@ -10,7 +10,7 @@ use quorate_cli::failure::{Done, Failure, Kind, say, tell};
 use quorate_cli::units;
 use quorate_contracts::WireFormat;
 use quorate_guests::{
-    Abi, Durability, EXITED_WELL, Hash, MODULE_BYTES_MAX, Options, Restart, Spec,
+    Abi, Durability, EXITED_WELL, Hash, MODULE_BYTES_MAX, Options, ReplicaRole, Restart, Spec,
 };
 use quorate_server::health::GuestSurvey;
 use quorate_server::random_u64;
@@ -135,7 +135,7 @@ impl Run {
             self.target.call("run", ("PUT", ""), &[spec.encoded(), files].concat())?;
         let mut progress_at = Instant::now();
         let verdict = self.target.wait(START_TIMEOUT, |guest, is_alone| {
-            if guest.reports.values().any(|report| report.role == "compiling") {
+            if guest.reports.values().any(|report| report.role == ReplicaRole::Compiling) {
                 progress_at = Instant::now();
             }
             // Ignore records with a lower epoch, because they describe an earlier guest with the

@@ -47,7 +47,7 @@ impl<'a> GuestSurvey<'a> {
     /// Whether the nodes of the view have lost their replicas, and have only their disks.
     fn is_recovering(&self) -> bool {
         let mut nodes = self.record.primary.iter().chain(&self.record.backup);
-        let is_gone = |it: &&GuestStatus| !matches!(&*it.role, "primary" | "backup" | "joining");
+        let is_gone = |it: &&GuestStatus| !it.role.is_replicating();
         self.record.phase.is_some() && nodes.all(|node| self.reports.get(node).is_some_and(is_gone))
     }
 
