@@ -117,7 +117,7 @@ impl Peers {
             Some(Role::Voter) => Role::Voter,
             _ => Role::Learner,
         };
-        status.node_role = role.name().to_owned();
+        status.node_role = Some(role);
         status.rack = placement.rack(self.node).to_owned();
         status.wiped = self.known.wiped();
         let heard = self.known.connected().into_iter();

@@ -6,6 +6,7 @@ mod digests;
 mod expiry;
 mod failures;
 mod metrics;
+mod node_role;
 mod outage;
 mod role;
 mod sections;
@@ -64,8 +65,9 @@ pub struct NodeStatus<S = Sections> {
     /// Whether an operator holds that level.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_level_held: bool,
-    /// `voter`, `learner` or `worker`. Older builds leave it empty.
-    pub node_role: String,
+    /// The node's role. Older builds do not report it.
+    #[serde(with = "node_role")]
+    pub node_role: Option<quorate_roster::Role>,
     /// The node's rack, if it names one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rack: String,
@@ -277,7 +279,7 @@ pub struct ClientsStatus {
 impl<S> NodeStatus<S> {
     /// Whether the node runs without Raft state.
     pub fn is_worker(&self) -> bool {
-        self.node_role == quorate_roster::Role::Worker.name()
+        self.node_role == Some(quorate_roster::Role::Worker)
     }
 }
 

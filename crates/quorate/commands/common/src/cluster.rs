@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_management::calls::ClusterStatus;
+pub use quorate_management::roles::Role;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::status::{ClientsStatus, NodeStatus};
 use serde::de::DeserializeOwned;
@@ -42,19 +43,6 @@ pub struct ClusterFile {
     pub admin_folder: Option<PathBuf>,
 }
 
-/// What a node holds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// A voting replica of every Raft group.
-    #[default]
-    Voter,
-    /// A replica of every Raft group that does not vote.
-    Learner,
-    /// No Raft state. Its ZooKeeper and etcd ports are reserved, and open only after a promotion.
-    Worker,
-}
-
 /// A node's entry in `cluster.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeEntry {
@@ -62,7 +50,7 @@ pub struct NodeEntry {
     pub id: NodeId,
     /// The id of the node's process.
     pub pid: u32,
-    /// The node's role.
+    /// The node's role. A worker's ZooKeeper and etcd ports are reserved, and open only after a promotion.
     #[serde(default)]
     pub role: Role,
     /// The node's rack, if `quorate up` has assigned racks.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_cli::admin::text_of;
+use quorate_cli::cluster::Role;
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::operate::{DrainProgress, RoleList, Subject};
 use quorate_cli::units;
@@ -168,7 +169,7 @@ impl Remove {
         let list: RoleList = serde_json::from_str(&body).map_err(|error| {
             Failure::new(Kind::Unreachable, what, error, "is it a Quorate node?")
         })?;
-        Ok(list.roles.get(&self.node.id()).is_some_and(|role| role != "worker"))
+        Ok(list.roles.get(&self.node.id()).is_some_and(|role| *role != Role::Worker))
     }
 
     fn remove_worker(&self, what: &str) -> Result<String, Failure> {

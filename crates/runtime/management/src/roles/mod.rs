@@ -45,7 +45,7 @@ pub use operations::{Operation, OperationError, RestartProgress, RoleList};
 pub use quorate_controller::draining::DrainProgress;
 pub use quorate_controller::levels::Level;
 pub use quorate_controller::restarts::{End, Restart, RestartRequest};
-pub use quorate_roster::REMOVED;
+pub use quorate_roster::{REMOVED, Role};
 pub use restarting::{RestartCheck, Restarter};
 pub(crate) use skipping::OwnSkips;
 pub use skipping::{SkipRequest, Skipped};

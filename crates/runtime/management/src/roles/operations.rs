@@ -8,7 +8,7 @@ use quorate_controller::levels::{self, Level};
 use quorate_controller::operation::{Demotion, demote};
 use quorate_controller::restarts::{self, Restart};
 use quorate_controller::{Refusal, View};
-use quorate_roster::{NotChanged, TableEdit};
+use quorate_roster::{NotChanged, Role, TableEdit};
 use quorate_runtime::level::{CONTAINMENT, CONTROLLER, USERS_AND_OBJECTS, WORKERS};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -116,8 +116,8 @@ pub struct RoleList {
     pub roster_version: u64,
     /// The version of the placement table. It is 0 while the workers are not known.
     pub table_version: u64,
-    /// `voter`, `learner` or `worker`, by id.
-    pub roles: BTreeMap<NodeId, String>,
+    /// The role of each node.
+    pub roles: BTreeMap<NodeId, Role>,
 }
 
 type Outcome = Result<Value, OperationError>;
@@ -126,7 +126,7 @@ impl Roles {
     /// Lists the nodes' roles.
     pub fn list(&self) -> RoleList {
         let placement = self.placement();
-        let role = |id: NodeId| Some((id, placement.role(id)?.name().to_owned()));
+        let role = |id: NodeId| Some((id, placement.role(id)?));
         RoleList {
             roster_version: placement.roster.version.0,
             table_version: placement.table.version.0,

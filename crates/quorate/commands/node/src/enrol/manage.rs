@@ -3,11 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
 use quorate_cli::failure::{Done, Failure, Kind, print, say};
 use quorate_cli::units::parse_duration;
 use quorate_cli::{target, terminal};
+use quorate_management::enrolment::JoinRole;
 use quorate_server::unix_ms;
 use serde_json::{Value, json};
 
@@ -53,8 +55,8 @@ impl Voter {
   quorate invite --revoke 3f09c1a4be72")]
 pub struct Invite {
     /// What the hosts become. `auto` is a voter while the cluster has too few, and else a worker
-    #[arg(long, default_value = "auto", value_parser = ["auto", "voter", "worker"])]
-    role: String,
+    #[arg(long, default_value = "auto", value_parser = join_role())]
+    role: JoinRole,
 
     /// How many hosts may use the token
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
@@ -74,6 +76,11 @@ pub struct Invite {
 
     #[command(flatten)]
     voter: Voter,
+}
+
+fn join_role() -> impl TypedValueParser<Value = JoinRole> {
+    PossibleValuesParser::new(["auto", "voter", "worker"])
+        .try_map(|name| serde_json::from_value::<JoinRole>(Value::String(name)))
 }
 
 fn token_id(text: &str) -> Result<String, &'static str> {

@@ -45,12 +45,12 @@ impl<'a> Enrolment<'a> {
     }
 
     fn join(&self, node: &NodeEntry) -> Result<(), Failure> {
-        let role = if node.role == Role::Worker { "worker" } else { "voter" };
-        let token = match self.voters_token.clone().filter(|_| role == "voter") {
+        let role = if node.role == Role::Worker { Role::Worker } else { Role::Voter };
+        let token = match self.voters_token.clone().filter(|_| role == Role::Voter) {
             Some(token) => token,
             None => run(
                 node,
-                quorate("invite").args(["--role", role, "--cluster"]).arg(self.directory),
+                quorate("invite").args(["--role", role.name(), "--cluster"]).arg(self.directory),
             )?,
         };
         // Other users could read a token on the command line.

@@ -36,10 +36,9 @@ impl RoleWatch {
         let list = lists.max_by_key(|list| list.roster_version)?;
         let update = |cluster: &mut ClusterFile| {
             for node in &mut cluster.nodes {
-                let Some(name) = list.roles.get(&node.id) else { continue };
-                let role = serde_json::from_value(name.as_str().into()).unwrap_or(node.role);
+                let Some(&role) = list.roles.get(&node.id) else { continue };
                 if std::mem::replace(&mut node.role, role) != role {
-                    say(&format!("node {} is a {name}", node.id.0));
+                    say(&format!("node {} is a {}", node.id.0, role.name()));
                 }
             }
         };

@@ -79,6 +79,7 @@ fn table(workers: &[&Row]) -> Table<7> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_cli::cluster::Role;
     use quorate_contracts::NodeId;
 
     use super::*;
@@ -86,7 +87,7 @@ mod tests {
     fn hundred(is_up: impl Fn(u64) -> bool) -> Vec<Row> {
         let status = |id| NodeStatus {
             id: NodeId(id),
-            node_role: "worker".into(),
+            node_role: Some(Role::Worker),
             links: vec![NodeId(1)],
             draining: id == 7,
             ..NodeStatus::default()
