@@ -22,7 +22,7 @@ pub trait Shell: Send + Sync {
     fn fill_random(&self, bytes: &mut [u8]) -> io::Result<()>;
 
     /// Shows a message to the operator.
-    fn say(&self, text: &str);
+    fn print_message(&self, text: &str);
 
     /// Works on pieces of these sizes, in any order and maybe at once. An error stops the rest.
     fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault>;

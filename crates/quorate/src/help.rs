@@ -74,7 +74,7 @@ pub(crate) fn manual_sections() -> String {
 }
 
 pub(crate) fn print_topic(text: &str) -> Result<Done, Failure> {
-    failure::tell(text);
+    failure::print_result(text);
     Ok(Done::Yes)
 }
 

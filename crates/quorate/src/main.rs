@@ -225,7 +225,7 @@ fn main() -> ExitCode {
             if error.use_stderr()
                 && words.any(|word| word.to_string_lossy().contains(char::is_control))
             {
-                quorate_cli::failure::say(error.to_string().trim_end());
+                quorate_cli::failure::print_message(error.to_string().trim_end());
             } else {
                 let _ = error.print();
             }
@@ -286,7 +286,7 @@ fn main() -> ExitCode {
         Verb::Import(import) => import.run(),
         Verb::Export(export) => export.run(),
         Verb::Bench(bench) => {
-            bench.run().inspect(|_| slow_build_note().into_iter().for_each(failure::say))
+            bench.run().inspect(|_| slow_build_note().into_iter().for_each(failure::print_message))
         }
         Verb::Sim(sim) => sim.run(option_env!("QUORATE_COMMIT")),
         Verb::Trace(trace) => trace.run(),

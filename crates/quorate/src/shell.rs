@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use clap::{Arg, Args, Command, CommandFactory};
 use clap_complete::Shell;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 
 use crate::Arguments;
 
@@ -89,7 +89,7 @@ impl Man {
                 let what = format!("write manual pages to {}", self.directory.display());
                 Failure::new(Kind::Data, what, error, "choose a writable directory")
             })?;
-        tell(&format!("{written} pages in {}", self.directory.display()));
+        print_result(&format!("{written} pages in {}", self.directory.display()));
         Ok(Done::Yes)
     }
 }

@@ -149,8 +149,9 @@ impl Collector<'_> {
         for instance in self.cluster.redis_instances()? {
             let name = format!("{INSTANCE_PREFIX}{}", instance.name);
             if instance.is_loading {
-                self.shell
-                    .say(&format!("{name}: left out, because its import or restore is unfinished"));
+                self.shell.print_message(&format!(
+                    "{name}: left out, because its import or restore is unfinished"
+                ));
                 continue;
             }
             match self.instance(&name, &instance) {

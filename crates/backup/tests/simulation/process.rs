@@ -143,7 +143,7 @@ impl Shell for Process {
         Ok(())
     }
 
-    fn say(&self, _: &str) {}
+    fn print_message(&self, _: &str) {}
 
     fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault> {
         (0..sizes.len()).try_for_each(work)

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, tell};
+use quorate_cli::failure::{Done, Failure, print_result};
 use quorate_cli::process::resident_bytes;
 use quorate_cli::servers::{Endpoints, Servers};
 use quorate_cli::units;
@@ -94,13 +94,17 @@ impl Count {
                 "count": self.count, "size": self.size, "seconds": took.as_secs_f64(), "per_second": per_second,
                 "resident_before": before, "resident_after": after, "bytes_each": each,
             });
-            return tell(&line.to_string());
+            return print_result(&line.to_string());
         }
-        tell(&format!("{} in {:.1} s: {per_second:.0} a second", self.count, took.as_secs_f64()));
+        print_result(&format!(
+            "{} in {:.1} s: {per_second:.0} a second",
+            self.count,
+            took.as_secs_f64()
+        ));
         if !self.pids.is_empty() {
             let before = before >> 20;
             let after = after >> 20;
-            tell(&format!(
+            print_result(&format!(
                 "the largest server grew from {before} to {after} MiB: {each} B for each"
             ));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::servers::{Endpoints, Servers, unreached};
 use quorate_cli::units;
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Failure as Refused, Options};
@@ -141,9 +141,9 @@ impl Failover {
                 "gap_at_s": seen.gap_at.as_secs_f64(),
                 "seconds": self.seconds,
             });
-            return tell(&report.to_string());
+            return print_result(&report.to_string());
         }
-        tell(&format!(
+        print_result(&format!(
             "{} writes acknowledged, {} of unknown outcome, {} refused\nlongest time without one: {gap_ms:.0} ms, from {:.1} s on",
             seen.acknowledged.len(),
             seen.unknown,
@@ -151,9 +151,9 @@ impl Failover {
             seen.gap_at.as_secs_f64(),
         ));
         if lost.is_empty() {
-            tell("nothing acknowledged is lost");
+            print_result("nothing acknowledged is lost");
         } else {
-            say(&format!(
+            print_message(&format!(
                 "LOST: {} acknowledged writes, the first is number {}",
                 lost.len(),
                 lost[0]

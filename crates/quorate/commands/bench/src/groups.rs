@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_cli::cluster::{ClusterFile, NodeEntry, Readiness, ask_status};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::process::cpu_time;
 use quorate_cli::units;
 use quorate_runtime::status::NodeStatus;
@@ -82,13 +82,17 @@ impl Groups {
             let nodes: Vec<_> = rows.iter().map(|(id, cpu, packets, resident)| {
                 json!({"id": id, "core_percent": cpu, "packets_per_second_per_link": packets, "resident_bytes": resident})
             }).collect();
-            return tell(
+            return print_result(
                 &json!({"groups": self.groups, "seconds": took, "nodes": nodes}).to_string(),
             );
         }
-        tell(&format!("{} groups without work on {} nodes, {took:.1} s", self.groups, nodes.len()));
+        print_result(&format!(
+            "{} groups without work on {} nodes, {took:.1} s",
+            self.groups,
+            nodes.len()
+        ));
         for (id, cpu, packets, resident) in rows {
-            tell(&format!(
+            print_result(&format!(
                 "{id}: {cpu:.1} % of a core, {packets:.1} packets a second to each other member, {} MiB",
                 resident >> 20
             ));
@@ -151,7 +155,7 @@ impl Drop for OwnCluster {
     fn drop(&mut self) {
         quorate_cli::process::interrupt(self.up.id());
         if let Err(error) = self.up.wait() {
-            say(&format!("the cluster that was measured: {error}"));
+            print_message(&format!("the cluster that was measured: {error}"));
         }
         let _ = std::fs::remove_dir_all(&self.directory);
     }

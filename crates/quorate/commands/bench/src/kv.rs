@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use futures_util::future::try_join_all;
-use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::failure::{Done, Failure, print_message};
 use quorate_cli::servers::{Endpoints, Servers};
 use quorate_cli::units;
 use quorate_client::kv::{Connection, StreamEvent};
@@ -201,7 +201,9 @@ impl Client {
                 match self.work.begin(&mut self.channel) {
                     Some(stream) => drop(self.sent.insert(stream, due)),
                     None => {
-                        say("a call failed: the server's limit of concurrent calls is reached");
+                        print_message(
+                            "a call failed: the server's limit of concurrent calls is reached",
+                        );
                         measured.borrow_mut().answered(due, false);
                     }
                 }
@@ -232,7 +234,7 @@ impl Client {
             {
                 measured.borrow_mut().answered(due, outcome.is_ok());
                 if let Err(error) = outcome.map_err(failed) {
-                    say(&format!("a call failed: {error}"));
+                    print_message(&format!("a call failed: {error}"));
                     good = false;
                 }
             }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use hdrhistogram::Histogram;
-use quorate_cli::failure::{Done, say, tell};
+use quorate_cli::failure::{Done, print_message, print_result};
 use quorate_cli::process::{cpu_seconds, resident_bytes};
 use quorate_cli::units;
 use serde_json::{Map, Value, json};
@@ -116,7 +116,7 @@ impl Load {
         account(measured.clone(), period, self.pids.clone()).await;
         for task in tasks {
             if let Err(error) = task.await.map_err(io::Error::other)? {
-                say(&format!("a client ended early: {error}"));
+                print_message(&format!("a client ended early: {error}"));
                 measured.borrow_mut().errors += 1;
             }
         }
@@ -130,9 +130,9 @@ impl Load {
         if self.json {
             let mut line = self.as_json(measured);
             line.extend(more.as_object().cloned().unwrap_or_default());
-            tell(&Value::Object(line).to_string());
+            print_result(&Value::Object(line).to_string());
         } else {
-            tell(&self.in_words(measured));
+            print_result(&self.in_words(measured));
         }
         if measured.errors == 0 { Done::Yes } else { Done::No }
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::failure::{Done, Failure, print_message};
 use quorate_cli::resp::{Connection, Token, encode, number};
 use quorate_cli::servers::{Endpoints, Servers};
 use quorate_cli::units;
@@ -226,7 +226,7 @@ impl Client {
                 () = at(pace.next()) => continue,
             }
             if let Some(error) = self.take_replies(&measured)? {
-                say(&format!("a command failed: {error}"));
+                print_message(&format!("a command failed: {error}"));
                 tokio::time::sleep(PAUSE).await;
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::try_join_all;
-use quorate_cli::failure::{Done, Failure, Kind, say};
+use quorate_cli::failure::{Done, Failure, Kind, print_message};
 use quorate_cli::s3::{Connection, Credentials};
 use quorate_cli::servers::{Endpoints, Servers};
 use quorate_cli::units;
@@ -132,7 +132,7 @@ impl Work {
                 .await;
             measured.borrow_mut().answered(due, result.is_ok());
             if let Err(error) = result {
-                say(&format!("a request failed: {error}"));
+                print_message(&format!("a request failed: {error}"));
                 tokio::time::sleep(PAUSE).await;
             }
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_cli::cluster::{ClusterFile, NodeEntry, Readiness, ask_status};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::servers::Endpoints;
 use quorate_cli::units;
 use quorate_contracts::Random;
@@ -162,8 +162,12 @@ impl Sessions {
         }
         self.wait(&census, "open all sessions", self.sessions).await?;
         let opened_in = began.elapsed();
-        say(&format!("{} sessions opened in {:.1} s", self.sessions, opened_in.as_secs_f64()));
-        say(&format!("kill -9 of node {}, which leads", leader.id.0));
+        print_message(&format!(
+            "{} sessions opened in {:.1} s",
+            self.sessions,
+            opened_in.as_secs_f64()
+        ));
+        print_message(&format!("kill -9 of node {}, which leads", leader.id.0));
         quorate_cli::process::send(leader.pid, rustix::process::Signal::KILL);
         let killed = Instant::now();
         while census.borrow().lost == 0 && killed.elapsed() < TIMEOUT {
@@ -228,9 +232,9 @@ impl Sessions {
                 "expired": storm.expired,
                 "counted_by_a_server": storm.counted,
             });
-            return tell(&report.to_string());
+            return print_result(&report.to_string());
         }
-        tell(&format!(
+        print_result(&format!(
             "{} of {} sessions lost their server; all are served again {:.2} s after the kill (longest wait of one: {:.2} s)\n\
              {} expired; a server counts {} sessions {} s later",
             storm.struck,

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use prost::Message;
-use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::failure::{Done, Failure, print_message};
 use quorate_cli::servers::{Endpoints, Servers};
 use quorate_cli::units;
 use quorate_client::kv::{Connection, StreamEvent};
@@ -78,7 +78,7 @@ impl Watch {
         };
         let (measured, missed) = block_on(self.drive(&self.servers.etcd()?, &load))?;
         if missed != 0 {
-            say(&format!("{missed} events did not arrive within {TIMEOUT:?}"));
+            print_message(&format!("{missed} events did not arrive within {TIMEOUT:?}"));
         }
         let more =
             json!({ "watchers": self.watchers, "connections": self.connections, "missed": missed });

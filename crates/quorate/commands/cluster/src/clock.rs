@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
 use quorate_cli::terminal::{duration, parse_noon, second};
@@ -62,7 +62,7 @@ impl Clock {
         let mut found = Findings::default();
         clocks.iter().for_each(|(id, clock)| health::clocks(*id, *clock, &mut found));
         let (findings, _) = found.finish();
-        findings.iter().for_each(|it| say(&format!("{}: {}", it.cause, it.next)));
+        findings.iter().for_each(|it| print_message(&format!("{}: {}", it.cause, it.next)));
         if findings.is_empty() { Done::Yes } else { Done::No }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::request;
 use quorate_cli::target::Survey;
@@ -143,10 +143,10 @@ impl Config {
                 let waits =
                     setting.source != "differs" && theirs.any(|(_, it)| needs_restart(key, it));
                 let until = if waits { " until `quorate restart`" } else { "" };
-                say(&format!("{} is {value} on {}{until}", key.name, names(ids)));
+                print_message(&format!("{} is {value} on {}{until}", key.name, names(ids)));
             }
         }
-        refusals(&nodes).for_each(|line| say(&line));
+        refusals(&nodes).for_each(|line| print_message(&line));
         Ok(if key.is_some() && all[0].1.source == "differs" { Done::No } else { Done::Yes })
     }
 }

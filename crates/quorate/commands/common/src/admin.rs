@@ -21,7 +21,7 @@ use std::time::Duration;
 use quorate_client::{Tls, is_distrust, through};
 use quorate_http1::{Connection, Head, Response, connect};
 
-use crate::failure::{Failure, Kind, say};
+use crate::failure::{Failure, Kind, print_message};
 use crate::target::Target;
 use credentials::{CA, CERTIFICATE, Credentials, TOKEN_FILE, folder, how_to_renew, path};
 
@@ -146,7 +146,7 @@ pub fn is_closed(error: &io::Error) -> bool {
 
 fn warn_once(text: &str) {
     static WARNED: Once = Once::new();
-    WARNED.call_once(|| say(text));
+    WARNED.call_once(|| print_message(text));
 }
 
 /// Extracts a string field from a JSON body. Returns the whole body if the field is missing.

@@ -89,7 +89,7 @@ impl Failure {
 
     /// Prints the message to stderr and returns the exit code.
     pub fn report(&self) -> ExitCode {
-        say(&format!("quorate: {self}"));
+        print_message(&format!("quorate: {self}"));
         ExitCode::from(self.kind.code())
     }
 }
@@ -103,19 +103,19 @@ impl Display for Failure {
 }
 
 /// Prints a message to stderr, made [`harmless`]. Ignores a closed pipe.
-pub fn say(text: &str) {
+pub fn print_message(text: &str) {
     use std::io::Write;
     let colours = text.contains('\x1b') && shows_colours(&std::io::stderr());
     let _ = writeln!(std::io::stderr(), "{}", harmless(text, colours));
 }
 
 /// Prints a result to stdout, made [`harmless`]. Ignores a closed pipe.
-pub fn tell(text: &str) {
+pub fn print_result(text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout(), "{}", harmless(text, text.contains('\x1b') && colours()));
 }
 
 /// Prints a result to stdout, as JSON or as text.
 pub fn print(as_json: bool, value: &serde_json::Value, text: &str) {
-    if as_json { tell(&value.to_string()) } else { tell(text) }
+    if as_json { print_result(&value.to_string()) } else { print_result(text) }
 }

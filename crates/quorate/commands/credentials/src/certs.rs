@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::units;
 use quorate_management::authority::{KeyAndCertificate, LOOPBACK, Purpose, Signer};
 use rustls::pki_types::pem::PemObject;
@@ -77,9 +77,9 @@ impl Certs {
             Failure::new(Kind::Data, what, error, help)
         })?;
         if self.json {
-            tell(&json!({ "made": made }).to_string());
+            print_result(&json!({ "made": made }).to_string());
         } else {
-            tell(&self.explain(&made));
+            print_result(&self.explain(&made));
         }
         Ok(Done::Yes)
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_runtime::config::{Role, token_line};
 use quorate_runtime::os::random_u64;
 use serde_json::json;
@@ -50,10 +50,12 @@ impl Token {
             Failure::new(Kind::Data, what, error, "does the directory exist, and is it writable?")
         })?;
         if self.json {
-            tell(&json!({ "token": token, "role": self.role, "name": self.name }).to_string());
+            print_result(
+                &json!({ "token": token, "role": self.role, "name": self.name }).to_string(),
+            );
         } else {
-            tell(&token);
-            say(&format!(
+            print_result(&token);
+            print_message(&format!(
                 "this token gives {} the role `{}` wherever `tokens` names {}: `[admin_access]` for the admin port, or `[files]` for files",
                 self.name,
                 self.role,

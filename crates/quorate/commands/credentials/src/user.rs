@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{Table, left};
 use quorate_cli::units;
 use quorate_cli::user_folder::{Secrets, UserFolder};
@@ -215,7 +215,7 @@ fn change(
     body: Value,
 ) -> Result<Changed, Failure> {
     let changed: Changed = cluster.send(what, request, &body)?;
-    changed.warning.iter().for_each(|warning| say(&format!("warning: {warning}")));
+    changed.warning.iter().for_each(|warning| print_message(&format!("warning: {warning}")));
     Ok(changed)
 }
 
@@ -223,7 +223,7 @@ fn change(
 fn note(grants: &[impl ToString], explain: fn(&Grant) -> Option<&'static str>) {
     for grant in grants.iter().map(|it| Grant::from(it.to_string())) {
         if let Some(text) = explain(&grant) {
-            say(&format!("note on `{grant}`: {text}"));
+            print_message(&format!("note on `{grant}`: {text}"));
         }
     }
 }

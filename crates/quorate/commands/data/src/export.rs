@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_cli::data_dir::{create_private, rename_durably, unwritable};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_keyspace::rdb;
 use quorate_redis::Store;
 use serde_json::json;
@@ -128,7 +128,7 @@ fn write_instance(
         let store = store.map_err(|miss| miss.into_failure(&what))?;
         keys += count_keys(&store);
         for library in merge.add(store.keyspace()).map_err(failed)? {
-            say(&format!(
+            print_message(&format!(
                 "shard {shard} has other code for the function library {library}, which is left out"
             ));
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::servers::{Servers, listed_address, unreached};
 use quorate_cli::terminal::redraw;
 use quorate_cli::units;
@@ -123,7 +123,7 @@ impl Crawl {
         });
         // Name the crawl after the output file's id, so that deleting the file starts a new crawl.
         let name = format!("file-{}", file.id);
-        say(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
+        print_message(&format!("crawling into {path}; the workers share the znode /crawls/{name}"));
         let servers = endpoints.addresses;
         let options = Options { tls: endpoints.tls, ..Options::default() };
         let crawl =
@@ -132,8 +132,11 @@ impl Crawl {
         redraw("");
         let summary = ended.map_err(|error| failure(&path, error))?;
         let length = files.status(&path).map_err(unwritable)?.length;
-        tell(&format!("finished: {path} has {length} bytes; this process {}", pages.summary()));
-        self.remarks(summary).for_each(|remark| say(&remark));
+        print_result(&format!(
+            "finished: {path} has {length} bytes; this process {}",
+            pages.summary()
+        ));
+        self.remarks(summary).for_each(|remark| print_message(&remark));
         Ok(if length > 0 && summary.unavailable == 0 { Done::Yes } else { Done::No })
     }
 
@@ -224,7 +227,7 @@ impl Output for Pages {
             Outcome::Retrying(reason) => {
                 counts.retries += 1;
                 if self.is_verbose || counts.retries == 1 {
-                    say(&format!("will retry {url}: {reason}"));
+                    print_message(&format!("will retry {url}: {reason}"));
                 }
             }
             Outcome::Skipped(reason) => {
@@ -232,12 +235,12 @@ impl Output for Pages {
                 // Report skipped pages until one is stored, so that the user can see why a crawl
                 // produces no output.
                 if self.is_verbose || counts.stored == 0 {
-                    say(&format!("skipped {url}: {reason}"));
+                    print_message(&format!("skipped {url}: {reason}"));
                 }
             }
             Outcome::Failed(reason) | Outcome::Unavailable(reason) => {
                 counts.failed += 1;
-                say(&format!("failed {url}: {reason}"));
+                print_message(&format!("failed {url}: {reason}"));
             }
         }
         drop(counts);
@@ -246,6 +249,6 @@ impl Output for Pages {
 
     fn announce(&self, text: &str) {
         redraw("");
-        say(text);
+        print_message(text);
     }
 }

@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
@@ -115,7 +115,7 @@ impl Guest {
             Self::Logs { target, follow } => logs(&target, follow)?,
             Self::Stop(target) => {
                 target.call("stop", ("DELETE", ""), &[])?;
-                tell(&format!("{} is stopped", target.name));
+                print_result(&format!("{} is stopped", target.name));
             }
             Self::Move { target, to } => relocate(&target, NodeId(to))?,
             Self::Edge { name, listen, nodes } => {
@@ -143,7 +143,7 @@ fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
             "nodes": guest.reports,
         })
     };
-    tell(&if as_json {
+    print_result(&if as_json {
         survey(&rows).into_values().map(describe).collect::<Value>().to_string()
     } else {
         table(&rows, colours())
@@ -162,8 +162,9 @@ fn logs(target: &Target, follow: bool) -> Result<(), Failure> {
         let text = answer["text"].as_str().unwrap_or_default();
         let text = if out.is_terminal() { harmless(text, false) } else { text.into() };
         let is_read = out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok();
-        let ended =
-            answer["ended"].as_str().inspect(|it| say(&format!("{} has ended: {it}", target.name)));
+        let ended = answer["ended"]
+            .as_str()
+            .inspect(|it| print_message(&format!("{} has ended: {it}", target.name)));
         if !follow || !is_read || ended.is_some() {
             return Ok(());
         }
@@ -186,7 +187,7 @@ fn relocate(target: &Target, to: NodeId) -> Result<(), Failure> {
         let cause = format!("the move to {to} did not finish within a minute, and was withdrawn");
         return Err(target.failure(Kind::Unknown, "move", &cause));
     };
-    tell(&placement);
+    print_result(&placement);
     Ok(())
 }
 

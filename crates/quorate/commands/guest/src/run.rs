@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::units;
 use quorate_contracts::WireFormat;
 use quorate_guests::{
@@ -150,7 +150,7 @@ impl Run {
             verdict.or((progress_at.elapsed() > STALL_TIMEOUT)
                 .then(|| Err(self.not_ready(guest.problems().next()))))
         })?;
-        tell(&verdict.unwrap_or_else(|| Err(self.not_ready(None)))?);
+        print_result(&verdict.unwrap_or_else(|| Err(self.not_ready(None)))?);
         Ok(Done::Yes)
     }
 
@@ -166,7 +166,9 @@ impl Run {
             let help = "upgrade and start all members, or omit --durability, --restart, --files, --tls and --proxy-protocol";
             return Err(Failure::new(Kind::Refused, what, cause, help));
         }
-        say(&format!("warning: {cause}, so the guest is not durable and cannot be upgraded"));
+        print_message(&format!(
+            "warning: {cause}, so the guest is not durable and cannot be upgraded"
+        ));
         Ok(())
     }
 
@@ -238,7 +240,7 @@ impl Run {
         (is_placed && has_ports && !guest.addresses().is_empty()).then(|| {
             warnings(guest)
                 .chain(guest.problems())
-                .for_each(|problem| say(&format!("warning: {problem}")));
+                .for_each(|problem| print_message(&format!("warning: {problem}")));
             Ok(placement(guest))
         })
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_cli::failure::{Failure, Kind, tell};
+use quorate_cli::failure::{Failure, Kind, print_result};
 
 use super::run::{hash, read_module};
 use super::target::Target;
@@ -52,7 +52,7 @@ impl Upgrade {
                 help,
             ));
         }
-        tell(&format!("{name} runs {}", self.module.display()));
+        print_result(&format!("{name} runs {}", self.module.display()));
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 //! disarmed.
 
 use clap::Subcommand;
-use quorate_cli::failure::{say, tell};
+use quorate_cli::failure::{print_message, print_result};
 use quorate_client::kv::pb::alarm_request::AlarmAction;
 use quorate_client::kv::{Kv as Client, KvError, pb};
 use serde_json::{Value, json};
@@ -32,11 +32,11 @@ impl Alarm {
         };
         if json {
             let alarms: Vec<Value> = told.iter().map(value).collect();
-            tell(&json!({ "alarms": alarms }).to_string());
+            print_result(&json!({ "alarms": alarms }).to_string());
         } else if told.is_empty() {
-            say("no alarm is raised");
+            print_message("no alarm is raised");
         } else {
-            told.iter().for_each(|alarm| tell(&line(alarm)));
+            told.iter().for_each(|alarm| print_result(&line(alarm)));
         }
         Ok(())
     }

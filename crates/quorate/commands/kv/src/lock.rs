@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use prost::Message;
 use quorate_cli::child::Running;
-use quorate_cli::failure::{Done, Failure, print, say};
+use quorate_cli::failure::{Done, Failure, print, print_message};
 use quorate_client::kv::{Code, Kv as Client, KvError, Refusal, pb, v3electionpb, v3lockpb};
 use serde_json::json;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -65,7 +65,7 @@ async fn take_and_hold(
     tokio::select! {
         done = run(command, &key, revision, json) => done,
         lost = kept => {
-            say(&format!("the lock is lost: {lost}"));
+            print_message(&format!("the lock is lost: {lost}"));
             Ok(Done::Undecided)
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_cli::failure::{Done, Failure, Kind, print, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_result};
 use quorate_client::kv::mvccpb::KeyValue;
 use quorate_client::kv::pb::response_op::Response;
 use quorate_client::kv::{DoneBefore, Kv as Client, KvError, Options, pb};
@@ -137,10 +137,10 @@ fn print_range(reply: &pb::RangeResponse, count_only: bool, json: bool) {
         let value = json!({
             "revision": revision(reply.header), "count": reply.count, "more": reply.more, "kvs": kvs,
         });
-        return tell(&value.to_string());
+        return print_result(&value.to_string());
     }
     if count_only {
-        tell(&reply.count.to_string());
+        print_result(&reply.count.to_string());
     }
     reply.kvs.iter().for_each(|kv| quorate_cli::terminal::print_value(&line(kv)));
 }
@@ -166,10 +166,10 @@ fn print_txn(reply: &pb::TxnResponse, json: bool) {
         let did: Vec<Value> = reply.responses.iter().map(did).collect();
         let revision = revision(reply.header);
         let value = json!({ "revision": revision, "succeeded": reply.succeeded, "responses": did });
-        return tell(&value.to_string());
+        return print_result(&value.to_string());
     }
     let outcome = if reply.succeeded { "the comparison holds" } else { "the comparison is false" };
-    tell(outcome);
+    print_result(outcome);
     for response in &reply.responses {
         match &response.response {
             Some(Response::ResponseRange(range)) => print_range(range, false, false),
@@ -301,11 +301,11 @@ async fn status((servers, options): (&[String], &Options), json: bool) -> Result
         };
         told.push(value);
         if !json {
-            tell(&text);
+            print_result(&text);
         }
     }
     if json {
-        tell(&json!({ "servers": told }).to_string());
+        print_result(&json!({ "servers": told }).to_string());
     }
     Ok(if answered > servers.len() / 2 { Done::Yes } else { Done::No })
 }

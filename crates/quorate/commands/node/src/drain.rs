@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::admin::text_of;
 use quorate_cli::cluster::Role;
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::operate::{DrainProgress, RoleList, Subject};
 use quorate_cli::units;
 use serde_json::json;
@@ -90,7 +90,7 @@ impl Drain {
             self.check(&progress, is_stalled)?;
             let line = state(&progress);
             if shown.as_ref().is_none_or(|(at, it)| *it != line && at.elapsed() >= SHOW_EVERY) {
-                say(&line);
+                print_message(&line);
                 shown = Some((Instant::now(), line));
             }
             std::thread::sleep(POLL);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quorate_cli::data_dir::{explain_data_dir, is_managed};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_server::{ChainDirectory, DataDir, DataDirError, NewNode, REDIS_CHAIN, RealDisk};
 use quorate_storage::{GroupReport, Identity, Inspection, Problem, SegmentReport, Start, inspect};
 use serde_json::{Value, json};
@@ -76,13 +76,13 @@ impl Log {
         };
         let logs = read(&target.dir)?;
         if target.json {
-            tell(&all_as_json(&logs).to_string());
+            print_result(&all_as_json(&logs).to_string());
         }
         if verifies {
             return verdict(&target, &logs);
         }
         if !target.json {
-            tell(&logs.iter().map(as_text).collect::<Vec<_>>().join("\n\n"));
+            print_result(&logs.iter().map(as_text).collect::<Vec<_>>().join("\n\n"));
         }
         Ok(Done::Yes)
     }
@@ -169,7 +169,7 @@ fn verdict(target: &Target, logs: &[Inspected]) -> Result<Done, Failure> {
         let (batches, entries) = totals(&found.segments);
         let segments = found.segments.len();
         let snapshots = found.snapshots.len();
-        tell(&format!(
+        print_result(&format!(
             "{dir} is whole: {entries} entries in {batches} batches in {segments} segments, {snapshots} snapshots"
         ));
     }

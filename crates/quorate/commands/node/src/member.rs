@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin::text_of;
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::operate::Subject;
 use quorate_cli::target::Api;
 use quorate_cli_kv::Reach;
@@ -136,7 +136,7 @@ pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
     let id = node.id().0;
     let help = "nothing was changed";
     let body = node.send(&format!("POST /demote/{id}"), &format!("demote member {id}"), help)?;
-    tell(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });
+    print_result(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });
     Ok(Done::Yes)
 }
 
@@ -158,7 +158,7 @@ async fn promote(client: &Client, id: u64) -> Result<Vec<pb::Member>, KvError> {
         Err(error @ (KvError::Unknown | KvError::Refused(Refusal::Timeout))) if is_worker => error,
         Err(error) => return Err(error),
     };
-    say(&format!("waiting for node {id} to catch up"));
+    print_message(&format!("waiting for node {id} to catch up"));
     while let Ok(members) = list(client).await {
         match members.iter().find(|member| member.id == id) {
             Some(member) if member.is_learner => tokio::time::sleep(Duration::from_secs(1)).await,
@@ -228,7 +228,7 @@ fn url(address: &str) -> String {
 fn print_next_step(reply: &pb::MemberAddResponse) {
     let id = reply.member.as_ref().map_or(0, |member| member.id);
     let cluster = reply.header.as_ref().map_or(0, |header| header.cluster_id);
-    say(&format!(
+    print_message(&format!(
         "added member {id}. Next, on its machine:
   quorate format --dir DIR --cluster-id {cluster:x} --node {id}
   quorate serve --config serve.toml     with `join = true`, and all members including the new one"
@@ -244,13 +244,16 @@ fn value(member: &pb::Member) -> Value {
 
 fn print(member: &pb::Member, json: bool) {
     if json {
-        return tell(&value(member).to_string());
+        return print_result(&value(member).to_string());
     }
     let role = if member.is_learner { "learner" } else { "voter" };
     let state = if member.name.is_empty() { "not started" } else { "started" };
     let peers = member.peer_ur_ls.join(",");
     let clients = member.client_ur_ls.join(",");
-    tell(&format!("{:<4} {role:<8} {state:<12} members {peers}  clients {clients}", member.id));
+    print_result(&format!(
+        "{:<4} {role:<8} {state:<12} members {peers}  clients {clients}",
+        member.id
+    ));
 }
 
 fn explain(what: &str, error: KvError) -> Failure {

@@ -9,7 +9,7 @@ use quorate_cli::admin::text_of;
 use quorate_cli::cluster::{
     ClusterFile, NodeEntry, Role, ask_status, node_config, node_data, node_directory,
 };
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::operate::{NodeArgument, Subject};
 use quorate_cli::process::is_alive;
 use quorate_cli::target::{select, up_directory};
@@ -131,7 +131,7 @@ fn lead(node: &Subject) -> Result<Done, Failure> {
         &format!("make node {id} the leader"),
         help,
     )?;
-    tell(&text_of(&body, "done"));
+    print_result(&text_of(&body, "done"));
     Ok(Done::Yes)
 }
 
@@ -178,7 +178,7 @@ impl Target {
         }
         let address = entry.webhdfs.filter(|_| entry.role == Role::Worker);
         let address = address.unwrap_or(entry.zookeeper);
-        tell(&format!("node {} serves {address}, as process {pid}", id.0));
+        print_result(&format!("node {} serves {address}, as process {pid}", id.0));
         Ok(Done::Yes)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir, random_id};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_runtime::supervision::{continue_after_restart, flush_backtraces, install_panic_hook};
 use quorate_server::{
@@ -191,7 +191,7 @@ impl Format {
         let cluster = self.cluster(&what)?;
         let format = || DataDir::format(&dir, ClusterId(cluster), node);
         as_owner_of(&dir, || format().map_err(|error| explain_data_dir(&what, error)))?;
-        tell(&format!("{} is node {} of cluster {cluster:x}", dir.display(), node.0));
+        print_result(&format!("{} is node {} of cluster {cluster:x}", dir.display(), node.0));
         Ok(Done::Yes)
     }
 

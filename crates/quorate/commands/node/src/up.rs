@@ -23,7 +23,7 @@ use quorate_cli::cluster::{
     node_directory,
 };
 use quorate_cli::data_dir::{create_private, explain_data_dir, random_id, unwritable};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::operate::REMOVED;
 use quorate_cli::process::{Stop, interrupt, is_alive, send};
 use quorate_contracts::{ClusterId, NodeId};
@@ -136,7 +136,7 @@ impl Up {
                 help,
             ));
         }
-        layout.moves.iter().for_each(|moved| say(moved));
+        layout.moves.iter().for_each(|moved| print_message(moved));
         let mut playground = self.open_playground(&directory, &cluster, &layout)?;
         let stop = handle_signals()?;
         let mut children = Children::default();
@@ -148,11 +148,11 @@ impl Up {
         cluster.up_pid = Some(std::process::id());
         cluster.write(&directory)?;
         if children.wait_until_serving(&directory, &cluster.nodes, &stop)? {
-            tell(&announce::text(&directory, &cluster, &layout));
-            note.into_iter().for_each(say);
+            print_result(&announce::text(&directory, &cluster, &layout));
+            note.into_iter().for_each(print_message);
             if let Some(playground) = &playground {
                 playground.begin()?;
-                tell(&format!("Playground: {}", playground.url));
+                print_result(&format!("Playground: {}", playground.url));
             }
             watch_over(&directory, &mut children, &mut playground, &stop)?;
         }
@@ -482,13 +482,13 @@ impl Adopted {
         for node in &cluster.nodes {
             let own = children.0.iter().any(|(_, child)| child.id() == node.pid);
             if !own && is_alive(node.pid) && self.0.insert(node.id, node.pid) != Some(node.pid) {
-                say(&format!("node {} is back, as process {}", node.id.0, node.pid));
+                print_message(&format!("node {} is back, as process {}", node.id.0, node.pid));
             }
         }
         self.0.retain(|id, pid| {
             let alive = is_alive(*pid);
             if !alive {
-                say(&format!("node {} ended", id.0));
+                print_message(&format!("node {} ended", id.0));
             }
             alive
         });
@@ -570,7 +570,7 @@ fn watch_over(
                 }
                 _ = tick.tick() => {
                     while let Some((NodeId(id), status)) = children.ended() {
-                        say(&format!("node {id} ended with {status}; start it again with\n  \
+                        print_message(&format!("node {id} ended with {status}; start it again with\n  \
                             quorate node start {id} --dir {}", announce::quoted(directory)));
                     }
                     adopted.look(directory, children);
@@ -584,7 +584,7 @@ fn watch_over(
 
 /// Stops all nodes, including those that `quorate node start` restarted.
 fn stop_all(directory: &Path, children: Children) -> Result<(), Failure> {
-    say("stopping");
+    print_message("stopping");
     let own: Vec<u32> = children.0.iter().map(|(_, child)| child.id()).collect();
     drop(children);
     let cluster = ClusterFile::read(directory)?;

@@ -4,7 +4,7 @@ use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::request;
 use quorate_cli::target::{Api, Survey};
@@ -316,7 +316,7 @@ fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
     let keys: usize =
         shards_of(cluster, name).iter().filter_map(Shard::newest).map(|it| it.keys).sum();
     if !is_confirmed && stdin().is_terminal() {
-        say(&format!(
+        print_message(&format!(
             "This deletes {name} and its {}. Type its name to confirm:",
             counted(keys as u64, "key")
         ));

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 
 /// Generate an HTML page that replays a simulation trace
 #[derive(Args)]
@@ -33,7 +33,7 @@ impl Trace {
         }
         let name = self.file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         write_page(&self.html, &name, &trace)?;
-        tell(&format!("{}: open it in a browser", self.html.display()));
+        print_result(&format!("{}: open it in a browser", self.html.display()));
         Ok(Done::Yes)
     }
 }

@@ -9,7 +9,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, tell};
+use quorate_cli::failure::{Done, Failure, print_result};
 use quorate_scenarios::{
     CHECKER_STEPS, CoveragePoint, RunOptions, all_services, chain, clocks, divergence, isolation,
     jobs, kv, labs, lessons, management, namespace, pages, raft, roster, views, zk,
@@ -308,15 +308,15 @@ impl Storm {
             files::write_history(file, total.history.as_deref().unwrap_or_default())?;
         }
         if self.seeds.json {
-            tell(&total.to_json(name, first).to_string());
+            print_result(&total.to_json(name, first).to_string());
         } else {
-            self.tell(&total);
+            self.print_total(&total);
         }
         Ok(total.done())
     }
 
-    fn tell(&self, total: &Total) {
-        tell(&format!(
+    fn print_total(&self, total: &Total) {
+        print_result(&format!(
             "{} seeds from {}: {}\n{} events in {:.1} s ({:.0} a second and core), {:.0} s of virtual time\n\
              {} elections, {} entries committed; trace {}",
             total.seeds,
@@ -334,13 +334,13 @@ impl Storm {
         if self.situations {
             for situation in CoveragePoint::ALL {
                 let count = total.situations.count(*situation);
-                tell(&format!("{count:>12}  {}", situation.name()));
+                print_result(&format!("{count:>12}  {}", situation.name()));
             }
         } else if total.situations != Default::default() {
             // These coverage counters are specific to Raft, so list the unreached cases only if the
             // run reached at least one.
             for situation in total.situations.never() {
-                tell(&format!("never reached: {}", situation.name()));
+                print_result(&format!("never reached: {}", situation.name()));
             }
         }
     }

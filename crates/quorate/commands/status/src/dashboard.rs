@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::admin::{self, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target::Survey;
 use serde_json::Value;
@@ -31,7 +31,7 @@ impl Dashboard {
         let via = <Survey>::take(&self.nodes.addresses()?)?.via;
         let site = format!("{}://{via}", if admin::speaks_tls() { "https" } else { "http" });
         if !admin::can_prove_itself() {
-            tell(&format!("{site}/"));
+            print_result(&format!("{site}/"));
             return Ok(Done::Yes);
         }
         let answer = admin::request(via, "POST /dashboard/links", TIMEOUT)
@@ -44,9 +44,11 @@ impl Dashboard {
         let link: Value = serde_json::from_str(&body).unwrap_or_default();
         let code = text_of(&body, "code");
         let user = text_of(&body, "user");
-        tell(&format!("{site}/dashboard/login#link={code}"));
+        print_result(&format!("{site}/dashboard/login#link={code}"));
         let minutes = link["seconds"].as_u64().unwrap_or_default() / 60;
-        say(&format!("The link logs in as {user}. It works once, within {minutes} minutes."));
+        print_message(&format!(
+            "The link logs in as {user}. It works once, within {minutes} minutes."
+        ));
         Ok(Done::Yes)
     }
 }

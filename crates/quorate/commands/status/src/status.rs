@@ -15,7 +15,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_cli::admin::Address;
 use quorate_cli::cluster::ask_cluster;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::nodes::{Nodes, with_all_members, worker_row};
 use quorate_cli::terminal::{Pace, View, colours, watch};
 use quorate_server::health::{Cluster, Health, Node, assess};
@@ -88,7 +88,7 @@ impl Status {
             return Ok(Done::Yes);
         }
         let health = assess(&cluster_of(&rows));
-        tell(&match self.json {
+        print_result(&match self.json {
             true => as_json(&rows, &health).to_string(),
             false => tables::text(&rows, &health, detail, colours()),
         });

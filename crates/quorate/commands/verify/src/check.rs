@@ -12,7 +12,7 @@ use quorate_checker::picture::Picture;
 use quorate_checker::picture::text::timeline;
 use quorate_checker::promises::{Broken, Kept, Promise, keeps, serializable};
 use quorate_checker::{Answer, HistoryOf, Limits, Model, OpId, Part, Verdict};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::units;
 use serde_json::{Value, json};
 
@@ -255,7 +255,7 @@ impl Check {
         let verdict = self.with_limits(|limits| quorate_checker::check(model, history, limits));
         let took = began.elapsed();
         let report = Report { file: &self.file, name, model, history, verdict: &verdict, took };
-        tell(&if self.json { report.json().to_string() } else { report.text() });
+        print_result(&if self.json { report.json().to_string() } else { report.text() });
         self.draw(model, history, &verdict)?;
         Ok(done_of(&verdict))
     }
@@ -292,10 +292,10 @@ impl Check {
                 "file": self.file.display().to_string(),
                 "promise": promise.name(), "answer": answer, "why": ways,
             });
-            tell(&line.to_string());
+            print_result(&line.to_string());
         } else {
-            tell(&format!("{}: {promise} {answer}", self.file.display()));
-            ways.iter().take(BREACHES_SHOWN).for_each(|way| tell(&format!("  {way}")));
+            print_result(&format!("{}: {promise} {answer}", self.file.display()));
+            ways.iter().take(BREACHES_SHOWN).for_each(|way| print_result(&format!("  {way}")));
         }
         done
     }

@@ -9,4 +9,4 @@ pub use verify::Verify;
 pub use check::breach_lines;
 pub use verify::grpc::{Answer, KvClient, Unanswered};
 pub use verify::keys::{Client, ended, history_value};
-pub use verify::record::{AnsweredBy, End, tell};
+pub use verify::record::{AnsweredBy, End, record_outcome};

@@ -7,7 +7,7 @@ use std::io::BufRead;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::servers::{Endpoints, IF_DISK_FULL, credentials, next_step};
 use quorate_cli::target::Api;
 use quorate_client::{ClientError, Connection, CreateMode, ErrorCode, Stat, is_distrust};
@@ -237,7 +237,7 @@ fn advice(code: i32) -> &'static str {
 }
 
 fn shell(connection: &mut Connection, json: bool) {
-    say("get, set, create, ls, stat, rm, get-acl, set-acl, watch -n; Ctrl-D ends");
+    print_message("get, set, create, ls, stat, rm, get-acl, set-acl, watch -n; Ctrl-D ends");
     for line in std::io::stdin().lock().lines() {
         let Ok(line) = line else { break };
         if line.trim().is_empty() {
@@ -246,10 +246,10 @@ fn shell(connection: &mut Connection, json: bool) {
         match ShellLine::try_parse_from(line.split_whitespace()) {
             Ok(ShellLine { command }) => match command.run(connection, json) {
                 Ok(()) => {}
-                Err(error @ ClientError::Unknown(_)) => return say(&error.to_string()),
-                Err(error) => say(&error.to_string()),
+                Err(error @ ClientError::Unknown(_)) => return print_message(&error.to_string()),
+                Err(error) => print_message(&error.to_string()),
             },
-            Err(error) => say(&error.to_string()),
+            Err(error) => print_message(&error.to_string()),
         }
     }
 }

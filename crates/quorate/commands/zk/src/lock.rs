@@ -3,7 +3,7 @@
 
 use clap::Args;
 use quorate_cli::child::Running;
-use quorate_cli::failure::{Done, Failure, Kind, say};
+use quorate_cli::failure::{Done, Failure, Kind, print_message};
 use quorate_cli::servers::unreached;
 use quorate_client::recipes::{Election, Held, Lock as ZkLock, Sharing};
 use quorate_client::{Client, Options, Tls};
@@ -68,7 +68,7 @@ impl Lock {
             };
             match held.map_err(|error| failed("get the lock", &error))? {
                 None => {
-                    say("another client holds the lock");
+                    print_message("another client holds the lock");
                     Ok(Done::No)
                 }
                 Some(held) => hold(held, &self.command).await,
@@ -83,7 +83,7 @@ impl Elect {
             let election = Election::new(client, &self.path);
             let lead = election.lead(self.name.as_bytes()).await;
             let held = lead.map_err(|error| failed("stand for election", &error))?;
-            say(&format!("leads, with token {:#x}", held.token().0));
+            print_message(&format!("leads, with token {:#x}", held.token().0));
             hold(held, &self.command).await
         })
     }
@@ -115,7 +115,7 @@ async fn hold(held: Held, command: &[String]) -> Result<Done, Failure> {
     let done = tokio::select! {
         done = run(command, &held) => done?,
         () = held.lost() => {
-            say("the lock is lost: the session has ended");
+            print_message("the lock is lost: the session has ended");
             return Ok(Done::Undecided);
         }
     };

@@ -32,16 +32,16 @@ impl Client {
         Self(socket)
     }
 
-    fn say(&mut self, text: &str) {
+    fn send_raw(&mut self, text: &str) {
         self.0.write_all(text.as_bytes()).unwrap();
     }
 
     fn ask(&mut self, method: &str, path: &str, body: &str) -> Answer {
         let length = body.len();
-        self.say(&format!(
+        self.send_raw(&format!(
             "{method} {path} HTTP/1.1\r\nHost: q\r\nContent-Length: {length}\r\n\r\n"
         ));
-        self.say(body);
+        self.send_raw(body);
         self.answer(method != "HEAD")
     }
 
@@ -89,7 +89,7 @@ impl Client {
 
     /// Opens a WebSocket, and returns the response's head.
     fn upgrade(&mut self, path: &str, more: &str) -> String {
-        self.say(&format!(
+        self.send_raw(&format!(
             "GET {path} HTTP/1.1\r\nHost: q\r\nOrigin: http://q\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n\
              Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{more}\r\n"
         ));
@@ -174,7 +174,7 @@ fn idle_connections_stay_open_and_half_closed_ones_are_answered() {
             let (method, path) =
                 if body.is_empty() { ("GET", "/health") } else { ("POST", "/v3/kv/range") };
             let length = body.len();
-            client.say(&format!(
+            client.send_raw(&format!(
                 "{method} {path} HTTP/1.1\r\nHost: q\r\nContent-Length: {length}\r\n\r\n{body}"
             ));
             client.0.shutdown(Shutdown::Write).unwrap();
@@ -183,7 +183,7 @@ fn idle_connections_stay_open_and_half_closed_ones_are_answered() {
         }
     }
     let mut half = Client::new(&cluster);
-    half.say("POST /v3/kv/range HTTP/1.1\r\nHost: q\r\nContent-Length: 9\r\n\r\n{");
+    half.send_raw("POST /v3/kv/range HTTP/1.1\r\nHost: q\r\nContent-Length: 9\r\n\r\n{");
     half.0.shutdown(Shutdown::Write).unwrap();
     let mut rest = String::new();
     half.0.read_to_string(&mut rest).unwrap();
@@ -200,14 +200,15 @@ fn streams_begin_before_their_request_ends() {
     let lease = grant(&cluster, 60);
     for path in ["/v3/lease/keepalive", "/v3/watch"] {
         let mut client = Client::new(&cluster);
-        client
-            .say(&format!("POST {path} HTTP/1.1\r\nHost: q\r\nTransfer-Encoding: chunked\r\n\r\n"));
+        client.send_raw(&format!(
+            "POST {path} HTTP/1.1\r\nHost: q\r\nTransfer-Encoding: chunked\r\n\r\n"
+        ));
         let message = match path {
             "/v3/watch" => json!({"create_request": {"key": "YQ=="}}).to_string(),
             _ => json!({"ID": lease}).to_string(),
         };
         for (at, half) in [&message[..9], &message[9..]].iter().enumerate() {
-            client.say(&format!("{:x}\r\n{half}\r\n", half.len()));
+            client.send_raw(&format!("{:x}\r\n{half}\r\n", half.len()));
             std::thread::sleep(Duration::from_millis(50 * (1 - at as u64)));
         }
         let first = client.answer(true);
@@ -218,7 +219,7 @@ fn streams_begin_before_their_request_ends() {
             put(&cluster, "YQ==");
             assert!(client.piece().contains("\"key\":\"YQ==\""));
         } else {
-            client.say("0\r\n\r\n");
+            client.send_raw("0\r\n\r\n");
             assert_eq!(client.piece(), "", "all is answered, so the server ends it");
             assert_eq!(client.ask("GET", "/version", "").code, 200);
         }

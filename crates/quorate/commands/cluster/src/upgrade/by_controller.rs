@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_cli::admin::Address;
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_contracts::NodeId;
 use quorate_management::roles::{End, RestartProgress, RestartRequest};
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ impl Upgrade {
                 }
             }
             if let Some(cause) = waits_for.filter(|it| shown.waits_for.as_ref() != Some(it)) {
-                say(&format!("  waiting: {cause}"));
+                print_message(&format!("  waiting: {cause}"));
                 shown.waits_for = Some(cause);
             }
             if changed_at.elapsed() >= Duration::from_secs(self.timeout).saturating_add(GRACE) {
@@ -102,7 +102,7 @@ impl Shown {
     fn restart(&mut self, node: NodeId) -> bool {
         let is_new = self.restarting.replace(node) != Some(node);
         if is_new {
-            say(&format!("restarting {node}"));
+            print_message(&format!("restarting {node}"));
         }
         is_new
     }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_contracts::NodeId;
 use quorate_management::roles::Restarter;
 use quorate_server::NodeStatus;
@@ -40,7 +40,7 @@ impl Upgrade {
             if self.hold && !is_held {
                 hold::before_restart(&survey, id)?;
             }
-            say(&format!("restarting {id}"));
+            print_message(&format!("restarting {id}"));
             match &self.run {
                 Some(command) => run_command(command, &survey, id, &what)?,
                 None => ask_to_restart(&survey, id, &what)?,
@@ -142,7 +142,7 @@ impl Watch {
                 }
                 Err(cause) => {
                     if cause != told {
-                        say(&format!("  waiting: {cause}"));
+                        print_message(&format!("  waiting: {cause}"));
                     }
                     (calm, told) = (0, cause);
                 }

@@ -5,7 +5,7 @@
 
 use quorate_cli::admin::Address;
 use quorate_cli::data_dir::{as_owner_of, unwritable};
-use quorate_cli::failure::{Failure, Kind, tell};
+use quorate_cli::failure::{Failure, Kind, print_result};
 use quorate_cli::target::Target;
 use quorate_contracts::NodeId;
 use quorate_management::level::HOLD_FILE;
@@ -28,7 +28,7 @@ fn controller(survey: &Survey) -> Option<Address> {
 pub(super) fn set(survey: &Survey) -> Result<bool, Failure> {
     let Some(admin) = controller(survey) else { return Ok(false) };
     let Level { level, .. } = request(&admin, "POST /level/hold", "", WHAT)?;
-    tell(&format!("level {level} is held until `quorate upgrade --finish`"));
+    print_result(&format!("level {level} is held until `quorate upgrade --finish`"));
     Ok(true)
 }
 
@@ -68,6 +68,6 @@ pub(super) fn unsupported() -> Failure {
 pub(super) fn finish(survey: &Survey) -> Result<(), Failure> {
     let admin = controller(survey).unwrap_or_else(|| survey.via.clone());
     let Level { level, .. } = request(&admin, "POST /level/finish", "", "finish the upgrade")?;
-    tell(&format!("the upgrade is finished, and the cluster has level {level}"));
+    print_result(&format!("the upgrade is finished, and the cluster has level {level}"));
     Ok(())
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::nodes::Nodes;
 use quorate_cli::target;
 use quorate_cli::units;
@@ -86,7 +86,7 @@ impl Upgrade {
         if self.cancel {
             let answer: Value =
                 request(&survey.via, "DELETE /restarts", "", "cancel the restarts")?;
-            tell(answer["done"].as_str().unwrap_or_default());
+            print_result(answer["done"].as_str().unwrap_or_default());
             return Ok(Done::Yes);
         }
         let is_held = self.hold && hold::set(&survey)?;
@@ -127,7 +127,7 @@ fn request<T: DeserializeOwned>(
 
 fn print_return(survey: &Survey, id: NodeId) {
     let version = survey.nodes().find(|node| node.id == id).map_or("", |it| &it.version);
-    tell(&format!("{id} is back, with version {version}"));
+    print_result(&format!("{id} is back, with version {version}"));
 }
 
 fn run_command(command: &str, survey: &Survey, id: NodeId, what: &str) -> Result<(), Failure> {

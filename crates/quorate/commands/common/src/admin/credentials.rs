@@ -13,7 +13,7 @@ use quorate_runtime::tls::{CertificateUse, dialler};
 use rustls::pki_types::ServerName;
 
 use super::is_closed;
-use crate::failure::say;
+use crate::failure::print_message;
 use crate::target::Target;
 use crate::user_folder::UserFolder;
 
@@ -89,7 +89,10 @@ impl Credentials {
             let fault =
                 self.fault.get_or_init(|| "the cluster refuses the folder's certificate".into());
             WARNED.call_once(|| {
-                say(&format!("note: {fault}, so the token is used alone; {}", how_to_renew()));
+                print_message(&format!(
+                    "note: {fault}, so the token is used alone; {}",
+                    how_to_renew()
+                ));
             });
         }
         Ok(answer)

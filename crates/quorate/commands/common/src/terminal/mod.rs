@@ -75,7 +75,7 @@ pub fn redraw(line: &str) {
 pub fn print_value(text: &str) {
     use std::io::{IsTerminal, Write, stdout};
     if stdout().is_terminal() {
-        return crate::failure::tell(&harmless(text, false));
+        return crate::failure::print_result(&harmless(text, false));
     }
     let _ = writeln!(stdout(), "{text}");
 }

@@ -1,6 +1,6 @@
 //! `quorate user refusals`: shows what the nodes have lately refused a user.
 
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::{Table, colours, left, printable, right, second};
 use quorate_contracts::NodeId;
 use quorate_runtime::users::Refusal;
@@ -21,7 +21,7 @@ pub(super) fn show(cluster: &Connection, name: &str) -> Output {
     let what = format!("list the refusals of {name}");
     let listed: Listed = cluster.send(&what, &format!("GET /users/{name}/refusals"), &json!({}))?;
     for node in &listed.unanswered {
-        say(&format!(
+        print_message(&format!(
             "warning: the refusals of {node} are missing: it is down, or has an older build"
         ));
     }

@@ -4,7 +4,7 @@
 //! one of its shards. A backup has all parts of an instance, or none.
 
 use quorate_backup::INSTANCE_PREFIX as PREFIX;
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_redis::Store;
 use serde_json::json;
 
@@ -26,7 +26,7 @@ impl Restoring {
         let names = Vec::from_iter(names.filter(|name| !name.contains('/')));
         for name in &names {
             if let Err(RequestError::Refused(409, cause)) = self.cluster.check_name_is_free(name) {
-                say(&format!("{PREFIX}{name}: {cause}"));
+                print_message(&format!("{PREFIX}{name}: {cause}"));
                 continue;
             }
             match self.load_instance(name, name, &Size::default()) {

@@ -1,7 +1,7 @@
 //! `quorate backup list`.
 
 use quorate_backup::{BACKUPS, Survey};
-use quorate_cli::failure::{Done, Failure, print, say};
+use quorate_cli::failure::{Done, Failure, print, print_message};
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, colours, left, right, second};
 use serde_json::{Value, json};
 
@@ -29,9 +29,14 @@ pub(super) fn run(location: &Location) -> Result<Done, Failure> {
 /// Names the folders that are left out.
 pub(super) fn warn<T>(survey: &Survey<T>) {
     for id in &survey.empty {
-        say(&format!("{BACKUPS}/{id:016x} holds no backup; `quorate backup prune` removes it"));
+        print_message(&format!(
+            "{BACKUPS}/{id:016x} holds no backup; `quorate backup prune` removes it"
+        ));
     }
-    survey.damaged.iter().for_each(|error| say(&format!("a backup cannot be read: {error}")));
+    survey
+        .damaged
+        .iter()
+        .for_each(|error| print_message(&format!("a backup cannot be read: {error}")));
 }
 
 fn row(it: &Manifest) -> [Cell; 6] {

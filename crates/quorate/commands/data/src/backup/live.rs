@@ -4,7 +4,7 @@ use std::io::Read;
 
 use quorate_backup::{Fault, Instance, LiveCluster};
 use quorate_cli::admin;
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Extent};
 
@@ -35,7 +35,7 @@ impl LiveCluster for Cluster {
                 return Err(RequestError::Transient(cause));
             }
             if let Some(text) = response.header("quorate-omitted") {
-                say(&format!("{part}: {text}"));
+                print_message(&format!("{part}: {text}"));
             }
             Ok(received)
         })?

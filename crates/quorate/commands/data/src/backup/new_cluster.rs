@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_contracts::NodeId;
 use quorate_files_service::{DESCRIPTOR, first_state};
 use quorate_management::records::from_backup;
@@ -89,7 +89,7 @@ impl Source {
             }
             Opened::Repository(root, manifest, parts) => (root, manifest, parts),
         };
-        manifest.omitted.iter().for_each(|it| say(&format!("not in this backup: {it}")));
+        manifest.omitted.iter().for_each(|it| print_message(&format!("not in this backup: {it}")));
         let has_more = !manifest.chunks.is_empty() || parts.len() < manifest.parts.len();
         let root = root.display();
         let backup = manifest.name();

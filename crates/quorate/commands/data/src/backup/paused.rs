@@ -1,6 +1,6 @@
 //! Tells the operator which lifecycle rules a restore has paused, and how to resume them.
 
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::printable;
 use quorate_s3::Paused;
 use serde_json::Value;
@@ -15,10 +15,13 @@ Restored objects keep their old times, so these rules could delete them at once.
 
 pub(super) fn announce(all: &[Paused]) {
     for Paused { path, rules } in all {
-        say(&printable(format!("paused the lifecycle rules of {path}: {}", rules.join(", "))));
+        print_message(&printable(format!(
+            "paused the lifecycle rules of {path}: {}",
+            rules.join(", ")
+        )));
     }
     if !all.is_empty() {
-        say(HOW_TO_RESUME);
+        print_message(HOW_TO_RESUME);
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, value_parser};
 use quorate_cli::data_dir::{as_owner_of_all, random_id};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{counted, printable};
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_runtime::records::Section;
@@ -177,7 +177,9 @@ impl Restore {
             ));
         }
         if has_users(&first.records) {
-            say("the cluster's users are left out; `quorate init --from` restores them too");
+            print_message(
+                "the cluster's users are left out; `quorate init --from` restores them too",
+            );
         }
         let cluster = random_id(what)?;
         let nodes: Vec<_> = ids.iter().copied().map(NodeId).zip(self.to.clone()).collect();
@@ -235,7 +237,7 @@ impl Restore {
                     None => restoring.finish(),
                 },
             }?;
-        left_out.iter().for_each(|it| say(&format!("not restored: {}", printable(it))));
+        left_out.iter().for_each(|it| print_message(&format!("not restored: {}", printable(it))));
         let backup = restoring.manifest.name();
         let mut json = json!({ "backup": backup, "left_out": left_out, "paused_lifecycle_rules": paused::json(&paused) });
         restored.iter().for_each(|(noun, count)| json[format!("{noun}s")] = json!(count));
@@ -258,7 +260,7 @@ impl Restoring {
             match self.put_item(part, &part.name) {
                 Ok(()) => count += 1,
                 Err(RequestError::Refused(409, cause)) if self.has_item(&part.name) => {
-                    say(&format!("{}: {cause}", part.name))
+                    print_message(&format!("{}: {cause}", part.name))
                 }
                 Err(miss) => report.left_out.push(format!(
                     "{}: {}",

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use quorate_backup::{StoreError, files_lacking, joined};
 use quorate_cli::admin;
 use quorate_cli::data_dir::random_id;
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::terminal::Progress;
 use quorate_files_service::{LoadError, load_snapshot};
 use quorate_http1::{Connection, Head};
@@ -227,7 +227,7 @@ impl Restoring {
         if entries()?.next().is_some_and(|(_, inode)| inode.usage().snapshots > 0)
             && !from.contains("/.snapshot/")
         {
-            say(
+            print_message(
                 "its snapshots are left out; --path DIRECTORY/.snapshot/NAME restores one as a directory",
             );
         }
@@ -313,7 +313,9 @@ impl Restoring {
                 is_unread.set(true);
                 match StoreError::of(error) {
                     Some(error) => _ = store_error.set(error.clone()),
-                    None => _ = lock(damaged).insert(*id).then(|| say(&error.to_string())),
+                    None => {
+                        _ = lock(damaged).insert(*id).then(|| print_message(&error.to_string()))
+                    }
                 }
             })
         };

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use futures_util::future::try_join_all;
 use quorate_cli::data_dir::random_id;
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::servers::{Endpoints, credentials};
 use quorate_cli::target::Api;
 use quorate_client::kv::{self, mvccpb::KeyValue, pb, prefix_end};
@@ -61,7 +61,10 @@ impl Restoring {
         }
         let (keys, leased): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| it.lease == 0);
         if !leased.is_empty() {
-            say(&format!("{} keys are left out, because they belong to leases", leased.len()));
+            print_message(&format!(
+                "{} keys are left out, because they belong to leases",
+                leased.len()
+            ));
         }
         let Endpoints { addresses, tls } = self.cluster.survey.endpoints(Api::Etcd)?;
         let options =
@@ -213,7 +216,7 @@ fn warn_about_sequence(path: &str, znode: Znode<'_>) {
     let is_numbered = |name: &str| name.bytes().rev().take_while(u8::is_ascii_digit).count() >= 10;
     let stat = znode.stat();
     if stat.cversion > stat.num_children && znode.children().any(is_numbered) {
-        say(&format!(
+        print_message(&format!(
             "{path}: new sequential children may get lower numbers than the restored ones"
         ));
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_backup::Step;
 use quorate_cli::data_dir::random_id;
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
@@ -83,12 +83,15 @@ fn report(manifest: &Manifest, read: u64, took: Duration, as_json: bool) {
 /// Only a complete backup counts in the cluster's metrics.
 fn conclude(cluster: &Cluster, manifest: &Manifest) -> Done {
     if !manifest.omitted.is_empty() {
-        manifest.omitted.iter().for_each(|it| say(&format!("not saved: {it}")));
+        manifest.omitted.iter().for_each(|it| print_message(&format!("not saved: {it}")));
         return Done::No;
     }
     if let Err(miss) = cluster.members.call("POST /backup/finished", &[]) {
         let failure = miss.into_failure("");
-        say(&format!("the cluster's metrics do not show this backup: {}", failure.cause()));
+        print_message(&format!(
+            "the cluster's metrics do not show this backup: {}",
+            failure.cause()
+        ));
     }
     Done::Yes
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_cli::admin::{self, Address};
 use quorate_cli::cluster::ask_status_within;
 use quorate_cli::data_dir::{create_private, rename_durably};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_etcd::store::Store;
 use quorate_management::records::from_backup;
@@ -54,7 +54,7 @@ impl Backup {
             report[format!("{noun}_not_saved")] = json!(count);
             if count != Some(0) && !self.json {
                 let count = count.map_or("cluster's".into(), |count| count.to_string());
-                say(&format!(
+                print_message(&format!(
                     "the {count} {noun} are not in the backup: --repository saves them too"
                 ));
             }
@@ -64,7 +64,7 @@ impl Backup {
         report["redis_instances_not_saved"] = json!(names);
         let names = names.map_or("that the cluster may have".into(), |names| names.join(", "));
         if !names.is_empty() && !self.json {
-            say(&format!(
+            print_message(&format!(
                 "the Redis instances {names} are not in the backup: --repository saves them too"
             ));
         }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, tell};
+use quorate_cli::failure::{Done, Failure, print_result};
 use quorate_etcd::store::Store;
 use serde_json::{Value, json};
 
@@ -63,7 +63,7 @@ impl Etcd {
             _ => None,
         };
         let cluster = founded.map(|cluster| format!("{cluster:x}"));
-        tell(&if self.json {
+        print_result(&if self.json {
             self.json(&found, cluster).to_string()
         } else {
             self.text(&found, cluster)

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use quorate_cli::admin;
 use quorate_cli::data_dir::{as_owner_of_all, explain_data_dir, random_id};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::servers::listed_address;
 use quorate_contracts::{ClusterId, GroupId, NodeId};
 use quorate_etcd::store::Store;
@@ -317,10 +317,14 @@ impl Compare {
         let differences = compare(&source, &found);
         if self.json {
             let told: Vec<String> = differences.iter().map(Difference::to_string).collect();
-            tell(&json!({"znodes": source.znodes.len(), "differences": told}).to_string());
+            print_result(&json!({"znodes": source.znodes.len(), "differences": told}).to_string());
         } else {
-            differences.iter().for_each(|difference| tell(&difference.to_string()));
-            tell(&format!("{} znodes, {} differences", source.znodes.len(), differences.len()));
+            differences.iter().for_each(|difference| print_result(&difference.to_string()));
+            print_result(&format!(
+                "{} znodes, {} differences",
+                source.znodes.len(),
+                differences.len()
+            ));
         }
         Ok(if differences.is_empty() { Done::Yes } else { Done::No })
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_cli::admin;
-use quorate_cli::failure::{Done, Failure, Kind, print, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_result};
 use quorate_cli::servers::{Endpoints, address, next_step};
 use quorate_client::is_distrust;
 use quorate_keyspace::rdb::{Problem, ReadError, Reader, Record};
@@ -103,10 +103,10 @@ impl Redis {
                 "ignored_modules": data.modules,
                 "cluster": cluster, "directories": self.to,
             });
-            tell(&report.to_string());
+            print_result(&report.to_string());
         } else {
-            tell(&data.report_line());
-            cluster.iter().for_each(|cluster| tell(&founded_line(cluster, &self.to)));
+            print_result(&data.report_line());
+            cluster.iter().for_each(|cluster| print_result(&founded_line(cluster, &self.to)));
         }
         Ok(Done::Yes)
     }

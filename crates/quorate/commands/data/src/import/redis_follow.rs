@@ -3,7 +3,7 @@
 use std::io::{self, stdin};
 use std::sync::mpsc::channel;
 
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::resp::number;
 use quorate_cli::servers::Endpoints;
 use quorate_server::unix_ms;
@@ -24,7 +24,9 @@ pub(super) fn follow(
     };
     source.end_file().map_err(lost)?;
     let keys = count_keys(&data.store);
-    say(&format!("copied {keys} keys, and following; stop the server's writers, then press Enter"));
+    print_message(&format!(
+        "copied {keys} keys, and following; stop the server's writers, then press Enter"
+    ));
     let (sender, entered) = channel();
     std::thread::spawn(move || {
         sender.send(stdin().read_line(&mut String::new()).is_ok_and(|n| n > 0))

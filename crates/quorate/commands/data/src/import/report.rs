@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_cli::failure::tell;
+use quorate_cli::failure::print_result;
 use quorate_zk::command::Zxid;
 use quorate_zk::import::{Difference, Summary};
 use serde_json::json;
@@ -41,7 +41,7 @@ pub(crate) struct NewCluster {
 
 impl Report {
     pub(super) fn print(&self, as_json: bool) {
-        tell(&if as_json { self.json().to_string() } else { self.text() });
+        print_result(&if as_json { self.json().to_string() } else { self.text() });
     }
 
     fn text(&self) -> String {

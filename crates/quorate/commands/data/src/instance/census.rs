@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_keyspace::rdb::{Problem, Record, Rewrite};
 use quorate_keyspace::{SLOTS, Slots, slot_of};
 
@@ -109,7 +109,7 @@ impl Counter<'_> {
                 match self.scratch.execute(0, &[b"FUNCTION", b"LOAD", &code]) {
                     Ok(()) => self.census.libraries.push(code),
                     Err(cause) if self.load.origin == Origin::Backup => {
-                        say(&format!(
+                        print_message(&format!(
                             "{}: shards differ in a function library, so the first is used: {cause}",
                             self.load.name
                         ));

@@ -16,7 +16,7 @@ mod loader;
 mod requests;
 mod size;
 
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::terminal::bytes;
 use quorate_keyspace::Keyspace;
 use quorate_keyspace::rdb::{Record, Rewrite};
@@ -144,7 +144,7 @@ impl Load<'_> {
             return Err(Failure::new(Kind::BadInput, self.what(), cause, help));
         }
         // A full cache is slightly above its limit.
-        say(&format!(
+        print_message(&format!(
             "{}: maxmemory is raised to {}M, so that all keys fit",
             self.name,
             raised / MIB
@@ -157,7 +157,7 @@ impl Load<'_> {
     fn fit_replicas(&mut self, cluster: &Cluster) {
         let nodes = cluster.survey.cluster.members.len() + cluster.survey.cluster.workers.len();
         if self.options["replicas"].as_u64() > Some(nodes as u64) {
-            say(&format!(
+            print_message(&format!(
                 "{}: the replicas are lowered to {nodes}, the number of nodes",
                 self.name
             ));

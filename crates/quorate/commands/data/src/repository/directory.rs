@@ -11,7 +11,7 @@ use quorate_backup::{
     StoreKind,
 };
 use quorate_cli::data_dir::{create_private, rename_durably, sync_parent};
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_runtime::os::random_u64;
 
 const TEMPORARY: &str = "temporary";
@@ -127,7 +127,7 @@ impl LockedDirectory for Directory {
         let is_exclusive = access == Access::Prune;
         match if is_exclusive { file.try_lock() } else { file.try_lock_shared() } {
             Err(TryLockError::WouldBlock) => {
-                say("waiting for another command to finish with the repository");
+                print_message("waiting for another command to finish with the repository");
                 if is_exclusive { file.lock() } else { file.lock_shared() }?;
             }
             result => result?,

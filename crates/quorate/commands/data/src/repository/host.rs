@@ -5,7 +5,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use quorate_backup::{Fault, Shell, Work};
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::Progress;
 use quorate_files_service::{LoadError, load_snapshot};
 use quorate_namespace::Namespace;
@@ -37,8 +37,8 @@ impl Shell for Host {
         SystemRandom::new().fill(bytes).map_err(|_| io::Error::other("there are no random numbers"))
     }
 
-    fn say(&self, text: &str) {
-        say(text);
+    fn print_message(&self, text: &str) {
+        print_message(text);
     }
 
     fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault> {

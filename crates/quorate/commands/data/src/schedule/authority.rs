@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::request;
 use quorate_management::authority::RecoveryKey;
 use quorate_runtime::disk::write_privately;
@@ -77,7 +77,7 @@ impl Authority {
                     &body,
                     CHECK,
                 )?;
-                say(&format!(
+                print_message(&format!(
                     "note: store {} outside the cluster's hosts and apart from the repository's password, and delete \
                      it here. With both, anyone can pass for the cluster",
                     recovery_secret_file.display()

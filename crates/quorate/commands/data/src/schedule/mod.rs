@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::admin::Address;
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::request;
 use quorate_cli::target::one_admin;
 use serde_json::{Value, json};
@@ -142,7 +142,7 @@ impl Schedule {
         let Some(asked) = Described::of(&schedule).filter(|_| wait) else {
             return self.print(&schedule);
         };
-        say("waiting for the run; it goes on if you interrupt this command");
+        print_message("waiting for the run; it goes on if you interrupt this command");
         let mut misses = 0;
         loop {
             std::thread::sleep(POLL);

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use quorate_cli::failure::tell;
+use quorate_cli::failure::print_result;
 use quorate_cli::terminal::{Progress, bytes, counted, printable};
 use quorate_client::files::{Result, Status};
 use serde_json::json;
@@ -116,7 +116,9 @@ fn mirror(
     };
     let changes = transfer.into_changes();
     if dry_run && !session.json {
-        changes.iter().for_each(|(change, path)| tell(&format!("{change:6} {}", printable(path))));
+        changes
+            .iter()
+            .for_each(|(change, path)| print_result(&format!("{change:6} {}", printable(path))));
     } else {
         report(session, progress, started, &changes);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_cli::failure::{Done, say};
+use quorate_cli::failure::{Done, print_message};
 use quorate_cli::terminal::{Tone, bytes, colours, counted, duration, redraw};
 use quorate_client::files::{Files, Health, Result};
 use serde_json::json;
@@ -99,7 +99,7 @@ fn wait_until_drained(files: &Files, node: u64) -> Result<()> {
             shown = line;
         }
         if unchanged == STALLED_POLLS {
-            say(
+            print_message(
                 "no progress: draining needs enough other live nodes, with free space, to hold every replica",
             );
         }

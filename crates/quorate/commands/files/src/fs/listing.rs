@@ -1,6 +1,6 @@
 //! The tables printed by `ls`, `du`, `stat`, `trash` and `quota`.
 
-use quorate_cli::failure::tell;
+use quorate_cli::failure::print_result;
 use quorate_cli::terminal::{Cell, Table, bytes, colours, left, minute, printable, right, second};
 use quorate_client::files::{Block, Result, Status};
 use serde_json::json;
@@ -23,7 +23,7 @@ pub(super) fn ls(session: &Session, paths: &[String], recursive: bool) -> Result
 
 pub(super) fn print_entries(session: &Session, entries: &[Status]) {
     if session.json {
-        return tell(&serde_json::to_string(entries).expect("a status is plain data"));
+        return print_result(&serde_json::to_string(entries).expect("a status is plain data"));
     }
     let mut table =
         Table::new([left("mode"), left("owner"), right("size"), left("modified"), left("path")]);
@@ -34,7 +34,7 @@ pub(super) fn print_entries(session: &Session, entries: &[Status]) {
         table.row([letters(entry), owner, size, minute(entry.modified_ms), path].map(Cell::from));
     }
     if !entries.is_empty() {
-        tell(&table.text(colours()));
+        print_result(&table.text(colours()));
     }
 }
 

@@ -20,7 +20,7 @@ pub use arguments::Fs;
 pub(crate) use connection::{client, client_beside, failure};
 
 use problems::reworded;
-use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::failure::{Done, Failure, print_message};
 use quorate_cli::terminal::printable;
 
 impl Fs {
@@ -34,9 +34,9 @@ impl Fs {
         let count = problems.len();
         // A single problem is the cause of the failure. Several get a line each.
         if count > 1 || done.is_err() {
-            problems
-                .iter()
-                .for_each(|problem| say(&format!("quorate: {}", printable(problem.to_string()))));
+            problems.iter().for_each(|problem| {
+                print_message(&format!("quorate: {}", printable(problem.to_string())))
+            });
         }
         let summary = |own| {
             if count > 1 {

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use quorate_cli::failure::tell;
+use quorate_cli::failure::print_result;
 use quorate_client::files::{Delete, Error, Files, Result, Status, Summary, join, resolve};
 use serde_json::Value;
 
@@ -149,9 +149,9 @@ impl Session {
     /// Prints a result as JSON or as text. Empty text is not printed.
     pub(super) fn print(&self, json: &Value, text: &str) {
         if self.json {
-            tell(&json.to_string());
+            print_result(&json.to_string());
         } else if !text.is_empty() {
-            tell(text);
+            print_result(text);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::Progress;
 use quorate_client::files::{APPEND_BYTES_MAX, Error, Files, Reader, Result, Status};
 
@@ -95,7 +95,10 @@ pub(crate) fn tail(files: &Files, mut file: Status, mut offset: u64, follow: boo
         std::thread::sleep(POLL);
         let Some(now) = files.find(&file.path)? else { continue };
         if now.id != file.id || now.length < offset {
-            say(&format!("{} was replaced or truncated; following it from the start", now.path));
+            print_message(&format!(
+                "{} was replaced or truncated; following it from the start",
+                now.path
+            ));
             offset = 0;
         }
         file = now;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Files, Result, Status, resolve};
 
@@ -177,9 +177,9 @@ impl Call {
     }
 
     fn report(&self, error: &Error) {
-        say(&format!("{}: {}", self.name, printable(error.to_string())));
+        print_message(&format!("{}: {}", self.name, printable(error.to_string())));
         if let Error::Unreachable(_) = error {
-            say("Start a cluster with `quorate up`, or name one in QUORATE_CLUSTER.");
+            print_message("Start a cluster with `quorate up`, or name one in QUORATE_CLUSTER.");
         }
         self.fail();
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate_cli::failure::tell;
+use quorate_cli::failure::print_result;
 use quorate_client::files::{Delete, Result, Status, parent};
 
 use super::call::{Call, parsed};
@@ -62,7 +62,7 @@ pub(super) fn rm(call: &Call) -> Result<()> {
         }
         call.session
             .remove(&entry.path, Delete { recursive, skip_trash: call.has("-skipTrash") })?;
-        tell(&format!("Deleted {shown}"));
+        print_result(&format!("Deleted {shown}"));
         Ok(())
     })
 }
@@ -114,7 +114,7 @@ pub(super) fn setrep(call: &Call) -> Result<()> {
     change_all(call, true, &|entry, shown| {
         if !entry.is_directory {
             call.files().set_replication(&entry.path, replication)?;
-            tell(&format!("Replication {replication} set: {shown}"));
+            print_result(&format!("Replication {replication} set: {shown}"));
         }
         while call.has("-w")
             && !entry.is_directory
@@ -130,7 +130,7 @@ pub(super) fn truncate(call: &Call) -> Result<()> {
     let length = parsed(&call.operands()[0], "the length")?;
     change_all(call, false, &|entry, shown| {
         call.files().truncate(&entry.path, length)?;
-        tell(&format!("Truncated {shown} to length: {length}"));
+        print_result(&format!("Truncated {shown} to length: {length}"));
         Ok(())
     })
 }
@@ -157,7 +157,7 @@ pub(super) fn concat(call: &Call) -> Result<()> {
 
 pub(super) fn create_snapshot(call: &Call) -> Result<()> {
     let name = call.operands().get(1).map(String::as_str);
-    tell(&format!("Created snapshot {}", call.session.snapshot(&first_path(call)?, name)?));
+    print_result(&format!("Created snapshot {}", call.session.snapshot(&first_path(call)?, name)?));
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use quorate_cli::failure::{Failure, Kind, say, tell};
+use quorate_cli::failure::{Failure, Kind, print_message, print_result};
 use quorate_cli::target;
 
 use super::VERSION;
@@ -17,14 +17,14 @@ const REMEMBERED: [&str; 2] = ["QUORATE_FILES", "QUORATE_JOBS"];
 pub(super) fn run(directory: &str) -> u8 {
     match install(Path::new(directory)) {
         Ok(home) => {
-            tell(&format!("export HADOOP_HOME={}", quoted(&home.to_string_lossy())));
-            tell("export PATH=\"$HADOOP_HOME/bin:$PATH\"");
+            print_result(&format!("export HADOOP_HOME={}", quoted(&home.to_string_lossy())));
+            print_result("export PATH=\"$HADOOP_HOME/bin:$PATH\"");
             0
         }
         Err(error) => {
             let what = format!("install into {directory}");
             let help = "name a new directory that you can write to";
-            say(&format!("quorate: {}", Failure::new(Kind::Data, what, error, help)));
+            print_message(&format!("quorate: {}", Failure::new(Kind::Data, what, error, help)));
             1
         }
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 use std::{env, fs, io};
 
-use quorate_cli::failure::{Failure, say, tell};
+use quorate_cli::failure::{Failure, print_message, print_result};
 use quorate_jobs::api::{AttemptStatus, Counters, JobState, JobStatus};
 use quorate_mapreduce::Error;
 use quorate_mapreduce::hadoop::{Streaming, Translation};
@@ -49,7 +49,7 @@ pub(super) fn run(arguments: &[String]) -> u8 {
     match arguments {
         [jar, options @ ..] if name(jar).contains("streaming") => streaming(options),
         _ => {
-            say(USAGE);
+            print_message(USAGE);
             FAILED
         }
     }
@@ -58,12 +58,12 @@ pub(super) fn run(arguments: &[String]) -> u8 {
 /// Runs a streaming job. This command is also available as `mapred streaming`.
 pub(super) fn streaming(options: &[String]) -> u8 {
     if matches!(options, [only] if ["help", "info"].contains(&only.trim_start_matches('-'))) {
-        tell(USAGE);
+        print_result(USAGE);
         return 0;
     }
     let Err(Exit(code, message)) = stream(options) else { return 0 };
-    say(&log_line("ERROR streaming.StreamJob", &message));
-    say("Streaming Command Failed!");
+    print_message(&log_line("ERROR streaming.StreamJob", &message));
+    print_message("Streaming Command Failed!");
     code
 }
 
@@ -77,7 +77,10 @@ fn stream(arguments: &[String]) -> Result<(), Exit> {
     let prepared = Prepared::new(&places, &coordinator, request, options, is_background)?;
     let status = prepared.submit(&coordinator)?;
     let job = JobName { submitted_ms: status.submitted_ms, id: status.id };
-    say(&log_line("INFO impl.YarnClientImpl", &format!("Submitted application application_{job}")));
+    print_message(&log_line(
+        "INFO impl.YarnClientImpl",
+        &format!("Submitted application application_{job}"),
+    ));
     info(&format!("Running job: job_{job}"));
     if is_background {
         return Ok(());
@@ -123,7 +126,7 @@ fn conclude(job: JobName, status: &JobStatus) -> Result<(), Exit> {
     info(&format!("Job job_{job} completed successfully"));
     info(&counters(&status.counters));
     task_warnings(status).for_each(warn);
-    say(&log_line(
+    print_message(&log_line(
         "INFO streaming.StreamJob",
         &format!("Output directory: {}", uri(&status.output)),
     ));
@@ -161,11 +164,11 @@ fn report_failure(job: JobName, attempt: &AttemptStatus) {
 }
 
 fn info(message: &str) {
-    say(&log_line("INFO mapreduce.Job", message));
+    print_message(&log_line("INFO mapreduce.Job", message));
 }
 
 fn warn(message: String) {
-    say(&log_line("WARN streaming.StreamJob", &message));
+    print_message(&log_line("WARN streaming.StreamJob", &message));
 }
 
 fn log_line(level_and_logger: &str, message: &str) -> String {

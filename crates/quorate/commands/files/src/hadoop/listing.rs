@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use quorate_cli::failure::tell;
+use quorate_cli::failure::print_result;
 use quorate_cli::terminal::{minute, printable, second};
 use quorate_client::files::{Result, Status};
 
@@ -19,7 +19,7 @@ pub(super) fn ls(call: &Call) -> Result<()> {
         }
         let entries = call.files().list(&top.path)?;
         if !(entries.is_empty() || recursive || call.has("-C")) {
-            tell(&format!("Found {} items", entries.len()));
+            print_result(&format!("Found {} items", entries.len()));
         }
         print_entries(call, entries, operand, recursive)
     })
@@ -55,7 +55,7 @@ fn print_entries(
             "{mode} {copies:>3} {owner:owners$} {group:groups$} {length:>lengths$} {time} "
         );
         let path = call.shown(entry, operand);
-        tell(&if call.has("-C") { path } else { columns + &path });
+        print_result(&if call.has("-C") { path } else { columns + &path });
         if recursive && entry.is_directory {
             let below = call.files().list(&entry.path);
             call.tolerate(below.and_then(|below| print_entries(call, below, operand, true)))?;
@@ -78,7 +78,7 @@ pub(super) fn du(call: &Call) -> Result<()> {
         let [lengths, spaces] =
             [0, 1].map(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0));
         for [length, space, path] in rows {
-            tell(&format!("{length:lengths$}  {space:spaces$}  {path}"));
+            print_result(&format!("{length:lengths$}  {space:spaces$}  {path}"));
         }
         Ok(())
     })
@@ -91,8 +91,8 @@ pub(super) fn df(call: &Call) -> Result<()> {
     let free: u64 = servers.iter().map(|server| server.free).sum();
     let percent = 100 * used / (used + free).max(1);
     let [total, used, free] = [used + free, used, free].map(|bytes| size(call, bytes));
-    tell(&format!("Filesystem {:>15} {:>15} {:>15}  Use%", "Size", "Used", "Available"));
-    tell(&format!("hdfs:///   {total:>15} {used:>15} {free:>15} {percent:4}%"));
+    print_result(&format!("Filesystem {:>15} {:>15} {:>15}  Use%", "Size", "Used", "Available"));
+    print_result(&format!("hdfs:///   {total:>15} {used:>15} {free:>15} {percent:4}%"));
     Ok(())
 }
 
@@ -100,7 +100,9 @@ pub(super) fn count(call: &Call) -> Result<()> {
     let print = |cells: Vec<String>| {
         let cells = cells.iter().zip([12, 15, 15, 15, 12, 12, 18, 0]);
         let cells = cells.skip(if call.has("-q") { 0 } else { 4 });
-        tell(&cells.map(|(cell, width)| format!("{cell:>width$}")).collect::<Vec<_>>().join(" "));
+        print_result(
+            &cells.map(|(cell, width)| format!("{cell:>width$}")).collect::<Vec<_>>().join(" "),
+        );
     };
     if call.has("-v") {
         let headings = "QUOTA REM_QUOTA SPACE_QUOTA REM_SPACE_QUOTA DIR_COUNT FILE_COUNT CONTENT_SIZE PATHNAME";
@@ -137,7 +139,7 @@ pub(super) fn stat(call: &Call) -> Result<()> {
                 other => line.push(other),
             }
         }
-        tell(&line);
+        print_result(&line);
         Ok(())
     })
 }
@@ -185,7 +187,7 @@ pub(super) fn test(call: &Call) -> Result<()> {
 pub(super) fn checksum(call: &Call) -> Result<()> {
     call.each(call.operands(), &|entry, operand| {
         let (algorithm, value) = call.files().checksum(&entry.path)?;
-        tell(&format!("{}\t{algorithm}\t{value}", call.shown(&entry, operand)));
+        print_result(&format!("{}\t{algorithm}\t{value}", call.shown(&entry, operand)));
         Ok(())
     })
 }

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
-use quorate_cli::failure::{say, tell};
+use quorate_cli::failure::{print_message, print_result};
 
 /// The Hadoop version that these commands emulate.
 const VERSION: &str = "3.4.2";
@@ -66,11 +66,14 @@ fn run(words: &[String]) -> u8 {
         Some(("streaming", rest)) => jar::streaming(rest),
         Some(("install", [directory])) if !directory.starts_with('-') => install::run(directory),
         Some(("version", _)) => {
-            tell(&format!("Hadoop {VERSION}\nProvided by Quorate {}", env!("CARGO_PKG_VERSION")));
+            print_result(&format!(
+                "Hadoop {VERSION}\nProvided by Quorate {}",
+                env!("CARGO_PKG_VERSION")
+            ));
             0
         }
         _ => {
-            say(USAGE);
+            print_message(USAGE);
             1
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_cli::failure::{say, tell};
+use quorate_cli::failure::{print_message, print_result};
 use quorate_client::files::Result;
 
 use super::call::{Call, Words};
@@ -63,29 +63,29 @@ const COMMANDS: &[Command] = &[
 pub(super) fn run(arguments: &[String]) -> u8 {
     let mut words = Words::default();
     let Some((first, rest)) = words.take_generic(arguments).split_first() else {
-        say(&usage(&[]));
+        print_message(&usage(&[]));
         return BAD_USAGE;
     };
     if ["-help", "--help", "-usage"].contains(&first.as_str()) {
-        tell(&usage(rest));
+        print_result(&usage(rest));
         return 0;
     }
     let command = COMMANDS.iter().find(|(name, ..)| first.strip_prefix('-') == Some(name));
     let Some(&(name, form, run)) = command else {
-        say(&format!("{first}: Unknown command\n{}", usage(&[])));
+        print_message(&format!("{first}: Unknown command\n{}", usage(&[])));
         return BAD_USAGE;
     };
     let servers = match words.parse(form, rest).and_then(|()| named_servers(&words)) {
         Ok(servers) => servers,
         Err(cause) => {
-            say(&format!("{first}: {cause}\n{}", usage(&[name.to_owned()])));
+            print_message(&format!("{first}: {cause}\n{}", usage(&[name.to_owned()])));
             return BAD_USAGE;
         }
     };
     match crate::fs::client(&servers, false, None) {
         Ok(files) => Call::new(name, words, Session::new(files, false)).run(run),
         Err(failure) => {
-            say(&format!("{name}: {failure}"));
+            print_message(&format!("{name}: {failure}"));
             1
         }
     }

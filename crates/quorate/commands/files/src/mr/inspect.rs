@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorate_cli::failure::{Done, Failure, print, say, tell};
+use quorate_cli::failure::{Done, Failure, print, print_message, print_result};
 use quorate_jobs::api::{JobState, JobStatus};
 use quorate_jobs::{AttemptId, JobId};
 use serde_json::json;
@@ -27,18 +27,18 @@ impl FromStr for Subject {
 
 pub(super) fn list(coordinator: &Coordinator, json: bool) -> Result<Done, Failure> {
     let jobs = coordinator.list()?;
-    tell(&if json { json!(jobs).to_string() } else { text::jobs(&jobs) });
+    print_result(&if json { json!(jobs).to_string() } else { text::jobs(&jobs) });
     Ok(Done::Yes)
 }
 
 /// Prints a job's state and counters. If the job failed, reports the cause.
 pub(super) fn result(status: &JobStatus, json: bool) -> Result<Done, Failure> {
     if json {
-        tell(&json!(status).to_string());
+        print_result(&json!(status).to_string());
     } else if status.state != JobState::Failed {
-        tell(&text::summary(status));
+        print_result(&text::summary(status));
     }
-    text::task_warnings(status).for_each(|warning| say(&format!("warning: {warning}")));
+    text::task_warnings(status).for_each(|warning| print_message(&format!("warning: {warning}")));
     verdict(status)
 }
 
@@ -48,7 +48,11 @@ pub(super) fn attempts(
     json: bool,
 ) -> Result<Done, Failure> {
     let attempts = coordinator.attempts(status.id)?;
-    tell(&if json { json!(attempts).to_string() } else { text::attempts(status, &attempts) });
+    print_result(&if json {
+        json!(attempts).to_string()
+    } else {
+        text::attempts(status, &attempts)
+    });
     verdict(status)
 }
 
@@ -66,9 +70,9 @@ pub(super) fn logs(
     json: bool,
 ) -> Result<Done, Failure> {
     let show = |id: AttemptId, heading: &str, log: &str| match log.trim_end() {
-        _ if json => tell(&json!({"attempt": id, "log": log}).to_string()),
+        _ if json => print_result(&json!({"attempt": id, "log": log}).to_string()),
         "" => {}
-        log => tell(&format!("{heading}{log}")),
+        log => print_result(&format!("{heading}{log}")),
     };
     match subject {
         Subject::Attempt(id) => show(id, "", &coordinator.log(id)?),
@@ -78,7 +82,9 @@ pub(super) fn logs(
                     format!("==> {} on n{}, {}\n", attempt.id, attempt.node, attempt.state.name());
                 match coordinator.log(attempt.id) {
                     Ok(log) => show(attempt.id, &heading, &log),
-                    Err(failure) => say(&format!("{}: no log: {}", attempt.id, failure.cause())),
+                    Err(failure) => {
+                        print_message(&format!("{}: no log: {}", attempt.id, failure.cause()))
+                    }
                 }
             }
         }

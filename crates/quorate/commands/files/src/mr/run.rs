@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use quorate_cli::failure::{Done, Failure, say, tell};
+use quorate_cli::failure::{Done, Failure, print_message, print_result};
 use quorate_cli::servers::WEBHDFS;
 use quorate_cli::terminal::shows_colours;
 use quorate_client::files::{Files, Options};
@@ -30,7 +30,7 @@ pub(super) fn in_cluster(run: &Run, admin: &[String], json: bool) -> Result<Done
         .map_err(failure)?;
     let status = prepared.submit(&coordinator)?;
     if run.detach {
-        tell(&if json { json!(status).to_string() } else { status.id.to_string() });
+        print_result(&if json { json!(status).to_string() } else { status.id.to_string() });
         return Ok(Done::Yes);
     }
     inspect::result(&prepared.deliver(watch(&coordinator, status)?)?, json)
@@ -76,7 +76,7 @@ pub(super) fn watch(coordinator: &Coordinator, status: JobStatus) -> Result<JobS
             let _ = writeln!(std::io::stderr(), "{erase}\x1b[?7l{line}\x1b[?7h");
             erase = ERASE;
         } else if status.elapsed_ms >= next_ms {
-            say(&text::progress(status));
+            print_message(&text::progress(status));
             next_ms = status.elapsed_ms + LOG_PERIOD_MS;
         }
     })

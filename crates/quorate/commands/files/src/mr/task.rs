@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::servers::host_and_port;
 use quorate_client::files::{Files, Options};
 use quorate_jobs::task::{Report, TaskOrder};
@@ -49,5 +49,5 @@ pub fn run_task(order: io::Result<TaskOrder>) -> Result<Done, Failure> {
 }
 
 fn send(report: &Report) {
-    tell(&json!(report).to_string());
+    print_result(&json!(report).to_string());
 }

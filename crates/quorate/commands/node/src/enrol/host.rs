@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, say};
+use quorate_cli::failure::{Done, Failure, Kind, print_message};
 use quorate_management::addresses::check_hosts;
 use quorate_management::authority::NodeKey;
 use quorate_management::enrolment::{Applicant, Welcome};
@@ -98,7 +98,7 @@ impl Host {
         let path = &absolute(self.dir.as_deref().unwrap_or(Path::new(default)));
         let input = if directory::is_complete(path) {
             directory::check_data(path)?;
-            say(&format!(
+            print_message(&format!(
                 "{} holds a node already, so options other than its address and names are ignored",
                 path.display()
             ));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use quorate_cli::data_dir::unwritable;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::units::parse_duration;
 use quorate_cli_data::{
     BackupSource, FirstStates, Password, RevisionOptions, read_recovery_secret,
@@ -107,7 +107,9 @@ impl Init {
                 let kept =
                     restored::authority(&mut backup.records, input.recovery.as_ref(), lifetime)?;
                 let created = self.create(input, backup, kept, directory);
-                created.map(|text| tell(&text)).map_err(|error| unwritable(&directory.path, error))
+                created
+                    .map(|text| print_result(&text))
+                    .map_err(|error| unwritable(&directory.path, error))
             },
         )
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args};
 use quorate_cli::data_dir::{explain_data_dir, unwritable};
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::units::parse_duration;
 use quorate_contracts::NodeId;
 use quorate_management::authority::NodeKey;
@@ -90,7 +90,7 @@ impl Join {
             .map_err(|error| explain_data_dir(WHAT, error))?;
         let secrets = [self.secret_file.as_deref(), self.token_file.as_deref()];
         self.host.finish(directory, &applicant, &welcome, &secrets).map_err(unwritable)?;
-        tell(&format!("{} has joined as node {}.", applicant.hosts[0], welcome.node.0));
+        print_result(&format!("{} has joined as node {}.", applicant.hosts[0], welcome.node.0));
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl Join {
                 return Err(Failure::new(Kind::Unreachable, WHAT, causes.join("; "), help));
             }
             if causes != told {
-                say(&format!("waiting for the cluster: {}", causes.join("; ")));
+                print_message(&format!("waiting for the cluster: {}", causes.join("; ")));
                 told = causes;
             }
             std::thread::sleep(RETRY);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, print, say};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::units::parse_duration;
 use quorate_cli::{target, terminal};
 use quorate_management::enrolment::JoinRole;
@@ -193,7 +193,7 @@ impl Authority {
                             `quorate user renew`, and then run `quorate authority retire`.";
                 print(voter.json, &answer, next);
                 if let Some(key) = own.key_file() {
-                    say(&format!(
+                    print_message(&format!(
                         "note: if a node's Unix user can read {}, its tasks can too. Delete the \
                          file, or add it to `hidden` of `[jobs]`",
                         key.display()

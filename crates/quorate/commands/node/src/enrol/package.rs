@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use quorate_cli::admin::INSTALLED_CONFIG;
 use quorate_cli::data_dir::unwritable;
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_server::{DataDir, ServeConfig};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
@@ -81,7 +81,9 @@ impl Package {
         };
         let status = Command::new("systemctl").args(["enable", "--now", NAME]).status();
         match status.map_err(|error| failed(error.to_string()))? {
-            status if status.success() => say("The node runs as the systemd unit `quorate`."),
+            status if status.success() => {
+                print_message("The node runs as the systemd unit `quorate`.")
+            }
             status => return Err(failed(format!("systemctl: {status}"))),
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_management::authority::{Authority, RecoveryKey};
 use quorate_runtime::records::{Records, Section};
 
@@ -25,7 +25,7 @@ pub(super) fn authority(
     let kept = kept.map_err(|error| failed(error.to_string()))?;
     let Some(discard) = RecoveryKey::discard_sealed(records) else { return Ok(kept) };
     if key.is_none() {
-        say(
+        print_message(
             "note: this backup holds the old authority, which only --recovery-secret-file restores",
         );
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_cli::data_dir::{as_owner_of, explain_data_dir};
-use quorate_cli::failure::{Done, Failure, Kind, print, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_result};
 use quorate_contracts::{Entry, EntryId, LogIndex, Proposal, Term};
 use quorate_redis::{EntryText, NotSkipped, describe_entry, skip_operations};
 use quorate_server::{ChainLog, DataDir, OfflineError, REDIS_CHAIN, unix_ms};
@@ -74,7 +74,9 @@ impl Entries {
         let snapshot = log.snapshot();
         let last = log.last();
         if !self.json {
-            tell(&format!("the snapshot ends with entry {snapshot}, and the log with {last}"));
+            print_result(&format!(
+                "the snapshot ends with entry {snapshot}, and the log with {last}"
+            ));
         }
         let mut next = LogIndex(last.index.0.saturating_sub(self.last)).max(snapshot.index).next();
         while let entries @ [.., end] = &log.read(next).map_err(|it| unreadable(what, &it))?[..] {
@@ -116,7 +118,7 @@ impl RedisSkip {
             Failure::new(Kind::Refused, what, cause, "`quorate log entries` numbers them")
         })?;
         if command == old.command() {
-            tell("it is already skipped; nothing was changed");
+            print_result("it is already skipped; nothing was changed");
             return Ok(Done::Yes);
         }
         let new = Proposal::encode(old.origin(), old.id(), |out| out.raw(&command));
@@ -125,11 +127,11 @@ impl RedisSkip {
         })?;
         for (number, operation) in (1..).zip(&before.operations) {
             if self.operation.is_none_or(|it| it == number) {
-                tell(&format!("skipped operation {number} of {}: {operation}", entry.id));
+                print_result(&format!("skipped operation {number} of {}: {operation}", entry.id));
             }
         }
-        tell(&format!("the original files are in {}", kept.display()));
-        tell("run the same command on every other node before you start any of them");
+        print_result(&format!("the original files are in {}", kept.display()));
+        print_result("run the same command on every other node before you start any of them");
         Ok(Done::Yes)
     }
 

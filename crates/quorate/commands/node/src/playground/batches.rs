@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use quorate_checker::models::{Kv, kv, register};
 use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Outcome};
-use quorate_cli_verify::{End, tell};
+use quorate_cli_verify::{End, record_outcome};
 
 /// The time span that each batch covers.
 pub(super) const BATCH: Nanos = Nanos(1_000_000_000);
@@ -72,7 +72,7 @@ impl Batches {
         let Open(number, op) = open;
         if let Some(batch) = self.0.get_mut(&number) {
             batch.open -= 1;
-            tell(&mut batch.history, op, now, end, None::<&str>.into());
+            record_outcome(&mut batch.history, op, now, end, None::<&str>.into());
         }
     }
 

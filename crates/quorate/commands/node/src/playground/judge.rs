@@ -61,7 +61,7 @@ pub(super) fn run(cases: &Receiver<Case>, directory: &Path, shared: &Shared) {
             Answer::NotLinearizable => {
                 let why = breach_lines(&Kv::default(), &case.history, &verdict);
                 tally.broken = Some(Broken { why, file: keep(directory, &case) });
-                shared.tell("what the clients saw is not linearizable");
+                shared.log_action("what the clients saw is not linearizable");
             }
             answer => tally.add(answer, &case, first.before(&case)),
         }
@@ -123,7 +123,7 @@ mod tests {
     /// history also contains a write with an unknown outcome.
     fn case(number: u64, read: i64, last: bool) -> Case {
         let mut history = HistoryOf::<Kv>::default();
-        let mut say = |client, op, output| {
+        let mut add_operation = |client, op, output| {
             let id = history.invoke(ClientId(client), Nanos(0), Input::new("r0", op));
             match output {
                 Some(output) => history.returned(id, Nanos(1), output),
@@ -131,10 +131,10 @@ mod tests {
             }
         };
         for value in [1, 2] {
-            say(1, register::Input::Write(value.into()), Some(register::Output::Done));
+            add_operation(1, register::Input::Write(value.into()), Some(register::Output::Done));
         }
-        say(2, register::Input::Read, Some(register::Output::Value(read.into())));
-        say(2, register::Input::Write(3.into()), None);
+        add_operation(2, register::Input::Read, Some(register::Output::Value(read.into())));
+        add_operation(2, register::Input::Write(3.into()), None);
         Case { number: Number(number), history, last }
     }
 

@@ -81,7 +81,7 @@ impl Shared {
         change(&mut self.tally.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    fn tell(&self, text: &str) {
+    fn log_action(&self, text: &str) {
         let mut story = self.story.lock().unwrap_or_else(PoisonError::into_inner);
         story.push_back(Done { at: unix_ms(), text: text.to_owned() });
         if story.len() > STORY_MAX {

@@ -222,7 +222,7 @@ async fn tie(State(web): State<Web>, request: Request) -> Response {
 async fn respond_to_action(web: &Web, done: Result<String, String>) -> Response {
     match done {
         Ok(text) => {
-            web.shared.tell(&text);
+            web.shared.log_action(&text);
             *web.seen.lock().await = None;
             answer(StatusCode::OK, json!({ "done": text }))
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_cli::cluster::{ClusterFile, ask_admin, node_data};
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::operate::RoleList;
 use quorate_server::DataDir;
 
@@ -38,7 +38,7 @@ impl RoleWatch {
             for node in &mut cluster.nodes {
                 let Some(&role) = list.roles.get(&node.id) else { continue };
                 if std::mem::replace(&mut node.role, role) != role {
-                    say(&format!("node {} is a {}", node.id.0, role.name()));
+                    print_message(&format!("node {} is a {}", node.id.0, role.name()));
                 }
             }
         };

@@ -10,7 +10,7 @@ use quorate_cli::cluster::{
     ClusterFile, NodeEntry, Role, ask_status, is_enrolled, node_config, node_data, node_directory,
 };
 use quorate_cli::data_dir::explain_data_dir;
-use quorate_cli::failure::{Done, Failure, Kind, say, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
 use quorate_cli::process::Stop;
 use quorate_cli::target;
 use quorate_contracts::NodeId;
@@ -69,8 +69,8 @@ pub(super) fn run(
         && wait_until_voting(directory, voters, &stop)?
         && children.wait_until_serving(directory, &cluster.nodes, &stop)?
     {
-        tell(&announce::secure_text(directory, &cluster, &directory.join(ADMIN_FOLDER)));
-        note.into_iter().for_each(say);
+        print_result(&announce::secure_text(directory, &cluster, &directory.join(ADMIN_FOLDER)));
+        note.into_iter().for_each(print_message);
         watch_over(directory, &mut children, &mut None, &stop)?;
     }
     stop_all(directory, children)?;
@@ -153,7 +153,7 @@ fn choose_ports(nodes: u16, workers: u16, given: Option<u16>) -> Result<Layout, 
         Failure::new(Kind::Unreachable, "listen on the cluster's ports", cause, help)
     })?;
     if given.is_none() && offset != 0 {
-        say(&format!("a usual port is in use: {offset} is added to all ports"));
+        print_message(&format!("a usual port is in use: {offset} is added to all ports"));
     }
     Ok(layout)
 }

@@ -8,8 +8,8 @@ use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 #[cfg(not(test))]
-use quorate_cli::failure::say;
-use quorate_cli::failure::{Done, tell};
+use quorate_cli::failure::print_message;
+use quorate_cli::failure::{Done, print_result};
 use quorate_cli::process::cpu_seconds;
 use quorate_scenarios::{
     CHECKER_STEPS, Coverage, Report, RunOptions, Summary, TraceEvent, TraceHash,
@@ -138,7 +138,9 @@ impl Campaign {
                 told = Instant::now();
                 let Total { seeds, failures, undecided, .. } = total;
                 let count = self.seeds.count;
-                say(&format!("{seeds} of {count} seeds, {failures} failed, {undecided} undecided"));
+                print_message(&format!(
+                    "{seeds} of {count} seeds, {failures} failed, {undecided} undecided"
+                ));
             }
         }
     }
@@ -170,28 +172,28 @@ impl Campaign {
         if self.options.checker_steps != CHECKER_STEPS {
             report.scenario += &format!(" --checker-steps {}", self.options.checker_steps);
         }
-        say(&report.to_string());
+        print_message(&report.to_string());
         if self.json {
-            tell(&failure(report).to_string());
+            print_result(&failure(report).to_string());
         }
     }
 
     /// Reruns a failed seed with full recording, shrinks the failure, and writes the output files.
     fn investigate(&self, report: Box<Report>, one: &Scenario<'_>) -> Box<Report> {
         let Report { scenario, seed, failure, .. } = &*report;
-        say(&format!(
+        print_message(&format!(
             "{scenario}, seed {seed}: {}; running it again to write its files",
             failure.property
         ));
         let options = RunOptions { trace: true, history: true, ..self.options };
         let mut report = one(*seed, &options).err().unwrap_or_else(|| {
-            say(&format!(
+            print_message(&format!(
                 "seed {seed} passes the second time: the run does not depend on the seed alone"
             ));
             report.clone()
         });
         if let Err(failure) = files::keep(&mut report, &self.folder) {
-            say(&format!("quorate: {failure}"));
+            print_message(&format!("quorate: {failure}"));
         }
         report
     }
@@ -260,7 +262,7 @@ impl Total {
     /// Prints the command that replays the first undecided run, if there is one.
     pub(super) fn print_first_undecided(&self) {
         if let Some(replay) = &self.first_undecided {
-            tell(&format!("first undecided run: {replay}"));
+            print_result(&format!("first undecided run: {replay}"));
         }
     }
 
@@ -290,7 +292,7 @@ fn failure(report: &Report) -> Value {
 
 #[cfg(test)]
 #[expect(clippy::print_stderr, reason = "the test harness captures only the printing macros")]
-fn say(text: &str) {
+fn print_message(text: &str) {
     eprintln!("{text}");
 }
 

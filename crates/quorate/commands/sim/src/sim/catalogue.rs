@@ -2,7 +2,7 @@
 //! each of which is run with many seeds.
 
 use clap::Args;
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_scenarios::{RunOptions, Test};
 use serde_json::json;
 
@@ -46,9 +46,9 @@ impl Catalogue {
             if self.seeds.json {
                 let mut line = total.to_json(name, self.seeds.seed);
                 line["test"] = json!(row.name());
-                tell(&line.to_string());
+                print_result(&line.to_string());
             } else {
-                tell(&format!(
+                print_result(&format!(
                     "{:<48} {}; {} events, {:.0} s of virtual time in {:.2} s",
                     row.name(),
                     total.verdict(),
@@ -62,9 +62,9 @@ impl Catalogue {
         let seed = whole.failed.unwrap_or(self.seeds.seed);
         self.files.write(&format!("{name}, seed {seed}"), &whole.trace)?;
         if self.seeds.json {
-            tell(&whole.to_json(name, self.seeds.seed).to_string());
+            print_result(&whole.to_json(name, self.seeds.seed).to_string());
         } else {
-            tell(&format!(
+            print_result(&format!(
                 "{} runs: {}; {} events in {:.1} s; trace {}",
                 whole.seeds,
                 whole.verdict(),

@@ -1,7 +1,7 @@
 //! `quorate sim files-scale`: one run of a large cluster, which prints what it has measured.
 
 use clap::{Args, value_parser};
-use quorate_cli::failure::{Done, Failure, Kind, tell};
+use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_scenarios::files::scale::{self, Size};
 
 /// The size of the cluster. A cluster of a quarter of this size runs first, for comparison
@@ -36,13 +36,13 @@ impl Scale {
         }
         Ok(match scale::run(seed, Size { workers, racks, chunks }) {
             Ok([small, large]) => {
-                tell(&format!(
+                print_result(&format!(
                     "{small}\n{large}\npassed: both were repaired, and control traffic grows linearly"
                 ));
                 Done::Yes
             }
             Err(failure) => {
-                tell(&format!("FAILED {}: {}", failure.property, failure.what));
+                print_result(&format!("FAILED {}: {}", failure.property, failure.what));
                 Done::No
             }
         })

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use quorate_cli::cluster::{ClusterFile, NodeEntry, Readiness, ask_status};
-use quorate_cli::failure::{Failure, Kind, say};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::process::{is_alive, kernel_pid};
 use quorate_contracts::Random;
 use rustix::process::{Signal, kill_process};
@@ -123,7 +123,7 @@ impl Running {
     pub(crate) fn finish(self) -> Result<u64, Failure> {
         let _ = self.stop.send(());
         let made = self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        say(&format!("{made} faults; all nodes run again"));
+        print_message(&format!("{made} faults; all nodes run again"));
         Ok(made)
     }
 }

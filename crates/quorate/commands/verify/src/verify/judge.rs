@@ -7,7 +7,7 @@ use quorate_checker::models::Kv;
 use quorate_checker::picture::Picture;
 use quorate_checker::promises::{Kept, Promise, keeps, serializable};
 use quorate_checker::{HistoryOf, Limits, Model, Verdict, check};
-use quorate_cli::failure::{Done, Failure, tell};
+use quorate_cli::failure::{Done, Failure, print_result};
 use serde_json::json;
 
 use super::record::{Recorded, Sequence};
@@ -130,16 +130,16 @@ fn report(verify: &Verify, recorded: &Recorded, findings: &[Finding], took: Dura
             "seconds": took.as_secs_f64(),
             "checked": checked,
         });
-        return tell(&report.to_string());
+        return print_result(&report.to_string());
     }
-    tell(&format!(
+    print_result(&format!(
         "{operations} operations, {} of unknown outcome, {} faults",
         recorded.unknown(),
         recorded.faults
     ));
     for Finding { what, answer, details } in findings {
-        tell(&format!("  {:9}  {what}", word(*answer)));
-        details.iter().for_each(|line| tell(&format!("             {line}")));
+        print_result(&format!("  {:9}  {what}", word(*answer)));
+        details.iter().for_each(|line| print_result(&format!("             {line}")));
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::models::txn::Micro;
 use quorate_checker::{ClientId, Value};
-use quorate_cli::failure::{Failure, say};
+use quorate_cli::failure::{Failure, print_message};
 use quorate_cli::servers::Endpoints;
 use quorate_contracts::Random;
 
@@ -100,7 +100,7 @@ pub(super) async fn read_final_values<C: Client>(
         worker.transact(&worker.accounts(), &[]).await;
     }
     if let Err(error) = worker.clear().await {
-        say(&format!("cannot delete {}: {error}", worker.place));
+        print_message(&format!("cannot delete {}: {error}", worker.place));
     }
     Ok(())
 }

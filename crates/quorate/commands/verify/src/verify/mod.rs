@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use quorate_cli::failure::{Done, Failure, say};
+use quorate_cli::failure::{Done, Failure, print_message};
 use quorate_cli::s3::Credentials;
 use quorate_cli::servers::Servers;
 use quorate_cli::units;
@@ -138,7 +138,7 @@ impl Verify {
             duration: Duration::from_secs(self.seconds),
             seed: self.seed,
         };
-        say(&format!(
+        print_message(&format!(
             "{} clients, {} keys, {} s{}",
             self.clients,
             self.keys,

@@ -146,9 +146,9 @@ impl Recorder {
     ) {
         let (now, mut recorded) = self.hold();
         let by = by.into();
-        tell(&mut recorded.all, open.all, now, end, by);
+        record_outcome(&mut recorded.all, open.all, now, end, by);
         if let Some(strict) = open.strict {
-            tell(&mut recorded.strict, strict, now, end, by);
+            record_outcome(&mut recorded.strict, strict, now, end, by);
         }
     }
 
@@ -159,7 +159,7 @@ impl Recorder {
 
     pub(crate) fn transacted(&self, op: OpId, end: &End<txn::Output>, by: AnsweredBy<'_>) {
         let (now, mut recorded) = self.hold();
-        tell(&mut recorded.transactions, op, now, end, by);
+        record_outcome(&mut recorded.transactions, op, now, end, by);
     }
 
     pub(crate) fn create(&self, client: ClientId) -> OpId {
@@ -169,7 +169,7 @@ impl Recorder {
 
     pub(crate) fn created(&self, op: OpId, end: &End<u64>, server: Option<&str>) {
         let (now, mut recorded) = self.hold();
-        tell(&mut recorded.sequence, op, now, end, server.into());
+        record_outcome(&mut recorded.sequence, op, now, end, server.into());
     }
 
     /// Records a fault so that it appears in the diagrams.
@@ -196,7 +196,7 @@ impl Recorder {
 }
 
 /// Records an operation's result and the server that returned it.
-pub fn tell<I, O: Clone>(
+pub fn record_outcome<I, O: Clone>(
     history: &mut History<I, O>,
     op: OpId,
     now: Nanos,

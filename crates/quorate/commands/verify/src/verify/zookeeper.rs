@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_checker::models::register::{Input, Output};
 use quorate_checker::{ClientId, Value};
-use quorate_cli::failure::{Failure, say};
+use quorate_cli::failure::{Failure, print_message};
 use quorate_cli::servers::Endpoints;
 use quorate_client::{Acl, Client, CreateMode, ErrorCode, Failure as Refused, Options, Stat};
 use quorate_contracts::Random;
@@ -91,7 +91,7 @@ pub(super) async fn read_final_values(
         }
     }
     if let Err(error) = cleaned {
-        say(&format!("cannot delete {root}: {error}"));
+        print_message(&format!("cannot delete {root}: {error}"));
     }
     let _ = client.close().await;
     Ok(())

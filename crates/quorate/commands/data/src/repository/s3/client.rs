@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use quorate_backup::StoreError;
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_http1::{Connection, Head, Response};
 use quorate_runtime::os::{random_u64, unix_ms};
 use quorate_runtime::sync::lock;
@@ -109,7 +109,7 @@ impl Client {
         if failing_for >= limit {
             self.given_up.get_or_init(|| errors::away(server, cause, limit));
         } else if failing_for >= Duration::from_secs(1) && !self.is_away.swap(true, Relaxed) {
-            say(&format!("{server}: {cause}; trying again for {} s", limit.as_secs()));
+            print_message(&format!("{server}: {cause}; trying again for {} s", limit.as_secs()));
         }
     }
 

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Once;
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::printable;
 use quorate_client::files::{Error, Result, Status, join};
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr, listxattr};
@@ -307,7 +307,7 @@ fn apply_control(file: &File, wanted: &Control) -> io::Result<()> {
                 } =>
         {
             static NOTE: Once = Once::new();
-            NOTE.call_once(|| say("some owners cannot be set, and this file system has no extended attributes to keep them in"));
+            NOTE.call_once(|| print_message("some owners cannot be set, and this file system has no extended attributes to keep them in"));
             Ok(())
         }
         stored => Ok(stored?),

@@ -23,7 +23,7 @@ mod upload;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use quorate_cli::failure::say;
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::Progress;
 use quorate_client::files::{Result, Status, join, parent};
 
@@ -125,7 +125,7 @@ impl<'a> Transfer<'a> {
         let plan = Plan::new(self, pairs)?;
         self.execute(&plan).inspect_err(|_| {
             for (staged, _) in &plan.staged {
-                say(&format!(
+                print_message(&format!(
                     "{} keeps what was copied; repeat the command to resume",
                     parent(staged)
                 ));
