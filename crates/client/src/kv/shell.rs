@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_clerk::{Answer, Ask, AskId, Clerk, ClerkMessage, ClerkReply, SILENCE};
+use quorate_clerk::{
+    Answer, Clerk, ClerkMessage, ClerkReply, ClerkRequest, ClerkRequestId, SILENCE,
+};
 use quorate_contracts::{Input, NodeId, Output, Process, Time};
 use quorate_etcd::command::Tag;
 use quorate_etcd::grpc::{CLIENT_ID_KEY, Left, SEQUENCE_KEY, Status, sequence_text};
@@ -318,8 +320,8 @@ pub(super) async fn run(
     let now = || Time::from_nanos(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX));
     let mut clerk = Clerk::new(servers.ids(), client);
     let (answered, mut answers) = mpsc::unbounded_channel();
-    let mut callers: BTreeMap<AskId, oneshot::Sender<Answer>> = BTreeMap::new();
-    let mut next = AskId(1);
+    let mut callers: BTreeMap<ClerkRequestId, oneshot::Sender<Answer>> = BTreeMap::new();
+    let mut next = ClerkRequestId(1);
     let mut out = Vec::new();
     loop {
         let wait = clerk.deadline().map_or(Duration::MAX, |(at, _)| at.since(now()));
@@ -327,8 +329,8 @@ pub(super) async fn run(
             asked = asks.recv() => {
                 let Some(PendingCall { request, timeout, reply_to }) = asked else { return };
                 callers.insert(next, reply_to);
-                clerk.step(now(), Input::Requested(Ask { id: next, request, timeout }), &mut out);
-                next = AskId(next.0 + 1);
+                clerk.step(now(), Input::Requested(ClerkRequest { id: next, request, timeout }), &mut out);
+                next = ClerkRequestId(next.0 + 1);
             }
             Some(Attempted { from, message, lost }) = answers.recv() => {
                 clerk.step(now(), Input::Received { from, message }, &mut out);

@@ -4,14 +4,14 @@ use quorate_contracts::{NodeId, Time};
 use quorate_etcd::server::{Request, Response};
 use quorate_etcd::{ClientId, Code, Refusal, Sequence};
 
-use crate::{Answer, AskId};
+use crate::{Answer, ClerkRequestId};
 
 /// An in-flight request.
 #[derive(Debug)]
 pub(crate) struct InFlight {
     /// The caller's request id, or `None` if the Clerk made this request itself to register its
     /// client id.
-    pub(crate) ask: Option<AskId>,
+    pub(crate) ask: Option<ClerkRequestId>,
     pub(crate) request: Request,
     /// The client id and sequence number that were assigned to the write.
     pub(crate) number: Option<(ClientId, Sequence)>,
@@ -44,7 +44,7 @@ pub(crate) enum Verdict {
 }
 
 impl InFlight {
-    pub(crate) fn new(ask: Option<AskId>, request: Request, until: Time) -> Self {
+    pub(crate) fn new(ask: Option<ClerkRequestId>, request: Request, until: Time) -> Self {
         let to = NodeId(0);
         let retry_at = until;
         Self { ask, request, number: None, until, to, retry_at, attempts: 0 }

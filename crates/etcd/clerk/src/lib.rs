@@ -29,7 +29,7 @@ use in_flight::{InFlight, Verdict};
 
 /// Identifies a request. The caller assigns ids and must not reuse them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct AskId(pub u64);
+pub struct ClerkRequestId(pub u64);
 
 /// Identifies a single attempt to send a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -37,9 +37,9 @@ pub struct Attempt(pub u64);
 
 /// A request from the caller.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Ask {
+pub struct ClerkRequest {
     /// The request's id.
-    pub id: AskId,
+    pub id: ClerkRequestId,
     /// The operation to perform.
     pub request: Request,
     /// The timeout for the request, including retries.
@@ -50,7 +50,7 @@ pub struct Ask {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ClerkReply {
     /// The request's id.
-    pub id: AskId,
+    pub id: ClerkRequestId,
     /// The outcome.
     pub answer: Answer,
 }
@@ -145,7 +145,7 @@ impl Clerk {
         self.waiting.len() + self.flights.values().filter(|flight| flight.ask.is_some()).count()
     }
 
-    fn ask(&mut self, now: Time, ask: Ask, out: &mut Outputs) {
+    fn ask(&mut self, now: Time, ask: ClerkRequest, out: &mut Outputs) {
         let flight = InFlight::new(Some(ask.id), ask.request, now + ask.timeout);
         if flight.is_write() {
             self.waiting.push_back(flight);
@@ -317,7 +317,7 @@ impl Clerk {
 
 impl Process for Clerk {
     type Message = ClerkMessage;
-    type Request = Ask;
+    type Request = ClerkRequest;
     type Reply = ClerkReply;
     /// The Clerk never writes anything to disk.
     type Record = Infallible;

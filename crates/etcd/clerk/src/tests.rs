@@ -35,7 +35,7 @@ impl Fixture {
 
     fn ask(&mut self, id: u64, request: Request) {
         let timeout = Duration::from_secs(30);
-        self.step(Input::Requested(Ask { id: AskId(id), request, timeout }));
+        self.step(Input::Requested(ClerkRequest { id: ClerkRequestId(id), request, timeout }));
     }
 
     fn answer(&mut self, nth: usize, result: Result<Response, Refusal>) {
@@ -144,7 +144,7 @@ fn an_expired_id_makes_repeated_writes_unknown() {
     fixture.pass(SILENCE);
     fixture.ask(3, put());
     fixture.answer(1, Err(Refusal::ClientUnknown));
-    assert_eq!(fixture.replies, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
+    assert_eq!(fixture.replies, [ClerkReply { id: ClerkRequestId(2), answer: Answer::Unknown }]);
     fixture.answer(2, Err(Refusal::ClientUnknown));
     assert_ne!(fixture.clerk.client(), first);
     fixture.answer(3, done());
@@ -161,7 +161,7 @@ fn a_refusal_is_final() {
     fixture.answer(0, Err(Refusal::LeaseNotFound));
     assert_eq!(
         fixture.replies,
-        [ClerkReply { id: AskId(2), answer: Answer::Refused(Refusal::LeaseNotFound) }]
+        [ClerkReply { id: ClerkRequestId(2), answer: Answer::Refused(Refusal::LeaseNotFound) }]
     );
 }
 
@@ -190,7 +190,7 @@ fn a_retried_write_with_an_invalid_auth_token_has_an_unknown_outcome() {
             fixture.pass(SILENCE);
         }
         fixture.answer(usize::from(repeated), Err(Refusal::InvalidAuthToken));
-        assert_eq!(fixture.replies, [ClerkReply { id: AskId(2), answer }]);
+        assert_eq!(fixture.replies, [ClerkReply { id: ClerkRequestId(2), answer }]);
     }
 }
 
@@ -204,7 +204,7 @@ fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
     fixture.answer(0, Err(Refusal::NoRoom));
     assert_eq!(
         fixture.replies,
-        [ClerkReply { id: AskId(2), answer: Answer::Refused(Refusal::NoSpace) }]
+        [ClerkReply { id: ClerkRequestId(2), answer: Answer::Refused(Refusal::NoSpace) }]
     );
     for known in [true, false] {
         let mut fixture = open();
@@ -218,7 +218,10 @@ fn a_full_disk_refuses_a_first_attempt_but_not_a_retried_write() {
             assert!(matches!(fixture.replies[..], [ClerkReply { answer: Answer::Done(_), .. }]));
         } else {
             fixture.pass(Duration::from_secs(30));
-            assert_eq!(fixture.replies, [ClerkReply { id: AskId(2), answer: Answer::Unknown }]);
+            assert_eq!(
+                fixture.replies,
+                [ClerkReply { id: ClerkRequestId(2), answer: Answer::Unknown }]
+            );
         }
     }
 }
@@ -232,8 +235,10 @@ fn writes_are_refused_if_the_server_does_not_support_client_ids() {
     fixture.ask(2, put());
     fixture.answer(0, Err(Refusal::CallsNotCounted));
     assert_eq!(fixture.sent.len(), 1);
-    let refused =
-        |id| ClerkReply { id: AskId(id), answer: Answer::Refused(Refusal::CallsNotCounted) };
+    let refused = |id| ClerkReply {
+        id: ClerkRequestId(id),
+        answer: Answer::Refused(Refusal::CallsNotCounted),
+    };
     assert_eq!(fixture.replies, [refused(1), refused(2)]);
     assert_eq!(fixture.clerk.open_questions(), 0);
 }

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use quorate_contracts::Random;
 use quorate_namespace::{
-    Ask, Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent, Namespace, Query,
+    Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent, Namespace, Query, QueryKind,
 };
 use quorate_pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
 
@@ -131,7 +131,9 @@ fn main() -> io::Result<()> {
         let status = microseconds_each(0..100_000, |_| {
             let caller = Caller::superuser("alice");
             let path = path(random.below(size));
-            namespace.query(&Query { caller, path, ask: Ask::Status }).expect("the file exists");
+            namespace
+                .query(&Query { caller, path, ask: QueryKind::Status })
+                .expect("the file exists");
         });
         let before = pool.statistics();
         for _ in 0..1_000 {

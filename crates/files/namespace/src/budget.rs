@@ -6,8 +6,8 @@
 use crate::command::{Change, Command, DONE, Edit, Outcome};
 use crate::error::error;
 use crate::inode::{Inode, Kind};
-use crate::objects::{ObjectAsk, ObjectChange};
-use crate::query::{Answer, Ask, Query};
+use crate::objects::{ObjectChange, ObjectQuery};
+use crate::query::{Answer, Query, QueryKind};
 use crate::resolve::SNAPSHOTS;
 use crate::schema::DATA_TABLES;
 use crate::state::Namespace;
@@ -99,7 +99,9 @@ impl Namespace {
         let target = || {
             let caller = edit.caller.clone();
             let path = edit.path.clone();
-            self.find(&Query { caller, path, ask: Ask::Status }).ok().map(|(inode, _)| inode.kind)
+            self.find(&Query { caller, path, ask: QueryKind::Status })
+                .ok()
+                .map(|(inode, _)| inode.kind)
         };
         let has_many_extents = || {
             let Some(Kind::File(file)) = target() else { return false };
@@ -139,14 +141,14 @@ impl Query {
     /// The estimated time that it took to find an answer, in microseconds.
     pub fn work_us(&self, answer: Option<&Answer>) -> u64 {
         let scans = match self.ask {
-            Ask::Trash | Ask::Walk { .. } => true,
-            Ask::List { .. } => self.path.contains(SNAPSHOTS),
-            Ask::Object(ref ask) | Ask::ObjectUnder { ref ask, .. } => matches!(
+            QueryKind::Trash | QueryKind::Walk { .. } => true,
+            QueryKind::List { .. } => self.path.contains(SNAPSHOTS),
+            QueryKind::Object(ref ask) | QueryKind::ObjectUnder { ref ask, .. } => matches!(
                 **ask,
-                ObjectAsk::List(_)
-                    | ObjectAsk::Uploads { .. }
-                    | ObjectAsk::Versions { .. }
-                    | ObjectAsk::Rewind(_)
+                ObjectQuery::List(_)
+                    | ObjectQuery::Uploads { .. }
+                    | ObjectQuery::Versions { .. }
+                    | ObjectQuery::Rewind(_)
             ),
             _ => false,
         };

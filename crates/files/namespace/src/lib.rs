@@ -64,6 +64,6 @@ pub use command::{
 pub use error::{Error, ErrorKind};
 pub use extent::{Chunk, ChunkId, Extent};
 pub use inode::{Directory, File, Inode, Kind, Usage};
-pub use query::{Answer, Ask, Query, Slice, Trashed, WalkedFile};
+pub use query::{Answer, Query, QueryKind, Slice, Trashed, WalkedFile};
 pub use state::Namespace;
 pub use xattrs::{XattrChange, Xattrs};

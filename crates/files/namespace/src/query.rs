@@ -7,7 +7,7 @@ use crate::codec::Ordered;
 use crate::command::{CallId, Caller, Change, Done, Edit};
 use crate::extent::{ChunkId, Extent};
 use crate::inode::Inode;
-use crate::objects::{ObjectAnswer, ObjectAsk};
+use crate::objects::{ObjectAnswer, ObjectQuery};
 
 /// A user's query about a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,14 +17,14 @@ pub struct Query {
     /// An absolute path, which may contain a `.snapshot` component.
     pub path: String,
     /// What to read.
-    pub ask: Ask,
+    pub ask: QueryKind,
 }
 wire_format!(Ordered: struct Query { caller, path, ask });
 
 impl Query {
     /// Asks whether a `Create` or `Append` would be accepted, before its bytes are uploaded.
     pub fn admit(edit: &Edit) -> Self {
-        let ask = Ask::Admit { id: edit.id, change: edit.change.clone() };
+        let ask = QueryKind::Admit { id: edit.id, change: edit.change.clone() };
         Self { caller: edit.caller.clone(), path: edit.path.clone(), ask }
     }
 
@@ -32,9 +32,9 @@ impl Query {
     pub fn next_page(&self, answer: &Answer) -> Option<Self> {
         let ask = match answer {
             Answer::Listing { entries, remaining: 1.. } => {
-                Ask::List { after: entries.last()?.0.clone() }
+                QueryKind::List { after: entries.last()?.0.clone() }
             }
-            Answer::Walked { next, .. } => Ask::Walk { after: next.clone()? },
+            Answer::Walked { next, .. } => QueryKind::Walk { after: next.clone()? },
             Answer::Slice(slice) => slice.rest()?,
             _ => return None,
         };
@@ -45,7 +45,7 @@ impl Query {
 /// What to read at a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
-pub enum Ask {
+pub enum QueryKind {
     /// Returns [`Answer::Status`].
     Status,
     /// Returns [`Answer::Status`] with the subtree's usage totals. For a directory, the caller must
@@ -67,11 +67,11 @@ pub enum Ask {
     /// Returns [`Answer::Admitted`] or [`Answer::Repeated`]. See [`Query::admit`].
     Admit { id: Option<CallId>, change: Change },
     /// Returns [`Answer::Object`]. All members must have cluster level 4.
-    Object(Box<ObjectAsk>),
+    Object(Box<ObjectQuery>),
     /// Like `Object`, if the bucket's policy has this digest. All members must have cluster level 12.
-    ObjectUnder { policy: Bytes, ask: Box<ObjectAsk> },
+    ObjectUnder { policy: Bytes, ask: Box<ObjectQuery> },
 }
-wire_format!(Ordered: enum Ask {
+wire_format!(Ordered: enum QueryKind {
     1 => Status, 2 => Summary, 3 => Access { bits }, 4 => List { after }, 5 => Read { offset, length, file_id },
     6 => Trash, 7 => Walk { after }, 8 => Admit { id, change }, 9 => Object(ask),
     10 => ObjectUnder { policy, ask },
@@ -124,11 +124,11 @@ pub struct Slice {
 wire_format!(Ordered: struct Slice { file_id, file_length, block_size, offset, length, extents });
 
 impl Slice {
-    fn rest(&self) -> Option<Ask> {
+    fn rest(&self) -> Option<QueryKind> {
         let covered = Extent::total(&self.extents);
         let offset = self.offset + covered;
         let length = self.length - covered;
-        (length > 0).then_some(Ask::Read { offset, length, file_id: Some(self.file_id) })
+        (length > 0).then_some(QueryKind::Read { offset, length, file_id: Some(self.file_id) })
     }
 }
 

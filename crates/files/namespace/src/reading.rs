@@ -9,7 +9,7 @@ use crate::error::{Result, ensure, error};
 use crate::extent::Extent;
 use crate::inode::File;
 use crate::objects::is_hidden;
-use crate::query::{Answer, Ask, Query, Slice, WalkedFile};
+use crate::query::{Answer, Query, QueryKind, Slice, WalkedFile};
 use crate::resolve::{SNAPSHOTS, open_file, steps};
 use crate::schema;
 use crate::state::Namespace;
@@ -29,14 +29,16 @@ impl Namespace {
     pub fn query(&self, query: &Query) -> Result<Answer> {
         let Query { caller, path, ask } = query;
         match ask {
-            Ask::Status | Ask::Summary | Ask::Access { .. } => self.status(query),
-            Ask::List { after } => self.list(query, after),
-            Ask::Read { offset, length, file_id } => self.read(query, *offset, *length, *file_id),
-            Ask::Trash => steps(path).map(|_| Answer::Trash(self.list_trash(caller, path))),
-            Ask::Walk { after } => self.walk(query, after),
-            Ask::Admit { id, change } => self.admit(query, *id, change),
-            Ask::Object(ask) => self.ask_objects(caller, path, ask).map(Answer::Object),
-            Ask::ObjectUnder { policy, ask } => {
+            QueryKind::Status | QueryKind::Summary | QueryKind::Access { .. } => self.status(query),
+            QueryKind::List { after } => self.list(query, after),
+            QueryKind::Read { offset, length, file_id } => {
+                self.read(query, *offset, *length, *file_id)
+            }
+            QueryKind::Trash => steps(path).map(|_| Answer::Trash(self.list_trash(caller, path))),
+            QueryKind::Walk { after } => self.walk(query, after),
+            QueryKind::Admit { id, change } => self.admit(query, *id, change),
+            QueryKind::Object(ask) => self.ask_objects(caller, path, ask).map(Answer::Object),
+            QueryKind::ObjectUnder { policy, ask } => {
                 self.check_policy(path, policy)?;
                 self.ask_objects(caller, path, ask).map(Answer::Object)
             }
@@ -46,8 +48,8 @@ impl Namespace {
     fn status(&self, query: &Query) -> Result<Answer> {
         let (inode, _) = self.find(query)?;
         let wanted = match query.ask {
-            Ask::Access { bits } => bits,
-            Ask::Summary if inode.is_directory() => READ | EXECUTE,
+            QueryKind::Access { bits } => bits,
+            QueryKind::Summary if inode.is_directory() => READ | EXECUTE,
             _ => 0,
         };
         query.caller.check(&inode, wanted, &query.path).map(|()| Answer::Status(inode))
@@ -62,8 +64,8 @@ impl Namespace {
             let entered = self.enter(&version, pair[1].name);
             let entered = entered.filter(|_| caller.superuser || !is_hidden(pair[1].name));
             version = entered.ok_or_else(|| match ask {
-                Ask::List { .. } => error!(NotFound, "File {path} does not exist."),
-                Ask::Access { .. } => error!(NotFound, "Path not found: {path}"),
+                QueryKind::List { .. } => error!(NotFound, "File {path} does not exist."),
+                QueryKind::Access { .. } => error!(NotFound, "Path not found: {path}"),
                 _ => error!(NotFound, "File does not exist: {path}"),
             })?;
             // A snapshot does not contain the snapshots of its subdirectories.

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_namespace::objects::{
-    Lock, LockSettings, ObjectAnswer, ObjectAsk, POLICY_SETTING, Settings, Span, Tags, VersionId,
+    Lock, LockSettings, ObjectAnswer, ObjectQuery, POLICY_SETTING, Settings, Span, Tags, VersionId,
 };
 
 use crate::access::{AccessRequest, Action, Block, BucketRules, Client, Denial, Policy, Rules};
@@ -288,7 +288,7 @@ impl<E: Exchange> Call<'_, E> {
     pub(crate) async fn stored_policy(&self, bucket: &str) -> Result<Option<(Bytes, Bytes)>> {
         answer!(
             ObjectAnswer::Policy { digest, document } =
-                host::ask(&*self.exchange, bucket, ObjectAsk::Policy).await?
+                host::ask(&*self.exchange, bucket, ObjectQuery::Policy).await?
         );
         Ok((!digest.is_empty()).then_some((digest, document)))
     }

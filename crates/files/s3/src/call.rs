@@ -7,9 +7,9 @@ use bytes::Bytes;
 use http::Method;
 use http::request::Parts;
 use quorate_namespace::objects::{
-    Bucket, ObjectAnswer, ObjectAsk, ObjectChange, Terms, VersionId, is_bucket_name,
+    Bucket, ObjectAnswer, ObjectChange, ObjectQuery, Terms, VersionId, is_bucket_name,
 };
-use quorate_namespace::{Ask, Done, Edit};
+use quorate_namespace::{Done, Edit, QueryKind};
 
 use crate::access::BucketRules;
 use crate::auth::{Identity, Verifier};
@@ -159,10 +159,10 @@ impl<E: Exchange> Call<'_, E> {
         }
     }
 
-    pub(crate) async fn ask(&self, ask: ObjectAsk) -> Result<ObjectAnswer> {
+    pub(crate) async fn ask(&self, ask: ObjectQuery) -> Result<ObjectAnswer> {
         let assumed = self.assumed.borrow().clone();
         if let Some(policy) = assumed {
-            let ask = Ask::ObjectUnder { policy, ask: ask.clone().into() };
+            let ask = QueryKind::ObjectUnder { policy, ask: ask.clone().into() };
             let result = host::query(&*self.exchange, &self.request.bucket, ask).await;
             if !self.must_repeat(&result).await? {
                 return result;
@@ -172,7 +172,7 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(crate) async fn bucket(&self) -> Result<Bucket> {
-        answer!(ObjectAnswer::Bucket(bucket) = self.ask(ObjectAsk::Bucket).await?);
+        answer!(ObjectAnswer::Bucket(bucket) = self.ask(ObjectQuery::Bucket).await?);
         Ok(bucket)
     }
 

@@ -1,7 +1,7 @@
 //! MinIO's health checks, which Compose files, load balancers and `mc ready` wait for. They need no
 //! key, and a signed request for the same path still reaches the bucket `minio`.
 
-use quorate_namespace::objects::ObjectAsk;
+use quorate_namespace::objects::ObjectQuery;
 
 use crate::error::{Code, Result, ensure};
 use crate::host::{ObjectStore, ask};
@@ -41,7 +41,7 @@ impl Check {
             "The check whether a node may be stopped is not supported; use quorate restart"
         );
         if self == Self::Ready
-            && let Err(error) = ask(store, "", ObjectAsk::Bucket).await
+            && let Err(error) = ask(store, "", ObjectQuery::Bucket).await
             && error.code != Code::NoSuchBucket
         {
             return Err(error);

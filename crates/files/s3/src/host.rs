@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectAsk, ObjectChange, Terms};
-use quorate_namespace::{Answer, Ask, Caller, Change, Done, Edit, Query};
+use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectChange, ObjectQuery, Terms};
+use quorate_namespace::{Answer, Caller, Change, Done, Edit, Query, QueryKind};
 
 use crate::access::{KeyGrant, PolicyCache, Verbs};
 use crate::auth::SigningKeys;
@@ -126,20 +126,20 @@ pub(crate) fn bucket_path(bucket: &str) -> String {
 pub(crate) async fn ask(
     store: &impl ObjectStore,
     bucket: &str,
-    ask: ObjectAsk,
+    ask: ObjectQuery,
 ) -> Result<ObjectAnswer> {
-    query(store, bucket, Ask::Object(ask.into())).await
+    query(store, bucket, QueryKind::Object(ask.into())).await
 }
 
 pub(crate) async fn bucket(store: &impl ObjectStore, name: &str) -> Result<Bucket> {
-    answer!(ObjectAnswer::Bucket(bucket) = ask(store, name, ObjectAsk::Bucket).await?);
+    answer!(ObjectAnswer::Bucket(bucket) = ask(store, name, ObjectQuery::Bucket).await?);
     Ok(bucket)
 }
 
 pub(crate) async fn query(
     store: &impl ObjectStore,
     bucket: &str,
-    ask: Ask,
+    ask: QueryKind,
 ) -> Result<ObjectAnswer> {
     let query = Query { caller: Caller::default(), path: bucket_path(bucket), ask };
     match store.query(query).await? {

@@ -3,7 +3,7 @@
 
 use futures_util::future::join_all;
 use quorate_namespace::objects::{
-    Condition, ListedVersion, LockSettings, Object, ObjectAnswer, ObjectAsk, ObjectChange,
+    Condition, ListedVersion, LockSettings, Object, ObjectAnswer, ObjectChange, ObjectQuery,
     Selection, Settings, Span, Terms, VersionId, Versioning,
 };
 
@@ -57,7 +57,7 @@ async fn in_buckets<S: ObjectStore>(
     while let Some(after) = page {
         answer!(
             ObjectAnswer::Buckets { buckets, next } =
-                ask(store, "", ObjectAsk::Buckets { after }).await?
+                ask(store, "", ObjectQuery::Buckets { after }).await?
         );
         for bucket in buckets.iter().filter(|bucket| has_work(&bucket.settings)) {
             let swept = work(Sweep { store, bucket: &bucket.name }).await;
@@ -119,7 +119,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
     async fn expire_page(&self, rule: &Rule, selection: Selection) -> Result<Option<Selection>> {
         answer!(
             ObjectAnswer::Objects { entries, has_more } =
-                ask(self.store, self.bucket, ObjectAsk::List(selection.clone())).await?
+                ask(self.store, self.bucket, ObjectQuery::List(selection.clone())).await?
         );
         let objects = entries.iter().filter_map(|(key, object)| Some((key, object.as_ref()?)));
         let due = objects.filter(|(key, it)| {
@@ -138,7 +138,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
     /// The conditions protect an object that has been written since it was listed.
     async fn delete(&self, rule: &Rule, key: &str, object: &Object) -> Result<()> {
         if !rule.tags.is_empty() {
-            let open = ObjectAsk::Open { key: key.into(), span: Span::NOTHING };
+            let open = ObjectQuery::Open { key: key.into(), span: Span::NOTHING };
             answer!(ObjectAnswer::Opened(opened) = ask(self.store, self.bucket, open).await?);
             ensure!(rule.has_tags(&opened.object), PreconditionFailed, "The object has other tags");
         }
@@ -155,7 +155,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
         mut walk: VersionWalk,
     ) -> Result<Option<VersionWalk>> {
         let last = walk.last.as_ref();
-        let query = ObjectAsk::Versions {
+        let query = ObjectQuery::Versions {
             selection: Selection {
                 after: last.map(|it| it.0.clone()).unwrap_or_default(),
                 ..rule.first_page()
@@ -183,7 +183,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
     async fn delete_version(&self, rule: &Rule, key: &str, listed: &ListedVersion) -> Result<()> {
         let version = Some(listed.stamp.id());
         if !rule.tags.is_empty() {
-            let open = ObjectAsk::OpenVersion { key: key.into(), version, span: Span::NOTHING };
+            let open = ObjectQuery::OpenVersion { key: key.into(), version, span: Span::NOTHING };
             let found = ask(self.store, self.bucket, open).await?;
             let has_tags = matches!(found, ObjectAnswer::Version { opened, .. } if rule.has_tags(&opened.object));
             ensure!(has_tags, PreconditionFailed, "The version has other tags");
@@ -201,7 +201,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
         let mut selection = rule.first_page();
         let mut after_upload = None;
         loop {
-            let query = ObjectAsk::Uploads {
+            let query = ObjectQuery::Uploads {
                 selection: selection.clone(),
                 after_upload: after_upload.clone(),
             };

@@ -1,7 +1,7 @@
 //! Finds the version that a request names, and tells the client which one it was.
 
 use quorate_namespace::objects::{
-    Object, ObjectAnswer, ObjectAsk, Opened, Settings, Span, Stamp, VersionId, Versioning,
+    Object, ObjectAnswer, ObjectQuery, Opened, Settings, Span, Stamp, VersionId, Versioning,
 };
 
 use crate::call::Call;
@@ -75,7 +75,7 @@ impl<E: Exchange> Call<'_, E> {
         match host::ask(
             &*self.exchange,
             bucket,
-            ObjectAsk::OpenVersion { key: key.into(), version, span },
+            ObjectQuery::OpenVersion { key: key.into(), version, span },
         )
         .await?
         {
@@ -97,7 +97,8 @@ impl<E: Exchange> Call<'_, E> {
         span: Span,
     ) -> Result<Option<Lookup>> {
         let store = &*self.exchange;
-        let found = match host::ask(store, bucket, ObjectAsk::Open { key: key.into(), span }).await
+        let found = match host::ask(store, bucket, ObjectQuery::Open { key: key.into(), span })
+            .await
         {
             Ok(ObjectAnswer::Opened(opened)) if version.is_none_or(|id| id == VersionId::Null) => {
                 Lookup::Found(opened, Stamp::default())

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use http::{HeaderName, HeaderValue, StatusCode};
 use quorate_namespace::objects::Etag;
-use quorate_namespace::{Ask, Caller, Query, Slice};
+use quorate_namespace::{Caller, Query, QueryKind, Slice};
 
 use crate::xml::Xml;
 
@@ -34,8 +34,11 @@ pub struct Download {
 
 impl Download {
     pub(crate) fn new(path: String, slice: Slice) -> Self {
-        let ask =
-            Ask::Read { offset: slice.offset, length: slice.length, file_id: Some(slice.file_id) };
+        let ask = QueryKind::Read {
+            offset: slice.offset,
+            length: slice.length,
+            file_id: Some(slice.file_id),
+        };
         Self { query: Query { caller: Caller::superuser(""), path, ask }, slice }
     }
 }

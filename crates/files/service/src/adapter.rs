@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_contracts::{GroupId, Time, WireFormat};
 use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, Unanswered};
-use quorate_namespace::{Ask, Caller};
+use quorate_namespace::{Caller, QueryKind};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::groups::{Arrival, GroupLink, Inspect, Movable};
@@ -221,7 +221,7 @@ impl Inspect<Master> for MasterAdapter {
             let root = quorate_namespace::Query {
                 caller: Caller::default(),
                 path: "/".into(),
-                ask: Ask::Status,
+                ask: QueryKind::Status,
             };
             self.queue.push(vec![Request::Query(self.next_ticket, root)]);
         } else if let Some(&Holdings(node)) = own.downcast_ref() {

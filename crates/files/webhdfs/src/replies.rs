@@ -2,7 +2,7 @@
 
 use quorate_namespace::objects::{Position, RewindStep};
 use quorate_namespace::{
-    Answer, Ask, Done, Error, ErrorKind, Inode, Outcome, Query, Slice, Trashed,
+    Answer, Done, Error, ErrorKind, Inode, Outcome, Query, QueryKind, Slice, Trashed,
 };
 
 use crate::json::{Each, Json, json, reply};
@@ -82,7 +82,7 @@ fn mismatch() -> Response {
 /// Returns the slice to read for an `Open` or a `Checksum`, or the error response to send. As in
 /// HDFS, an offset at the end of the file is an error unless the file is empty.
 pub fn opened(query: &Query, result: Result<Answer, Error>) -> Result<Slice, Response> {
-    let (Answer::Slice(slice), Ask::Read { offset, .. }) = (result?, &query.ask) else {
+    let (Answer::Slice(slice), QueryKind::Read { offset, .. }) = (result?, &query.ask) else {
         return Err(mismatch());
     };
     let end = slice.file_length;

@@ -32,7 +32,7 @@ use quorate_contracts::{
 use crate::context::Context;
 use crate::leader::Leader;
 use crate::node::{Outputs, Raft};
-use crate::progress::{Feed, Progress};
+use crate::progress::{Progress, ReplicationMode};
 use crate::{Body, Replica, ReplicaMessage};
 
 /// How often a follower checks whether a leader with a full disk has free space again.
@@ -94,7 +94,7 @@ impl Leader {
         self.handle_accepted(cx, from, matched, round);
         let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.disk = if takes { DiskSpace::Little } else { DiskSpace::Reserve };
-        if !takes && !matches!(progress.feed, Feed::Snapshot { .. }) {
+        if !takes && !matches!(progress.feed, ReplicationMode::Snapshot { .. }) {
             // Go back to probing, because the follower discarded the entries that were streamed to
             // it.
             progress.probe(progress.matched.next());

@@ -51,7 +51,7 @@ use quorate_contracts::{EntryId, NodeId, Time};
 use crate::context::Context;
 use crate::leader::Leader;
 use crate::node::{Outputs, Raft};
-use crate::progress::{Feed, Progress};
+use crate::progress::{Progress, ReplicationMode};
 use crate::{Body, Message};
 
 /// During hibernation, the heartbeat interval is multiplied by this factor, and heartbeats are sent
@@ -93,7 +93,7 @@ impl Leader {
     fn is_quiet(&self, now: Time, last: EntryId, away_after: Duration) -> bool {
         let content = |p: &Progress| {
             p.is_away(now, away_after)
-                || (p.feed == Feed::Replicate
+                || (p.feed == ReplicationMode::Replicate
                     && p.matched == last.index
                     && p.announced_commit == last.index)
         };

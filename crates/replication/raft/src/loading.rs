@@ -51,7 +51,7 @@ impl<S: RaftService> Replica<S> {
                 self.loading = Loading::AckedRound;
                 out.push(Output::Snapshot(SnapshotOutput::Load));
             }
-            Loading::Reading(_) if self.go_on_at <= now => self.read_slice(now),
+            Loading::Reading(_) if self.resume_work_at <= now => self.read_slice(now),
             _ => {}
         }
     }
@@ -67,7 +67,7 @@ impl<S: RaftService> Replica<S> {
         });
         let Some(progress) = progress else { return };
         if progress == Progress::More {
-            (self.loading, self.go_on_at) = (Loading::Reading(reading), now.next());
+            (self.loading, self.resume_work_at) = (Loading::Reading(reading), now.next());
             return;
         }
         (self.applied, self.machine) = (meta.last, std::mem::take(machine));

@@ -13,7 +13,7 @@ pub(crate) struct Progress {
     /// The next index to send (`nextIndex`). This is an optimistic estimate.
     pub(crate) next: LogIndex,
     /// The replication mode.
-    pub(crate) feed: Feed,
+    pub(crate) feed: ReplicationMode,
     /// The last commit index sent to the follower.
     pub(crate) announced_commit: LogIndex,
     /// When the follower last responded in this term.
@@ -64,7 +64,7 @@ pub struct FollowerView {
 
 /// A follower's replication mode.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Feed {
+pub(crate) enum ReplicationMode {
     /// The match index is unknown, so only one append is sent at a time.
     Probe {
         /// Whether an append is in flight. The next heartbeat repeats the probe.
@@ -84,7 +84,7 @@ impl Progress {
         Self {
             matched: LogIndex::ZERO,
             next: last.next(),
-            feed: Feed::Probe { sent: false },
+            feed: ReplicationMode::Probe { sent: false },
             announced_commit: LogIndex::ZERO,
             heard: now,
             incarnation: None,
@@ -105,10 +105,10 @@ impl Progress {
     /// A summary for status output.
     pub(crate) fn view(&self, node: NodeId) -> FollowerView {
         let feed = match self.feed {
-            Feed::Probe { .. } => "probe",
-            Feed::Replicate if self.asleep => "asleep",
-            Feed::Replicate => "replicate",
-            Feed::Snapshot { .. } => "snapshot",
+            ReplicationMode::Probe { .. } => "probe",
+            ReplicationMode::Replicate if self.asleep => "asleep",
+            ReplicationMode::Replicate => "replicate",
+            ReplicationMode::Snapshot { .. } => "snapshot",
         };
         FollowerView { node, matched: self.matched, next: self.next, heard: self.heard, feed }
     }
@@ -119,18 +119,18 @@ impl Progress {
             return false;
         }
         match self.feed {
-            Feed::Probe { sent } => !sent,
-            Feed::Replicate => {
+            ReplicationMode::Probe { sent } => !sent,
+            ReplicationMode::Replicate => {
                 self.in_flight.len() < window.messages && self.in_flight_bytes < window.bytes
             }
-            Feed::Snapshot { .. } => false,
+            ReplicationMode::Snapshot { .. } => false,
         }
     }
 
     /// Whether to send the new commit index immediately. A follower that is not in streaming mode
     /// receives it with the next heartbeat instead.
     pub(crate) fn wants_commit(&self, commit: LogIndex) -> bool {
-        self.feed == Feed::Replicate && self.announced_commit < commit
+        self.feed == ReplicationMode::Replicate && self.announced_commit < commit
     }
 
     /// Whether the follower has been silent for at least `after`.
@@ -142,24 +142,26 @@ impl Progress {
     /// `matched`. During a snapshot transfer, `matched` must be at least the snapshot's last index.
     pub(crate) fn may_stream(&self, matched: LogIndex) -> bool {
         match &self.feed {
-            Feed::Replicate => false,
-            Feed::Probe { .. } => true,
-            Feed::Snapshot(window) => window.last().is_some_and(|end| matched >= end.index),
+            ReplicationMode::Replicate => false,
+            ReplicationMode::Probe { .. } => true,
+            ReplicationMode::Snapshot(window) => {
+                window.last().is_some_and(|end| matched >= end.index)
+            }
         }
     }
 
     /// Whether a rejection at `prev` tells the leader anything new.
     pub(crate) fn is_new(&self, prev: LogIndex) -> bool {
         match self.feed {
-            Feed::Probe { .. } => prev.next() == self.next,
-            Feed::Replicate => prev > self.matched,
-            Feed::Snapshot { .. } => false,
+            ReplicationMode::Probe { .. } => prev.next() == self.next,
+            ReplicationMode::Replicate => prev > self.matched,
+            ReplicationMode::Snapshot { .. } => false,
         }
     }
 
     /// Records that entries up to `last` were sent.
     pub(crate) fn record_sent(&mut self, last: LogIndex, bytes: usize) {
-        if let Feed::Probe { sent } = &mut self.feed {
+        if let ReplicationMode::Probe { sent } = &mut self.feed {
             *sent = true;
             return;
         }
@@ -196,21 +198,21 @@ impl Progress {
 
     /// Switches to probing, starting at `next`.
     pub(crate) fn probe(&mut self, next: LogIndex) {
-        self.feed = Feed::Probe { sent: false };
+        self.feed = ReplicationMode::Probe { sent: false };
         self.next = next.max(self.matched.next());
         self.clear_in_flight();
     }
 
     /// Switches to streaming from the match index.
     pub(crate) fn replicate(&mut self) {
-        self.feed = Feed::Replicate;
+        self.feed = ReplicationMode::Replicate;
         self.next = self.matched.next();
         self.clear_in_flight();
     }
 
     /// Switches to sending a snapshot.
     pub(crate) fn begin_snapshot(&mut self, now: Time) {
-        self.feed = Feed::Snapshot(SnapshotWindow::new(now));
+        self.feed = ReplicationMode::Snapshot(SnapshotWindow::new(now));
         self.is_catching_up = true;
         self.clear_in_flight();
     }

@@ -28,7 +28,7 @@ use quorate_digests::{Comparison, Findings, ReplicaSet};
 use crate::context::Context;
 use crate::leader::Leader;
 use crate::node::{Outputs, Raft};
-use crate::progress::Feed;
+use crate::progress::ReplicationMode;
 use crate::{Replica, ReplicaMessage};
 
 /// A leader turns to the next replica if the one that it rebuilds has been silent for this long.
@@ -186,7 +186,8 @@ impl Leader {
     /// Whether chunks go to `node` for a rebuild. It then keeps receiving entries, unlike a follower
     /// that needs the snapshot because it lags.
     pub(crate) fn is_rebuilding(&self, node: NodeId) -> bool {
-        let has_entries = |feed: &Feed| !matches!(feed, Feed::Snapshot { .. });
+        let has_entries =
+            |feed: &ReplicationMode| !matches!(feed, ReplicationMode::Snapshot { .. });
         self.rebuild.as_ref().is_some_and(|it| it.node == node)
             && self.progress.get(&node).is_some_and(|progress| has_entries(&progress.feed))
     }

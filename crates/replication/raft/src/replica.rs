@@ -50,7 +50,7 @@ pub struct Replica<S: RaftService> {
     /// Whether the last step used up its budget before it had applied all committed entries.
     more_to_apply: bool,
     /// When to resume work that spans several steps.
-    pub(crate) go_on_at: Time,
+    pub(crate) resume_work_at: Time,
     /// Proposals to forward to the leader on the next wake-up.
     forward: Vec<Bytes>,
     /// Set while the leader refuses proposals for lack of disk space.
@@ -95,7 +95,8 @@ impl<S: RaftService> Process for Replica<S> {
         }
         let service = if self.is_usable() { self.service.deadline() } else { None };
         let question = self.leader_full.map(|full| (full.ask_at, "probe the leader's disk space"));
-        let rest = self.has_more_to_do().then_some((self.go_on_at, "resume applying or loading"));
+        let rest =
+            self.has_more_to_do().then_some((self.resume_work_at, "resume applying or loading"));
         let slice = self.long_entry.as_ref().map(|it| (it.resume_at, "apply the next slice"));
         let failures = if self.parking.is_quiet() { None } else { self.failures_deadline() };
         let sync = self.snapshot_progress.deadline().map(|at| (at, "poll a checkpoint"));
@@ -185,7 +186,7 @@ impl<S: RaftService> Replica<S> {
             long_entry: None,
             reading: false,
             more_to_apply: false,
-            go_on_at: Time::ZERO,
+            resume_work_at: Time::ZERO,
             forward: Vec::new(),
             leader_full: None,
             reads: Vec::new(),
@@ -557,7 +558,7 @@ impl<S: RaftService> Replica<S> {
             let postponed = self.postpones_applying(now);
             if budget == 0 || postponed.is_some() {
                 self.more_to_apply = true;
-                self.go_on_at = postponed.unwrap_or(now.next());
+                self.resume_work_at = postponed.unwrap_or(now.next());
                 break;
             }
             let next = self.applied.index.next();

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::leader::Leader;
 use crate::log::{Slice, cost};
 use crate::node::Outputs;
-use crate::progress::Feed;
+use crate::progress::ReplicationMode;
 use crate::{Body, Limits};
 
 impl Leader {
@@ -119,7 +119,8 @@ impl Leader {
             return;
         }
         self.rounds.begin(now);
-        for progress in self.progress.values_mut().filter(|p| p.feed == Feed::Replicate) {
+        for progress in self.progress.values_mut().filter(|p| p.feed == ReplicationMode::Replicate)
+        {
             // Go back to probing if the streamed entries have since been compacted. A heartbeat
             // cannot check whether the follower received them, because the term of the preceding
             // entry is no longer known.
@@ -173,7 +174,8 @@ impl Leader {
         if progress.may_stream(matched) {
             progress.replicate();
         }
-        progress.is_catching_up &= progress.feed != Feed::Replicate || progress.next <= last;
+        progress.is_catching_up &=
+            progress.feed != ReplicationMode::Replicate || progress.next <= last;
         if has_advanced {
             progress.proven_in = self.rounds.newest();
             self.advance_commit(cx);
@@ -237,7 +239,7 @@ impl Leader {
         if round >= progress.trusted_since {
             let since = self.rounds.begin(now);
             progress.record_loss(next, since);
-            if !matches!(progress.feed, Feed::Snapshot { .. }) {
+            if !matches!(progress.feed, ReplicationMode::Snapshot { .. }) {
                 progress.probing_since = since;
                 progress.probe(next);
                 self.feed_due = true;

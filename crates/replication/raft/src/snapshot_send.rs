@@ -18,7 +18,7 @@ use crate::config::Config;
 use crate::context::Context;
 use crate::leader::Leader;
 use crate::node::Outputs;
-use crate::progress::{Feed, Progress};
+use crate::progress::{Progress, ReplicationMode};
 
 /// A transfer is considered stuck if it makes no progress for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
@@ -93,7 +93,9 @@ impl Leader {
         to: NodeId,
         out: &mut Outputs,
     ) {
-        if let Some(Progress { feed: Feed::Snapshot(window), .. }) = self.progress.get_mut(&to) {
+        if let Some(Progress { feed: ReplicationMode::Snapshot(window), .. }) =
+            self.progress.get_mut(&to)
+        {
             window.check_timeout(now, cx.config.timing.snapshot_retry);
             cx.fill_window(window, to, out);
         }
@@ -106,7 +108,7 @@ impl Leader {
     pub(crate) fn is_sending_snapshot(&self, config: &Config, now: Time) -> bool {
         let timeout = config.timing.election_max;
         let receives = |p: &Progress| match &p.feed {
-            Feed::Snapshot(window) => {
+            ReplicationMode::Snapshot(window) => {
                 !p.is_away(now, timeout) && now < window.advanced_at() + STUCK_AFTER
             }
             _ => false,
@@ -120,7 +122,7 @@ impl Leader {
     pub(crate) fn catching_up_from(&self, config: &Config, now: Time) -> Option<LogIndex> {
         let is_catching_up = |p: &&Progress| {
             p.is_catching_up
-                && !matches!(p.feed, Feed::Snapshot(_))
+                && !matches!(p.feed, ReplicationMode::Snapshot(_))
                 && !p.is_away(now, config.timing.election_max)
         };
         self.progress.values().filter(is_catching_up).map(|progress| progress.matched).min()
@@ -132,8 +134,8 @@ impl Leader {
             return self.rebuild.as_mut()?.window.as_mut();
         }
         match &mut self.progress.get_mut(&to)?.feed {
-            Feed::Snapshot(window) => Some(window),
-            Feed::Probe { .. } | Feed::Replicate => None,
+            ReplicationMode::Snapshot(window) => Some(window),
+            ReplicationMode::Probe { .. } | ReplicationMode::Replicate => None,
         }
     }
 }

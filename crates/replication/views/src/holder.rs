@@ -2,7 +2,7 @@
 //! [`SharedLease`](crate::SharedLease).
 //!
 //! The replica must adopt each update before the holder renews the lease. This is required because
-//! an [`Ask`] tells the leader that the replica has adopted the updated views.
+//! an [`LeaseRequest`] tells the leader that the replica has adopted the updated views.
 //! Run the holder on the thread that serves requests, so that the lease is not renewed if that
 //! thread stalls.
 
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-use crate::{Ask, LeaseTerms, Nonce, View, ViewUpdate};
+use crate::{LeaseRequest, LeaseTerms, Nonce, View, ViewUpdate};
 
 /// The maximum number of outstanding lease requests.
 const ASKED_MAX: usize = 8;
@@ -68,7 +68,7 @@ impl Holder {
     }
 
     /// Returns a lease request to send to the leader, if one is due.
-    pub fn wake(&mut self, now: Time) -> Option<Ask> {
+    pub fn wake(&mut self, now: Time) -> Option<LeaseRequest> {
         if now < self.ask_at {
             return None;
         }
@@ -79,7 +79,7 @@ impl Holder {
         if self.asked.len() > ASKED_MAX {
             self.asked.pop_first();
         }
-        Some(Ask { nonce, seen: self.update.as_of })
+        Some(LeaseRequest { nonce, seen: self.update.as_of })
     }
 
     /// Applies an update from the leader, unless a newer one has already arrived. If a view has

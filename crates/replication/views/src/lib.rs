@@ -59,7 +59,7 @@ mod view_server;
 pub use change::{Change, NotChanged, Views};
 pub use holder::Holder;
 pub use lease::LeaseTerms;
-pub use message::{Ask, Message, Nonce, ViewUpdate};
+pub use message::{LeaseRequest, Message, Nonce, ViewUpdate};
 pub use shared_lease::SharedLease;
 pub use view::{Epoch, Member, Role, View};
 pub use view_server::{ViewServer, ViewServerInput, ViewServerRequest};

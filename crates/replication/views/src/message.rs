@@ -23,7 +23,7 @@ impl Nonce {
 
 /// A request for a lease and the current views.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ask {
+pub struct LeaseRequest {
     /// Echoed in the reply.
     pub nonce: Nonce,
     /// The log index of the latest update that all systems on the node have adopted. They have
@@ -49,7 +49,7 @@ pub struct ViewUpdate {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
     /// A lease request, sent to the leader.
-    Ask(Ask),
+    Ask(LeaseRequest),
     /// A view change, sent to the leader. The result appears in a later update.
     Change(Change),
     /// An update from the leader.
@@ -77,7 +77,7 @@ impl WireFormat for ViewUpdate {
 }
 
 wire_format!(struct Nonce { 0 });
-wire_format!(struct Ask { nonce, seen });
+wire_format!(struct LeaseRequest { nonce, seen });
 wire_format!(enum Message { 1 => Ask(ask), 2 => Change(change), 3 => Update(update), 4 => Remove(name) });
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
             silent: BTreeSet::from([NodeId(3)]),
         };
         let change = Change { name: "chain".to_owned(), from: Epoch(4), members };
-        let ask = Ask { nonce: Nonce(5), seen: LogIndex(7) };
+        let ask = LeaseRequest { nonce: Nonce(5), seen: LogIndex(7) };
         let encoded = [
             Message::Ask(ask),
             Message::Change(change),

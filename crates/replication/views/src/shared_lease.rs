@@ -1,6 +1,6 @@
 //! Lets many replicas share their node's lease, each with its own liveness.
 //!
-//! The leader knows only nodes. It takes an [`Ask`](crate::Ask) as the word of the whole node, and a
+//! The leader knows only nodes. It takes an [`LeaseRequest`](crate::Ask) as the word of the whole node, and a
 //! node is silent only if none of its replicas asks. Each replica therefore has its own
 //! [`Holder`](crate::Holder), and all their requests pass through one [`SharedLease`], which runs
 //! where no replica can stall it. A replica gets the grants of its own requests and the leader's
@@ -18,7 +18,9 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{LogIndex, NodeId, Time};
 
-use crate::{Ask, Change, LeaseTerms, Member, Nonce, Role, View, ViewServerRequest, ViewUpdate};
+use crate::{
+    Change, LeaseRequest, LeaseTerms, Member, Nonce, Role, View, ViewServerRequest, ViewUpdate,
+};
 
 /// The nonce of the node's own requests. No holder reaches it, so their grants extend no replica's
 /// lease.
@@ -102,7 +104,10 @@ impl SharedLease {
     }
 
     fn own_ask(&self, now: Time) -> ViewServerRequest {
-        ViewServerRequest::Ask(Ask { nonce: OWN_NONCE, seen: self.seen_by_all(now, self.as_of) })
+        ViewServerRequest::Ask(LeaseRequest {
+            nonce: OWN_NONCE,
+            seen: self.seen_by_all(now, self.as_of),
+        })
     }
 
     /// Records that a replica is working, but cannot ask for a lease. Call this several times per
@@ -198,7 +203,7 @@ mod tests {
 
     /// Returns the index that the node acknowledges when a replica asks.
     fn ask(lease: &mut SharedLease, at_ms: u64, name: &str, seen: u64) -> u64 {
-        let ask = ViewServerRequest::Ask(Ask { nonce: Nonce(1), seen: LogIndex(seen) });
+        let ask = ViewServerRequest::Ask(LeaseRequest { nonce: Nonce(1), seen: LogIndex(seen) });
         match lease.forward(Time::from_millis(at_ms), name, ask) {
             ViewServerRequest::Ask(ask) => ask.seen.0,
             other => panic!("{other:?}"),
@@ -263,7 +268,7 @@ mod tests {
     }
 
     fn own_ask(seen: u64) -> ViewServerRequest {
-        ViewServerRequest::Ask(Ask { nonce: OWN_NONCE, seen: LogIndex(seen) })
+        ViewServerRequest::Ask(LeaseRequest { nonce: OWN_NONCE, seen: LogIndex(seen) })
     }
 
     /// The update after entry 7 has removed n1.

@@ -11,7 +11,7 @@ use quorate_contracts::{
 
 use crate::change::{Command, Views};
 use crate::lease::Leases;
-use crate::{Ask, Change, LeaseTerms, Message, ViewUpdate};
+use crate::{Change, LeaseRequest, LeaseTerms, Message, ViewUpdate};
 
 /// How long to wait before repeating a proposal to mark a view as settled.
 const AGAIN: Duration = Duration::from_millis(300);
@@ -20,7 +20,7 @@ const AGAIN: Duration = Duration::from_millis(300);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ViewServerRequest {
     /// Requests a lease and the current views.
-    Ask(Ask),
+    Ask(LeaseRequest),
     /// Changes a view's members.
     Change(Change),
     /// Removes the view of a system that has been deleted. Its name must never be used again. Send
@@ -58,9 +58,9 @@ pub struct ViewServer {
     next: RequestId,
     /// The newest lease request of each holder on this node, by the upper half of its nonces. When
     /// the leader changes, they are resent immediately, so that the leases can be renewed in time.
-    last_asks: BTreeMap<u64, Ask>,
+    last_asks: BTreeMap<u64, LeaseRequest>,
     /// The newest lease request of each connected worker, in case this node becomes the leader.
-    worker_asks: BTreeMap<NodeId, Ask>,
+    worker_asks: BTreeMap<NodeId, LeaseRequest>,
     /// The leader's state, or `None` if this node is not the leader.
     leader_state: Option<LeaderState>,
 }
@@ -71,7 +71,7 @@ struct LeaderState {
     leases: Leases,
     /// The lease requests that are waiting for this node's leadership to be confirmed, keyed by the
     /// id of their read barrier.
-    asked: BTreeMap<RequestId, (NodeId, Ask)>,
+    asked: BTreeMap<RequestId, (NodeId, LeaseRequest)>,
     /// The holders that are reached through a link.
     workers: BTreeSet<NodeId>,
     /// The nodes that must stop serving a view, keyed by view name and node id.
@@ -369,7 +369,7 @@ mod tests {
     fn a_new_leader_gets_the_last_lease_request_at_once() {
         let mut fixture = Fixture::new();
         let mut out = Vec::new();
-        let ask = Ask { nonce: Nonce(5), seen: LogIndex(0) };
+        let ask = LeaseRequest { nonce: Nonce(5), seen: LogIndex(0) };
         fixture.step(ServiceInput::Requested(ViewServerInput::Local(ViewServerRequest::Ask(ask))));
         for leader in [None, Some(NodeId(2))] {
             let input = ServiceInput::Leader { leader, term: Term(2) };
@@ -436,7 +436,7 @@ mod tests {
 
         /// Sends a lease request from a node that has seen the given index.
         fn ask(&mut self, from: u64, seen: LogIndex) {
-            self.receive(from, Message::Ask(Ask { nonce: Nonce(5), seen }));
+            self.receive(from, Message::Ask(LeaseRequest { nonce: Nonce(5), seen }));
         }
 
         fn change(&mut self, from: u64, nodes: &[u64]) {
@@ -560,7 +560,7 @@ mod tests {
     }
 
     fn worker_asks(fixture: &mut Fixture, worker: u64) {
-        let ask = Message::Ask(Ask { nonce: Nonce(5), seen: LogIndex(0) });
+        let ask = Message::Ask(LeaseRequest { nonce: Nonce(5), seen: LogIndex(0) });
         fixture.step(ServiceInput::Requested(ViewServerInput::Worker(NodeId(worker), ask)));
     }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use quorate_chain::{Assignment, Durability};
 use quorate_clock::Reading;
 use quorate_contracts::{NodeId, wire_format};
-use quorate_views::{Ask, Change, ViewServerRequest, ViewUpdate};
+use quorate_views::{Change, LeaseRequest, ViewServerRequest, ViewUpdate};
 
 use super::ChainLimits;
 use super::certificates::Peers;
@@ -109,7 +109,7 @@ impl Start {
 
 /// A message from the child to its node.
 pub(super) enum Report {
-    Ask(Ask),
+    Ask(LeaseRequest),
     Change(Change),
     /// The service's status. The process has no memory limit until its replica has all data.
     Status {

@@ -11,7 +11,7 @@ use quorate_roster::{GroupRow, Replicas};
 
 use super::group::GroupMonitor;
 use super::moving::{LocalReport, Moving};
-use super::remote::{RemoteGroup, StandIn};
+use super::remote::{RemoteGroup, RemoteProxy};
 use crate::budget::Buffers;
 use crate::config::{ConfigError, NodeConfig};
 use crate::disk::DataDir;
@@ -179,7 +179,7 @@ impl<'c> GroupBuilder<'c> {
 
     /// Adds what a worker runs in place of a group.
     pub fn add_remote(&mut self, id: GroupId, remote: impl RemoteGroup + 'static) {
-        self.add(StandIn { id, remote });
+        self.add(RemoteProxy { id, remote });
     }
 
     fn tracer(&self, group: &'static str) -> Option<Tracer> {

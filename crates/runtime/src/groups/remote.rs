@@ -42,12 +42,12 @@ pub fn name_voter(placement: &Placement, link: &Link) -> String {
     }
 }
 
-pub(super) struct StandIn<R> {
+pub(super) struct RemoteProxy<R> {
     pub(super) id: GroupId,
     pub(super) remote: R,
 }
 
-impl<R: RemoteGroup> Hosted<Shared> for StandIn<R> {
+impl<R: RemoteGroup> Hosted<Shared> for RemoteProxy<R> {
     fn id(&self) -> GroupId {
         self.id
     }
@@ -67,7 +67,7 @@ impl<R: RemoteGroup> Hosted<Shared> for StandIn<R> {
     }
 }
 
-impl<R: RemoteGroup> Administered for StandIn<R> {
+impl<R: RemoteGroup> Administered for RemoteProxy<R> {
     fn report(&self, status: &mut NodeStatus) {
         self.remote.report(status);
     }

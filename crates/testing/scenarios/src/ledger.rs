@@ -155,7 +155,7 @@ pub struct Clerk {
 
 /// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ask {
+pub enum LedgerRequest {
     /// Writes a value, which must be unique.
     Write(u64),
     /// Reads the length and the last value. The argument identifies the read.
@@ -220,19 +220,19 @@ impl Clerk {
         id
     }
 
-    fn asked(&mut self, now: Time, ask: Ask, out: &mut Vec<ServiceOutput<Self>>) {
+    fn asked(&mut self, now: Time, ask: LedgerRequest, out: &mut Vec<ServiceOutput<Self>>) {
         let id = self.new_id();
         match ask {
-            Ask::Write(value) if self.pending.len() >= PENDING_MAX => {
+            LedgerRequest::Write(value) if self.pending.len() >= PENDING_MAX => {
                 out.push(ServiceOutput::Reply(LedgerReply::WriteRefused { value }));
             }
-            Ask::Write(value) => {
+            LedgerRequest::Write(value) => {
                 self.pending.insert(id, value);
                 self.fresh = Some(id);
                 self.propose_again_at.get_or_insert(now + TIMEOUT);
                 out.push(self.propose(id, value));
             }
-            Ask::Read(read) => {
+            LedgerRequest::Read(read) => {
                 self.reads.insert(id, read);
                 out.push(ServiceOutput::ReadBarrier { id });
             }
@@ -267,7 +267,7 @@ impl Service for Clerk {
     type Machine = Ledger;
     /// Clerks exchange no messages.
     type Message = Infallible;
-    type Request = Ask;
+    type Request = LedgerRequest;
     type Reply = LedgerReply;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {

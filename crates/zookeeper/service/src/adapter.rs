@@ -215,7 +215,7 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
         let connection = match reply {
             ClientReply::Reconfigure { id, wanted } => return self.reconfigure(id, wanted),
             ClientReply::Write { connection, .. }
-            | ClientReply::TellWhenOut { connection }
+            | ClientReply::NotifyWhenSent { connection }
             | ClientReply::Close { connection }
             | ClientReply::Refused { connection, .. }
             | ClientReply::Pause { connection }

@@ -60,7 +60,7 @@ impl Sockets {
                 client.outbox.push(&bytes);
                 self.written.insert(connection);
             }
-            ClientReply::TellWhenOut { .. } => {
+            ClientReply::NotifyWhenSent { .. } => {
                 client.watch_reading();
                 let queue = queue.clone();
                 client.outbox.on_sent(move || {

@@ -116,7 +116,7 @@ impl Driver {
             Token::Link(link) => self.links.ready(link, flags),
             Token::Socket(socket) => self.sockets.ready(&mut self.edge, socket),
             Token::Listener => self.sockets.accept(&mut self.edge),
-            Token::Handshake(number) => _ = self.sockets.shake_hands(&mut self.edge, number),
+            Token::Handshake(number) => _ = self.sockets.advance_handshake(&mut self.edge, number),
             Token::Ticker => {}
             Token::Control => {
                 if let Some((Order::Update(_, nodes), _)) = control::poll(&mut self.links) {

@@ -121,9 +121,9 @@ impl Sockets {
         Ok(())
     }
 
-    pub(super) fn shake_hands(&mut self, edge: &mut Edge, number: u64) -> Option<()> {
+    pub(super) fn advance_handshake(&mut self, edge: &mut Edge, number: u64) -> Option<()> {
         let mut handshake = self.handshakes.remove(&number)?;
-        if !handshake.session.shake_hands(&mut handshake.stream).ok()? {
+        if !handshake.session.advance_handshake(&mut handshake.stream).ok()? {
             self.handshakes.insert(number, handshake);
             return None;
         }

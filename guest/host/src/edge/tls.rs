@@ -71,7 +71,7 @@ impl Session {
     }
 
     /// Advances the handshake, and returns whether it is complete.
-    pub(super) fn shake_hands(&mut self, stream: &mut Stream) -> io::Result<bool> {
+    pub(super) fn advance_handshake(&mut self, stream: &mut Stream) -> io::Result<bool> {
         let received = self.receive(stream);
         stream.flush()?;
         match received? {

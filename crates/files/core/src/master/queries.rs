@@ -86,7 +86,7 @@ impl Queries {
 
 #[cfg(test)]
 mod tests {
-    use quorate_namespace::{Ask, Caller};
+    use quorate_namespace::{Caller, QueryKind};
 
     use super::*;
 
@@ -95,7 +95,7 @@ mod tests {
     fn a_barrier_covers_only_the_queries_that_came_before_it() {
         let mut queries = Queries::new(RequestId(100));
         let names = Namespace::default();
-        let query = Query { caller: Caller::default(), path: "/".into(), ask: Ask::Status };
+        let query = Query { caller: Caller::default(), path: "/".into(), ask: QueryKind::Status };
         let [first, second] = [1, 2].map(|ticket| {
             queries.submit(ticket, query.clone(), Time::ZERO);
             queries.barrier(Time::ZERO, Time::ZERO).unwrap()
@@ -108,7 +108,7 @@ mod tests {
     fn scans_are_spread_over_barriers() {
         let mut queries = Queries::new(RequestId(100));
         let names = Namespace::default();
-        let query = Query { caller: Caller::default(), path: "/".into(), ask: Ask::Trash };
+        let query = Query { caller: Caller::default(), path: "/".into(), ask: QueryKind::Trash };
         (0..5).for_each(|ticket| drop(queries.submit(ticket, query.clone(), Time::ZERO)));
         let answered = [(); 3].map(|()| {
             let id = queries.barrier(Time::ZERO, Time::from_millis(1_000)).unwrap();

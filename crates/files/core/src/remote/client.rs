@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_namespace::{Ask, CallId, ChunkId, Command, ErrorKind};
+use quorate_namespace::{CallId, ChunkId, Command, ErrorKind, QueryKind};
 
 use super::wire::{Question, Response, ToVoter, Up, Versioned};
 use crate::config::Config;
@@ -363,7 +363,11 @@ impl InFlight {
 fn estimate(question: &Question) -> usize {
     match question {
         Question::Change(command) => command.0.to_versioned().len(),
-        Question::Query(query) if matches!(query.0.ask, Ask::Status | Ask::Admit { .. }) => 4_096,
+        Question::Query(query)
+            if matches!(query.0.ask, QueryKind::Status | QueryKind::Admit { .. }) =>
+        {
+            4_096
+        }
         Question::Query(_) | Question::Locate(_) | Question::Health => LONG_ANSWER_BYTES,
         _ => 0,
     }

@@ -169,13 +169,14 @@ impl WireFormat for Health {
 #[cfg(test)]
 mod tests {
     use quorate_contracts::hex;
-    use quorate_namespace::{Ask, Caller};
+    use quorate_namespace::{Caller, QueryKind};
 
     use super::*;
 
     #[test]
     fn messages_keep_their_encoding() {
-        let query = Query { caller: Caller::superuser("u"), path: "/".into(), ask: Ask::Status };
+        let query =
+            Query { caller: Caller::superuser("u"), path: "/".into(), ask: QueryKind::Status };
         for (message, expected) in [
             (
                 Up::Ask(9, Question::Query(Box::new(Versioned(query)))),

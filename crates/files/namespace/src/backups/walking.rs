@@ -3,7 +3,7 @@
 use crate::command::Caller;
 use crate::error::Result;
 use crate::inode::Inode;
-use crate::query::{Ask, Query};
+use crate::query::{Query, QueryKind};
 use crate::resolve::SNAPSHOTS;
 use crate::schema;
 use crate::state::Namespace;
@@ -16,7 +16,8 @@ impl Namespace {
         &'a self,
         path: &str,
     ) -> Result<impl Iterator<Item = (String, Inode)> + use<'a>> {
-        let query = Query { caller: Caller::superuser(""), path: path.into(), ask: Ask::Status };
+        let query =
+            Query { caller: Caller::superuser(""), path: path.into(), ask: QueryKind::Status };
         Ok(self.below(String::new(), self.find(&query)?))
     }
 

@@ -8,7 +8,7 @@ use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{Directory, File, Inode, Kind, Usage};
 use crate::objects::privacy_of;
-use crate::query::{Ask, Query};
+use crate::query::{Query, QueryKind};
 use crate::resolve::{ResolvedPath, open_file};
 use crate::state::Namespace;
 use crate::xattrs::Xattrs;
@@ -67,7 +67,7 @@ impl Namespace {
 
     pub(super) fn clone_file(&mut self, edit: &Edit, destination: &str, is_step: bool) -> Outcome {
         let query =
-            Query { caller: edit.caller.clone(), path: edit.path.clone(), ask: Ask::Status };
+            Query { caller: edit.caller.clone(), path: edit.path.clone(), ask: QueryKind::Status };
         let (source, _) = self.find(&query)?;
         let file = open_file(&source, &edit.caller, READ, &edit.path)?;
         let (File { replication, block_size, .. }, mode) = (file, source.permission.into());

@@ -38,7 +38,7 @@ pub(crate) use keys::is_hidden;
 pub use keys::{KEY_BYTES_MAX, is_bucket_name, key_start};
 pub use locks::{DefaultRetention, Lock, LockSettings, Period, Retention, RetentionMode};
 pub use requests::{
-    Bucket, Condition, Content, ListedVersion, Listing, ObjectAnswer, ObjectAsk, ObjectChange,
+    Bucket, Condition, Content, ListedVersion, Listing, ObjectAnswer, ObjectChange, ObjectQuery,
     Opened, Selection, Settings, Span, Target, Terms, Upload, Version, Write,
 };
 pub use rewinding::{Position, Rewind, RewindStep};

@@ -7,8 +7,8 @@ use quorate_contracts::{Progress, Random, Snapshottable};
 
 use super::*;
 use crate::{
-    Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, ErrorKind, Extent,
-    Namespace, Outcome, Query, RenameMode,
+    Answer, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, ErrorKind, Extent,
+    Namespace, Outcome, Query, QueryKind, RenameMode,
 };
 
 const BUCKET: &str = "/bucket";
@@ -61,11 +61,11 @@ impl Trial {
         self.change(BUCKET, Change::of_object(change, terms))
     }
 
-    fn ask(&self, ask: ObjectAsk) -> Result<ObjectAnswer, ErrorKind> {
+    fn ask(&self, ask: ObjectQuery) -> Result<ObjectAnswer, ErrorKind> {
         let query = Query {
             caller: Caller::superuser("admin"),
             path: BUCKET.into(),
-            ask: Ask::Object(ask.into()),
+            ask: QueryKind::Object(ask.into()),
         };
         match self.names.query(&query).map_err(|error| error.kind)? {
             Answer::Object(answer) => Ok(answer),
@@ -162,7 +162,7 @@ impl Trial {
     }
 
     fn rewind(&mut self, prefix: &str, to_ms: i64) {
-        let planned = self.ask(ObjectAsk::Rewind(Rewind {
+        let planned = self.ask(ObjectQuery::Rewind(Rewind {
             prefix: prefix.into(),
             to_ms,
             from: Position::default(),
@@ -198,7 +198,7 @@ impl Trial {
     /// Tries to change a version, or to move or delete the bucket, as a superuser of WebHDFS.
     fn attack(&mut self, random: &mut Random, key: &str, id: VersionId) {
         let open =
-            ObjectAsk::OpenVersion { key: key.into(), version: Some(id), span: Span::NOTHING };
+            ObjectQuery::OpenVersion { key: key.into(), version: Some(id), span: Span::NOTHING };
         let Ok(ObjectAnswer::Version { opened, stamp }) = self.ask(open) else { return };
         let options = CreateOptions { overwrite: true, ..CreateOptions::default() };
         let create = Change::Create { options, extents: Vec::new() };
@@ -339,7 +339,7 @@ impl Trial {
         let mut after_version = None;
         loop {
             let answer =
-                self.ask(ObjectAsk::Versions { selection: selection.clone(), after_version });
+                self.ask(ObjectQuery::Versions { selection: selection.clone(), after_version });
             let Ok(ObjectAnswer::Versions { entries, has_more }) = answer else {
                 panic!("{answer:?}")
             };
@@ -379,7 +379,7 @@ impl Trial {
         );
 
         let Ok(ObjectAnswer::Objects { entries, .. }) =
-            self.ask(ObjectAsk::List(Selection { count: 99, ..Selection::default() }))
+            self.ask(ObjectQuery::List(Selection { count: 99, ..Selection::default() }))
         else {
             panic!()
         };
@@ -394,7 +394,7 @@ impl Trial {
         for (version, expected) in
             versions.iter().map(|it| (Some(it.id), it.byte)).chain([(None, self.current(key))])
         {
-            let found = match self.ask(ObjectAsk::OpenVersion {
+            let found = match self.ask(ObjectQuery::OpenVersion {
                 key: key.into(),
                 version,
                 span: Span::ALL,

@@ -2,7 +2,7 @@
 
 use super::attributes::Object;
 use super::buckets;
-use super::requests::{ObjectAnswer, ObjectAsk, Opened, Settings, Span};
+use super::requests::{ObjectAnswer, ObjectQuery, Opened, Settings, Span};
 use super::versioning::VersionId;
 use super::writing::new_file;
 use crate::command::Caller;
@@ -54,34 +54,34 @@ impl Namespace {
         &self,
         caller: &Caller,
         path: &str,
-        ask: &ObjectAsk,
+        ask: &ObjectQuery,
     ) -> Result<ObjectAnswer> {
         match ask {
-            ObjectAsk::Buckets { after } => Ok(self.buckets(after)),
-            ObjectAsk::Bucket => {
+            ObjectQuery::Buckets { after } => Ok(self.buckets(after)),
+            ObjectQuery::Bucket => {
                 self.bucket(path).map(|it| ObjectAnswer::Bucket(buckets::describe(&path[1..], &it)))
             }
-            ObjectAsk::Open { key, span } => self.open_object(path, key, *span),
-            ObjectAsk::List(selection) => self.list_objects(&self.bucket(path)?, selection),
-            ObjectAsk::Uploads { selection, after_upload } => {
+            ObjectQuery::Open { key, span } => self.open_object(path, key, *span),
+            ObjectQuery::List(selection) => self.list_objects(&self.bucket(path)?, selection),
+            ObjectQuery::Uploads { selection, after_upload } => {
                 Ok(self.uploads(&self.bucket(path)?, selection, after_upload.as_deref()))
             }
-            ObjectAsk::Parts { key, upload, after, count } => {
+            ObjectQuery::Parts { key, upload, after, count } => {
                 self.parts(path, key, upload, *after, *count)
             }
-            ObjectAsk::Admit { key, target, length, replication } => {
+            ObjectQuery::Admit { key, target, length, replication } => {
                 let to = self.destination(path, key, target)?;
                 self.check_room(path, key, &to, new_file(*length, *replication), None)?;
                 Ok(ObjectAnswer::Admitted)
             }
-            ObjectAsk::OpenVersion { key, version, span } => {
+            ObjectQuery::OpenVersion { key, version, span } => {
                 self.open_version(path, key, *version, *span)
             }
-            ObjectAsk::Versions { selection, after_version } => {
+            ObjectQuery::Versions { selection, after_version } => {
                 self.list_versions(path, selection, *after_version)
             }
-            ObjectAsk::Rewind(rewind) => self.plan_rewind(caller, path, rewind),
-            ObjectAsk::Policy => self.policy(path),
+            ObjectQuery::Rewind(rewind) => self.plan_rewind(caller, path, rewind),
+            ObjectQuery::Policy => self.policy(path),
         }
     }
 

@@ -187,7 +187,7 @@ fn has_any(object: &Object, etags: &[String]) -> bool {
 /// A query about the bucket at the query's path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
-pub enum ObjectAsk {
+pub enum ObjectQuery {
     /// Returns [`ObjectAnswer::Buckets`] with the names after `after`. The path is ignored.
     Buckets { after: String },
     /// Returns [`ObjectAnswer::Bucket`].
@@ -214,7 +214,7 @@ pub enum ObjectAsk {
     /// Returns [`ObjectAnswer::Policy`].
     Policy,
 }
-wire_format!(Ordered: enum ObjectAsk {
+wire_format!(Ordered: enum ObjectQuery {
     1 => Buckets { after }, 2 => Bucket, 3 => Open { key, span }, 4 => List(selection),
     5 => Uploads { selection, after_upload }, 6 => Parts { key, upload, after, count },
     7 => Admit { key, target, length, replication }, 8 => OpenVersion { key, version, span },
@@ -258,7 +258,7 @@ wire_format!(Ordered: struct Selection { prefix, delimiter, after, count });
 /// A page of keys in order. An entry without a value is a group, which S3 calls a common prefix.
 pub type Listing<T> = Vec<(String, Option<T>)>;
 
-/// The answer to an [`ObjectAsk`].
+/// The answer to an [`ObjectQuery`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum ObjectAnswer {
@@ -325,7 +325,7 @@ wire_format!(Ordered: struct Bucket { name, owner, created_ms, settings });
 pub struct Opened {
     /// The object.
     pub object: Object,
-    /// The file's path, at which [`Ask::Read`](crate::Ask::Read) finds further extents.
+    /// The file's path, at which [`QueryKind::Read`](crate::Ask::Read) finds further extents.
     pub path: String,
     /// The bytes.
     pub slice: Slice,

@@ -1,8 +1,8 @@
 //! Tests the limit on memory, and the bounds on work.
 
 use quorate_namespace::{
-    AclChange, AclEntry, AclTag, Answer, Ask, CallId, Caller, Change, Command, Done, Edit,
-    ErrorKind, Outcome,
+    AclChange, AclEntry, AclTag, Answer, CallId, Caller, Change, Command, Done, Edit, ErrorKind,
+    Outcome, QueryKind,
 };
 
 use crate::support::{DONE, Files, PURGE, TRASH, edit};
@@ -69,7 +69,7 @@ fn a_page_of_large_entries_is_short() {
         |n| AclEntry { default: true, tag: AclTag::User, name: format!("{n:0200}"), bits: 7 };
     files.change("/a", Change::SetAcl(AclChange::Modify((0..20).map(user).collect()))).unwrap();
     (0..200).for_each(|n| assert_eq!(files.change(&format!("/a/{n}"), mkdir()), DONE));
-    let pages: Vec<Answer> = files.pages("/a", Ask::List { after: String::new() }).collect();
+    let pages: Vec<Answer> = files.pages("/a", QueryKind::List { after: String::new() }).collect();
     assert!(pages.len() > 1 && pages.iter().all(|page| page.memory_bytes() < 1_100_000));
     assert_eq!(files.list("/a").len(), 200);
 }

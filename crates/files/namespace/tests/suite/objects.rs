@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use quorate_contracts::{LogIndex, Random, Snapshottable, StateMachine, WireReader};
 use quorate_namespace::objects::{
     Algorithm, Attributes, Checksum, Condition, Content, Digest, Etag, Object, ObjectAnswer,
-    ObjectAsk, ObjectChange, Opened, Parts, Selection, Span, Target, Write,
+    ObjectChange, ObjectQuery, Opened, Parts, Selection, Span, Target, Write,
 };
-use quorate_namespace::{Answer, Ask, Change, Command, Done, ErrorKind, Namespace, Outcome};
+use quorate_namespace::{Answer, Change, Command, Done, ErrorKind, Namespace, Outcome, QueryKind};
 
 use crate::support::{Files, saved};
 
@@ -53,15 +53,16 @@ impl Files {
         self.s3(ObjectChange::Delete { key: key.into(), conditions: conditions.to_vec() })
     }
 
-    fn ask(&self, ask: ObjectAsk) -> Option<ObjectAnswer> {
-        let Answer::Object(answer) = self.pages(BUCKET, Ask::Object(ask.into())).next()? else {
+    fn ask(&self, ask: ObjectQuery) -> Option<ObjectAnswer> {
+        let Answer::Object(answer) = self.pages(BUCKET, QueryKind::Object(ask.into())).next()?
+        else {
             panic!()
         };
         Some(answer)
     }
 
     fn open(&self, key: &str) -> Option<Opened> {
-        let ask = ObjectAsk::Open { key: key.into(), span: Span::ALL };
+        let ask = ObjectQuery::Open { key: key.into(), span: Span::ALL };
         let ObjectAnswer::Opened(opened) = self.ask(ask)? else { panic!() };
         Some(*opened)
     }
@@ -75,7 +76,7 @@ impl Files {
         let mut all = Vec::new();
         loop {
             let Some(ObjectAnswer::Objects { entries, has_more }) =
-                self.ask(ObjectAsk::List(selection.clone()))
+                self.ask(ObjectQuery::List(selection.clone()))
             else {
                 panic!()
             };
@@ -107,7 +108,7 @@ impl Files {
             self.store(&key, Target::Part { upload: upload.clone(), number }, text).unwrap();
         }
         let Some(ObjectAnswer::Parts { parts, .. }) =
-            self.ask(ObjectAsk::Parts { key, upload, after: 0, count: 9 })
+            self.ask(ObjectQuery::Parts { key, upload, after: 0, count: 9 })
         else {
             panic!()
         };
@@ -406,12 +407,12 @@ fn the_changes_of_level_5_keep_their_encoding_and_meaning() {
     let read = |bytes| Command::read_versioned(&mut WireReader::from_slice(bytes)).unwrap();
     let mut files = Files::with_bucket();
     assert_eq!(files.run(read(CREATE)), Ok(Done::Bool(false)));
-    let Some(ObjectAnswer::Bucket(bucket)) = files.ask(ObjectAsk::Bucket) else { panic!() };
+    let Some(ObjectAnswer::Bucket(bucket)) = files.ask(ObjectQuery::Bucket) else { panic!() };
     assert!(bucket.settings.is_empty());
 
     files.begin("big", &["part"]);
     files.run(read(KEEP_PRIVATE)).unwrap();
-    let parts = ObjectAsk::Parts { key: "big".into(), upload: "u1".into(), after: 0, count: 0 };
+    let parts = ObjectQuery::Parts { key: "big".into(), upload: "u1".into(), after: 0, count: 0 };
     let Some(ObjectAnswer::Parts { upload, .. }) = files.ask(parts) else { panic!() };
     assert_eq!(upload.attributes.is_public, Some(false));
 

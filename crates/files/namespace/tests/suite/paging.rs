@@ -1,7 +1,7 @@
 //! Tests of operations that span more than one page or command.
 
 use quorate_contracts::Snapshottable;
-use quorate_namespace::{Answer, Ask, CallId, Change, Done, Edit, ErrorKind, Extent};
+use quorate_namespace::{Answer, CallId, Change, Done, Edit, ErrorKind, Extent, QueryKind};
 
 use crate::support::{DONE, Files, PURGE, TRASH, edit};
 
@@ -21,7 +21,7 @@ fn listings_and_walks_continue_across_pages() {
     let listed = files.list("/top/flat").into_iter().map(|(name, _)| format!("/top/flat/{name}"));
     assert_eq!(Vec::from_iter(listed), paths[..2_000]);
     for top in ["/", "/top"] {
-        let pages = Vec::from_iter(files.pages(top, Ask::Walk { after: String::new() }));
+        let pages = Vec::from_iter(files.pages(top, QueryKind::Walk { after: String::new() }));
         assert_eq!(pages.len(), 5);
         let walked = pages.into_iter().flat_map(|page| match page {
             Answer::Walked { files, .. } => files,
@@ -56,7 +56,7 @@ fn a_long_expunge_keeps_entries_trashed_after_it_started() {
     files.change("/", Change::Expunge).unwrap();
     files.change("/top/nested", TRASH).unwrap();
     assert!(files.collect(0) > 0);
-    let Some(Answer::Trash(left)) = files.pages("/", Ask::Trash).next() else { panic!() };
+    let Some(Answer::Trash(left)) = files.pages("/", QueryKind::Trash).next() else { panic!() };
     assert_eq!(Vec::from_iter(left.iter().map(|entry| &entry.path)), ["/top/nested"]);
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_contracts::{LogIndex, Progress, Snapshottable, StateMachine};
 use quorate_namespace::{
-    Answer, Ask, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Inode,
-    Namespace, Outcome, Query,
+    Answer, Caller, Change, ChunkId, Command, CreateOptions, Done, Edit, Extent, Inode, Namespace,
+    Outcome, Query, QueryKind,
 };
 
 pub(crate) const DONE: Outcome = Ok(Done::Bool(true));
@@ -115,7 +115,7 @@ impl Files {
     }
 
     /// All pages of an answer, or none if the query is refused.
-    pub(crate) fn pages(&self, path: &str, ask: Ask) -> impl Iterator<Item = Answer> {
+    pub(crate) fn pages(&self, path: &str, ask: QueryKind) -> impl Iterator<Item = Answer> {
         let mut next = Some(Query { caller: Caller::superuser("hdfs"), path: path.into(), ask });
         std::iter::from_fn(move || {
             let query = next.take()?;
@@ -124,7 +124,7 @@ impl Files {
     }
 
     pub(crate) fn list(&self, path: &str) -> Vec<(String, Inode)> {
-        let pages = self.pages(path, Ask::List { after: String::new() });
+        let pages = self.pages(path, QueryKind::List { after: String::new() });
         let entries = pages.flat_map(|page| match page {
             Answer::Listing { entries, .. } => entries,
             other => panic!("{other:?}"),
@@ -133,7 +133,7 @@ impl Files {
     }
 
     pub(crate) fn extents(&self, path: &str, offset: u64, length: u64) -> Vec<Extent> {
-        let pages = self.pages(path, Ask::Read { offset, length, file_id: None });
+        let pages = self.pages(path, QueryKind::Read { offset, length, file_id: None });
         let extents = pages.flat_map(|page| match page {
             Answer::Slice(slice) => slice.extents,
             other => panic!("{other:?}"),

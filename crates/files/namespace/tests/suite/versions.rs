@@ -3,12 +3,12 @@
 
 use quorate_contracts::{Snapshottable, StateMachine, WireReader};
 use quorate_namespace::objects::{
-    Attributes, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectAsk, ObjectChange,
+    Attributes, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectChange, ObjectQuery,
     Period, Position, Retention, RetentionMode, Rewind, Selection, Span, Target, Terms, VersionId,
     Write,
 };
 use quorate_namespace::{
-    Answer, Ask, Caller, Change, Command, Done, Edit, ErrorKind, Namespace, Outcome, Query,
+    Answer, Caller, Change, Command, Done, Edit, ErrorKind, Namespace, Outcome, Query, QueryKind,
     RenameMode,
 };
 
@@ -57,8 +57,8 @@ impl Files {
         }
     }
 
-    fn answer(&self, bucket: &str, ask: ObjectAsk) -> ObjectAnswer {
-        let Some(Answer::Object(answer)) = self.pages(bucket, Ask::Object(ask.into())).next()
+    fn answer(&self, bucket: &str, ask: ObjectQuery) -> ObjectAnswer {
+        let Some(Answer::Object(answer)) = self.pages(bucket, QueryKind::Object(ask.into())).next()
         else {
             panic!()
         };
@@ -68,10 +68,10 @@ impl Files {
     /// The text of each version, as it is listed. That of a delete marker is empty.
     fn history(&self, bucket: &str) -> Vec<String> {
         let selection = Selection { count: 99, ..Selection::default() };
-        let listing = self.answer(bucket, ObjectAsk::Versions { selection, after_version: None });
+        let listing = self.answer(bucket, ObjectQuery::Versions { selection, after_version: None });
         let ObjectAnswer::Versions { entries, .. } = listing else { panic!() };
         let read = |(key, listed): (String, Option<quorate_namespace::objects::ListedVersion>)| {
-            let open = ObjectAsk::OpenVersion {
+            let open = ObjectQuery::OpenVersion {
                 key,
                 version: listed.map(|it| it.stamp.id()),
                 span: Span::ALL,
@@ -184,13 +184,13 @@ fn other_protocols_read_only_current_objects_and_may_still_manage_the_bucket() {
         files.change(path, change).unwrap();
     }
     let Some(Answer::Walked { files: walked, .. }) =
-        files.pages(BUCKET, Ask::Walk { after: String::new() }).next()
+        files.pages(BUCKET, QueryKind::Walk { after: String::new() }).next()
     else {
         panic!()
     };
     let read = |path: &str| {
         let caller = Caller { user: "hdfs".into(), ..Caller::default() };
-        let ask = Ask::Read { offset: 0, length: 9, file_id: None };
+        let ask = QueryKind::Read { offset: 0, length: 9, file_id: None };
         files.namespace.query(&Query { caller, path: path.into(), ask }).is_ok()
     };
     assert_eq!(Vec::from_iter(walked.iter().map(|file| read(&file.path))), [false, true]);
@@ -211,8 +211,10 @@ fn a_rewind_continues_within_a_key_of_very_many_versions() {
             .unwrap();
     }
     let plan = |from| {
-        files
-            .answer(BUCKET, ObjectAsk::Rewind(Rewind { prefix: String::new(), to_ms: 8_000, from }))
+        files.answer(
+            BUCKET,
+            ObjectQuery::Rewind(Rewind { prefix: String::new(), to_ms: 8_000, from }),
+        )
     };
     let ObjectAnswer::Rewind { steps, next: Some(next) } = plan(Position::default()) else {
         panic!()

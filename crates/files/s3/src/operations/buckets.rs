@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_namespace::Done;
 use quorate_namespace::objects::{
-    Bucket, LockSettings, ObjectAnswer, ObjectAsk, ObjectChange, Settings, Terms,
+    Bucket, LockSettings, ObjectAnswer, ObjectChange, ObjectQuery, Settings, Terms,
 };
 
 use crate::acl::{self, Access, BucketAcl};
@@ -77,7 +77,7 @@ impl<E: Exchange> Call<'_, E> {
         while let Some(after) = page.filter(|_| found.len() < count) {
             answer!(
                 ObjectAnswer::Buckets { buckets, next } =
-                    self.ask(ObjectAsk::Buckets { after }).await?
+                    self.ask(ObjectQuery::Buckets { after }).await?
             );
             found.extend(buckets.into_iter().filter(is_visible));
             page = next;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use quorate_namespace::objects::{
-    ListedVersion, Listing, Object, ObjectAnswer, ObjectAsk, Selection, Stamp, Upload, VersionId,
+    ListedVersion, Listing, Object, ObjectAnswer, ObjectQuery, Selection, Stamp, Upload, VersionId,
     Versioning,
 };
 
@@ -172,7 +172,7 @@ impl<E: Exchange> Call<'_, E> {
         let page = Page::new(&self.request, style.after(&self.request)?, "max-keys")?;
         answer!(
             ObjectAnswer::Objects { entries, has_more } =
-                self.ask(ObjectAsk::List(page.selection.clone())).await?
+                self.ask(ObjectQuery::List(page.selection.clone())).await?
         );
         let next = page.last(&entries, has_more).map(|(key, _)| key.as_str());
         Ok(document("ListBucketResult", |xml| {
@@ -229,7 +229,7 @@ impl<E: Exchange> Call<'_, E> {
     ) -> Result<(Listing<ListedVersion>, bool)> {
         if is_versioned {
             let marker = self.request.parameter("version-id-marker").filter(|it| !it.is_empty());
-            let ask = ObjectAsk::Versions {
+            let ask = ObjectQuery::Versions {
                 selection,
                 after_version: marker.map(parse_version).transpose()?,
             };
@@ -238,7 +238,7 @@ impl<E: Exchange> Call<'_, E> {
         }
         answer!(
             ObjectAnswer::Objects { entries, has_more } =
-                self.ask(ObjectAsk::List(selection)).await?
+                self.ask(ObjectQuery::List(selection)).await?
         );
         let only = |object| ListedVersion { object, stamp: Stamp::default(), is_latest: true };
         Ok((entries.into_iter().map(|(key, object)| (key, object.map(only))).collect(), has_more))
@@ -247,7 +247,7 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn list_uploads(&self) -> Result<Response> {
         let page = Page::new(&self.request, self.request.text("key-marker"), "max-uploads")?;
         let after_upload = Some(self.request.text("upload-id-marker")).filter(|it| !it.is_empty());
-        let ask = ObjectAsk::Uploads { selection: page.selection.clone(), after_upload };
+        let ask = ObjectQuery::Uploads { selection: page.selection.clone(), after_upload };
         answer!(ObjectAnswer::Uploads { entries, has_more } = self.ask(ask).await?);
         let last = page.last(&entries, has_more);
         Ok(document("ListMultipartUploadsResult", |xml| {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_namespace::objects::{
-    Algorithm, Checksum, Object, ObjectAnswer, ObjectAsk, ObjectChange, Target, Upload,
+    Algorithm, Checksum, Object, ObjectAnswer, ObjectChange, ObjectQuery, Target, Upload,
 };
 
 use super::listing::write_upload;
@@ -83,7 +83,7 @@ impl<E: Exchange> Call<'_, E> {
         after: u16,
         count: u16,
     ) -> Result<(Upload, Vec<(u16, Object)>, bool)> {
-        let ask = ObjectAsk::Parts { key: self.key(), upload: self.upload_id(), after, count };
+        let ask = ObjectQuery::Parts { key: self.key(), upload: self.upload_id(), after, count };
         answer!(ObjectAnswer::Parts { upload, parts, has_more } = self.ask(ask).await?);
         Ok((*upload, parts, has_more))
     }

@@ -1,7 +1,7 @@
 //! Writes objects and their tags.
 
 use quorate_namespace::objects::{
-    Content, Digest, ObjectAsk, ObjectChange, Tags, Target, Terms, Write,
+    Content, Digest, ObjectChange, ObjectQuery, Tags, Target, Terms, Write,
 };
 
 use crate::access::{AccessRequest, Action};
@@ -63,9 +63,14 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn admit(&self, target: &Target, length: u64) -> Result<()> {
         check_length(length)?;
         let replication = self.exchange.settings().replication.get();
-        self.ask(ObjectAsk::Admit { key: self.key(), target: target.clone(), length, replication })
-            .await
-            .map(drop)
+        self.ask(ObjectQuery::Admit {
+            key: self.key(),
+            target: target.clone(),
+            length,
+            replication,
+        })
+        .await
+        .map(drop)
     }
 
     pub(super) async fn receive_into(

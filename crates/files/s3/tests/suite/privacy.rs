@@ -1,7 +1,7 @@
 //! What anonymous clients can read, in new buckets and in those whose ACL opens their objects.
 
-use quorate_namespace::objects::{ObjectAnswer, ObjectAsk};
-use quorate_namespace::{Answer, Ask, Caller, Change, Edit, Query, RenameMode};
+use quorate_namespace::objects::{ObjectAnswer, ObjectQuery};
+use quorate_namespace::{Answer, Caller, Change, Edit, Query, QueryKind, RenameMode};
 
 use crate::script::{Script, expect};
 use crate::server::Server;
@@ -101,7 +101,7 @@ fn settings_keep_their_encoding_and_new_values_wait_for_level_5() {
         server.set_level(level);
         server.settings.bucket_acl_opens_objects = opens_objects;
         server.expect(&[("all PUT /site|x-amz-acl: public-read", 200, "")]);
-        let ask = Ask::Object(ObjectAsk::Bucket.into());
+        let ask = QueryKind::Object(ObjectQuery::Bucket.into());
         let query = Query { caller: Caller::default(), path: "/site".into(), ask };
         let Ok(Answer::Object(ObjectAnswer::Bucket(bucket))) = server.names.borrow().query(&query)
         else {

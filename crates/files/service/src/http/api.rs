@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_files::{Error, Health};
-use quorate_namespace::{Answer, Ask, Change, Command, Edit, ErrorKind, Outcome, Query};
+use quorate_namespace::{Answer, Change, Command, Edit, ErrorKind, Outcome, Query, QueryKind};
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_date_ms, unix_ms};
@@ -91,7 +91,7 @@ impl Api {
         &self,
         query: Query,
     ) -> HandlerResult<(Result<Answer, quorate_namespace::Error>, Option<Reserved>)> {
-        if matches!(query.ask, Ask::Status | Ask::Summary | Ask::Access { .. }) {
+        if matches!(query.ask, QueryKind::Status | QueryKind::Summary | QueryKind::Access { .. }) {
             return Ok((self.query(query).await?, None));
         }
         let answer = self.query(query.clone()).await?;

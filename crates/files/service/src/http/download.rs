@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{StreamExt, try_unfold};
 use hyper::header::{self, HeaderValue};
 use quorate_files::{BLOCK_BYTES, Error, PIECE_BYTES_MAX};
-use quorate_namespace::{Answer, Ask, ChunkId, Extent, Query, Slice};
+use quorate_namespace::{Answer, ChunkId, Extent, Query, QueryKind, Slice};
 use quorate_runtime::net::{Eviction, Reserved};
 use quorate_webhdfs::{Checksum, Listing, Response, opened};
 use tokio::sync::oneshot;
@@ -67,8 +67,11 @@ impl Reader {
         let held_max = self.api.budget.buffers.limit() as usize / 4 / size_of::<Extent>();
         let mut offset = self.unread.start + Extent::total(extents);
         while offset < self.unread.end && self.api.extents_held.get() < held_max {
-            let ask =
-                Ask::Read { offset, length: self.unread.end - offset, file_id: Some(self.file_id) };
+            let ask = QueryKind::Read {
+                offset,
+                length: self.unread.end - offset,
+                file_id: Some(self.file_id),
+            };
             match self.api.query(Query { ask, ..self.query.clone() }).await? {
                 Ok(Answer::Slice(more)) if !more.extents.is_empty() => {
                     self.extents_held += more.extents.len();
@@ -114,7 +117,7 @@ impl Reader {
     async fn look_up(&mut self) -> HandlerResult<ChunkId> {
         let offset = self.unread.start;
         let length = self.unread.end - self.unread.start;
-        self.query.ask = Ask::Read { offset, length, file_id: Some(self.file_id) };
+        self.query.ask = QueryKind::Read { offset, length, file_id: Some(self.file_id) };
         let slice = opened(&self.query, self.api.query(self.query.clone()).await?)?;
         let first = slice.extents.first().map(|extent| extent.chunk);
         self.page = self.api.data_path.download(slice.extents);

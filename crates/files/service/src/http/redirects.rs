@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 
 use quorate_contracts::NodeId;
-use quorate_namespace::{Answer, Ask, Query};
+use quorate_namespace::{Answer, Query, QueryKind};
 use quorate_roster::Placement;
 use quorate_webhdfs::Operation;
 
@@ -91,8 +91,8 @@ impl Redirects {
 /// The nodes that have the first byte of a read. If the lookup fails, the request itself says why.
 pub(super) async fn holders(api: &Api, operation: &Operation) -> Option<Vec<NodeId>> {
     let Operation::Query(query, _) = operation else { return None };
-    let Ask::Read { offset, file_id, .. } = query.ask else { return None };
-    let first_byte = Query { ask: Ask::Read { offset, length: 1, file_id }, ..query.clone() };
+    let QueryKind::Read { offset, file_id, .. } = query.ask else { return None };
+    let first_byte = Query { ask: QueryKind::Read { offset, length: 1, file_id }, ..query.clone() };
     let Answer::Slice(slice) = api.data_path.query(first_byte).await.ok()?.ok()? else {
         return None;
     };

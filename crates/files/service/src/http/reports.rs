@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_files::{DiskHealth, Error, Liveness, PIECE_BYTES_MAX, Replicas, ServerHealth};
-use quorate_namespace::{Answer, Ask, ChunkId, Extent, Query};
+use quorate_namespace::{Answer, ChunkId, Extent, Query, QueryKind};
 use quorate_webhdfs::{Location, LocationsReply, Response, opened};
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ const LOCATED_MAX: usize = 4_096;
 const REPORT_PAUSES_MS: [u64; 2] = [30, 120];
 
 pub(super) async fn health(api: &Api) -> HandlerResult<Response> {
-    let root = Query { caller: api.access.trusted(""), path: "/".into(), ask: Ask::Status };
+    let root = Query { caller: api.access.trusted(""), path: "/".into(), ask: QueryKind::Status };
     let Answer::Status(root) = api.query(root).await?? else {
         unreachable!("the query asks for a status")
     };

@@ -1,7 +1,7 @@
 //! Confines a user of the cluster to the granted directories and the user's home. Permissions apply
 //! in addition. The namespace has no links, so a path's text says where it leads.
 
-use quorate_namespace::{Ask, Change, Edit};
+use quorate_namespace::{Change, Edit, QueryKind};
 use quorate_runtime::users::{Grant, GrantKind, Refusals, Scope, User, is_below};
 use quorate_webhdfs::{Operation, QueryReply, Response};
 
@@ -71,7 +71,8 @@ fn outside<'a>(
     match operation {
         // Clients check that the ancestors of a path exist before they create it.
         Operation::Query(query, QueryReply::Status)
-            if query.ask == Ask::Status && tops.iter().any(|top| is_below(top, &query.path)) =>
+            if query.ask == QueryKind::Status
+                && tops.iter().any(|top| is_below(top, &query.path)) =>
         {
             None
         }

@@ -2,7 +2,7 @@
 //! redirected to the same address with `data=true`. A client can avoid the extra round trip by
 //! setting this parameter itself.
 
-use quorate_namespace::{Ask, Change, CreateOptions, Edit};
+use quorate_namespace::{Change, CreateOptions, Edit, QueryKind};
 
 use super::Call;
 use super::edits::{mode, replication};
@@ -29,17 +29,18 @@ const CREATE_FLAGS: &[&str] = &[
 
 pub(super) fn open(call: Call<'_>) -> Result<Operation> {
     match (call.range()?, call.redirect()?) {
-        (Ask::Read { offset, file_id, .. }, Some(redirect)) => {
-            Ok(call.redirect_after(Ask::Read { offset, length: 0, file_id }, redirect))
+        (QueryKind::Read { offset, file_id, .. }, Some(redirect)) => {
+            Ok(call.redirect_after(QueryKind::Read { offset, length: 0, file_id }, redirect))
         }
         (range, _) => Ok(Operation::Open(call.query(range))),
     }
 }
 
 pub(super) fn checksum(call: Call<'_>) -> Result<Operation> {
-    let whole = Ask::Read { offset: 0, length: u64::MAX, file_id: call.request.id("fileid")? };
+    let whole =
+        QueryKind::Read { offset: 0, length: u64::MAX, file_id: call.request.id("fileid")? };
     Ok(match call.redirect()? {
-        Some(redirect) => call.redirect_after(Ask::Status, redirect),
+        Some(redirect) => call.redirect_after(QueryKind::Status, redirect),
         None => Operation::Checksum(call.query(whole)),
     })
 }
@@ -72,7 +73,7 @@ fn create_options(call: &Call<'_>) -> Result<CreateOptions> {
 pub(super) fn append(call: Call<'_>) -> Result<Operation> {
     let change = Change::Append { record: None, extents: Vec::new() };
     Ok(match call.redirect()? {
-        Some(redirect) => call.redirect_after(Ask::Status, redirect),
+        Some(redirect) => call.redirect_after(QueryKind::Status, redirect),
         None => Operation::Upload(call.edit(change)?, EditReply::Empty),
     })
 }
@@ -104,7 +105,7 @@ impl Call<'_> {
         }))
     }
 
-    fn redirect_after(self, check: Ask, redirect: Response) -> Operation {
+    fn redirect_after(self, check: QueryKind, redirect: Response) -> Operation {
         let query = self.query(check);
         Operation::Query(query.clone(), QueryReply::Redirect(Box::new((query, redirect))))
     }

@@ -4,7 +4,7 @@ mod data;
 mod edits;
 mod queries;
 
-use quorate_namespace::{AclChange, Ask, CallId, Change, Edit, Query, XattrChange};
+use quorate_namespace::{AclChange, CallId, Change, Edit, Query, QueryKind, XattrChange};
 
 use crate::json::{json, reply};
 use crate::operation::{Context, EditReply, LocationsReply, Operation, QueryReply};
@@ -23,7 +23,7 @@ type Handler = fn(Call<'_>) -> Result<Operation>;
 
 /// The method, the name and the handler of each operation. The most frequent ones come first.
 const ROUTES: &[(&str, &str, Handler)] = &[
-    ("GET", "GETFILESTATUS", |call| call.ask(Ask::Status, QueryReply::Status)),
+    ("GET", "GETFILESTATUS", |call| call.ask(QueryKind::Status, QueryReply::Status)),
     ("GET", "OPEN", data::open),
     ("PUT", "CREATE", data::create),
     ("POST", "APPEND", data::append),
@@ -32,10 +32,10 @@ const ROUTES: &[(&str, &str, Handler)] = &[
     ("DELETE", "DELETE", edits::delete),
     ("GET", "LISTSTATUS", queries::list),
     ("GET", "LISTSTATUS_BATCH", queries::list_batch),
-    ("GET", "GETFILELINKSTATUS", |call| call.ask(Ask::Status, QueryReply::Status)),
-    ("GET", "GETCONTENTSUMMARY", |call| call.ask(Ask::Summary, QueryReply::Summary)),
-    ("GET", "GETQUOTAUSAGE", |call| call.ask(Ask::Summary, QueryReply::Quota)),
-    ("GET", "GETACLSTATUS", |call| call.ask(Ask::Status, QueryReply::Acl)),
+    ("GET", "GETFILELINKSTATUS", |call| call.ask(QueryKind::Status, QueryReply::Status)),
+    ("GET", "GETCONTENTSUMMARY", |call| call.ask(QueryKind::Summary, QueryReply::Summary)),
+    ("GET", "GETQUOTAUSAGE", |call| call.ask(QueryKind::Summary, QueryReply::Quota)),
+    ("GET", "GETACLSTATUS", |call| call.ask(QueryKind::Status, QueryReply::Acl)),
     ("GET", "CHECKACCESS", queries::check_access),
     ("GET", "GETFILECHECKSUM", data::checksum),
     ("GET", "GETFILEBLOCKLOCATIONS", queries::block_locations),
@@ -70,11 +70,13 @@ const ROUTES: &[(&str, &str, Handler)] = &[
     // HDFS does not have the following operations.
     ("POST", "RECORDAPPEND", data::record_append),
     ("PUT", "CLONE", edits::clone),
-    ("GET", "LISTTRASH", |call| call.ask(Ask::Trash, QueryReply::Trash)),
+    ("GET", "LISTTRASH", |call| call.ask(QueryKind::Trash, QueryReply::Trash)),
     ("PUT", "UNDELETE", edits::undelete),
     ("DELETE", "EXPUNGE", |call| call.change(Change::Expunge)),
     ("GET", "GETHEALTH", |_| Ok(Operation::Health)),
-    ("GET", "FSCK", |call| Ok(Operation::Fsck(call.query(Ask::Walk { after: String::new() })))),
+    ("GET", "FSCK", |call| {
+        Ok(Operation::Fsck(call.query(QueryKind::Walk { after: String::new() })))
+    }),
     ("GET", "CHECKREPLICA", queries::check_replica),
     ("PUT", "DRAIN", edits::drain),
     ("GET", "PLANREWIND", |call| queries::plan_rewind(call).map(Operation::PlanRewind)),
@@ -110,19 +112,19 @@ impl Request<'_> {
 }
 
 impl Call<'_> {
-    fn query(self, ask: Ask) -> Query {
+    fn query(self, ask: QueryKind) -> Query {
         Query { caller: self.context.caller, path: self.path, ask }
     }
 
-    fn ask(self, ask: Ask, reply: QueryReply) -> Result<Operation> {
+    fn ask(self, ask: QueryKind, reply: QueryReply) -> Result<Operation> {
         Ok(Operation::Query(self.query(ask), reply))
     }
 
     /// Parses the `offset` and `length` parameters into a byte range.
-    fn range(&self) -> Result<Ask> {
+    fn range(&self) -> Result<QueryKind> {
         let offset = self.request.size("offset", 0)?.unwrap_or(0);
         let length = self.request.size("length", 0)?.unwrap_or(u64::MAX);
-        Ok(Ask::Read { offset, length, file_id: self.request.id("fileid")? })
+        Ok(QueryKind::Read { offset, length, file_id: self.request.id("fileid")? })
     }
 
     fn id(&self) -> Result<Option<CallId>> {

@@ -1,8 +1,8 @@
 //! Parses the parameters of operations that read metadata.
 
 use quorate_contracts::NodeId;
-use quorate_namespace::objects::{ObjectAsk, Position, Rewind};
-use quorate_namespace::{Ask, CreateOptions, Query, parse_rwx};
+use quorate_namespace::objects::{ObjectQuery, Position, Rewind};
+use quorate_namespace::{CreateOptions, Query, QueryKind, parse_rwx};
 
 use super::Call;
 use crate::json::{json, reply};
@@ -15,13 +15,16 @@ use crate::xattrs::{XattrsReply, parse_name};
 const READ: u8 = 4;
 
 pub(super) fn list(call: Call<'_>) -> Result<Operation> {
-    Ok(Operation::List(call.query(Ask::List { after: String::new() })))
+    Ok(Operation::List(call.query(QueryKind::List { after: String::new() })))
 }
 
 pub(super) fn list_batch(call: Call<'_>) -> Result<Operation> {
     let after = call.request.owned("startafter").unwrap_or_default();
     let caller = call.request.flag("totals", false)?.then(|| Box::new(call.context.caller.clone()));
-    call.ask(Ask::List { after }, caller.map_or(QueryReply::Batch, QueryReply::BatchWithTotals))
+    call.ask(
+        QueryKind::List { after },
+        caller.map_or(QueryReply::Batch, QueryReply::BatchWithTotals),
+    )
 }
 
 pub(super) fn get_xattrs(call: Call<'_>) -> Result<Operation> {
@@ -31,20 +34,20 @@ pub(super) fn get_xattrs(call: Call<'_>) -> Result<Operation> {
     let caller = call.context.caller.clone();
     names.iter().try_for_each(|name| caller.check_xattr(name))?;
     let reply = XattrsReply { caller, names, encoding };
-    call.ask(Ask::Access { bits: READ }, QueryReply::Xattrs(Box::new(reply)))
+    call.ask(QueryKind::Access { bits: READ }, QueryReply::Xattrs(Box::new(reply)))
 }
 
 pub(super) fn list_xattrs(call: Call<'_>) -> Result<Operation> {
     let reply =
         XattrsReply { caller: call.context.caller.clone(), names: Vec::new(), encoding: None };
-    call.ask(Ask::Status, QueryReply::Xattrs(Box::new(reply)))
+    call.ask(QueryKind::Status, QueryReply::Xattrs(Box::new(reply)))
 }
 
 pub(super) fn check_replica(call: Call<'_>) -> Result<Operation> {
     let node = NodeId(call.request.id("node")?.ok_or_else(|| call.request.missing("node"))?);
     let offset = call.request.size("offset", 0)?.unwrap_or(0);
     let file_id = call.request.id("fileid")?;
-    Ok(Operation::CheckReplica(call.query(Ask::Read { offset, length: 1, file_id }), node))
+    Ok(Operation::CheckReplica(call.query(QueryKind::Read { offset, length: 1, file_id }), node))
 }
 
 /// Keys are sent after a slash, because an empty value or `null` would count as no value.
@@ -56,13 +59,13 @@ pub(super) fn plan_rewind(call: Call<'_>) -> Result<Query> {
     let to_ms = call.request.signed("time")?.ok_or_else(|| call.request.missing("time"))?;
     let from = Position { key: key("from")?, below: call.request.id("below")? };
     let rewind = Rewind { prefix: key("prefix")?, to_ms, from };
-    Ok(call.query(Ask::Object(ObjectAsk::Rewind(rewind).into())))
+    Ok(call.query(QueryKind::Object(ObjectQuery::Rewind(rewind).into())))
 }
 
 pub(super) fn check_access(call: Call<'_>) -> Result<Operation> {
     let bits = parse_rwx(&call.request.required("fsaction")?);
     let bits = bits.ok_or_else(|| invalid("fsaction", "Expected three characters such as r-x."))?;
-    call.ask(Ask::Access { bits }, QueryReply::Empty)
+    call.ask(QueryKind::Access { bits }, QueryReply::Empty)
 }
 
 pub(super) fn block_locations(call: Call<'_>) -> Result<Operation> {

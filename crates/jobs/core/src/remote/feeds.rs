@@ -18,7 +18,7 @@ const ITEM_BYTES: usize = 24;
 
 #[derive(Default)]
 pub(crate) struct Feeds {
-    feeds: BTreeMap<NodeId, Feed>,
+    feeds: BTreeMap<NodeId, UpdateStream>,
     role: Role,
     /// For each job with reduce tasks on linked nodes, its map tasks in the order in which their
     /// output appeared or was lost.
@@ -39,7 +39,7 @@ enum Role {
 }
 
 #[derive(Default)]
-struct Feed {
+struct UpdateStream {
     /// The outline of the last update.
     outline: Option<Outline>,
     is_in_flight: bool,
@@ -54,7 +54,7 @@ struct Feed {
 impl Feeds {
     /// Keeps only which nodes are linked.
     pub(crate) fn restarted(&self) -> Self {
-        let feeds = self.feeds.keys().map(|node| (*node, Feed::default())).collect();
+        let feeds = self.feeds.keys().map(|node| (*node, UpdateStream::default())).collect();
         Self { feeds, ..Self::default() }
     }
 
@@ -64,7 +64,7 @@ impl Feeds {
     }
 
     pub(crate) fn connect(&mut self, node: NodeId) {
-        self.feeds.insert(node, Feed::default());
+        self.feeds.insert(node, UpdateStream::default());
     }
 
     pub(crate) fn disconnect(&mut self, node: NodeId) {
@@ -82,7 +82,7 @@ impl Feeds {
     pub(crate) fn change_leader(&mut self, term: Option<Term>) {
         let elected = |term| Role::Elected { term, barrier: None, ask_at: Time::ZERO };
         self.role = term.map_or(Role::Follower, elected);
-        self.feeds.values_mut().for_each(|feed| *feed = Feed::default());
+        self.feeds.values_mut().for_each(|feed| *feed = UpdateStream::default());
         self.changes.clear();
     }
 
@@ -160,7 +160,7 @@ impl Feeds {
     }
 }
 
-impl Feed {
+impl UpdateStream {
     /// Adds the work of new attempts, and returns its approximate size.
     fn add_assignments(&mut self, jobs: &Jobs, update: &mut Update) -> usize {
         let Outline { jobs: active, attempts, .. } = &update.outline;

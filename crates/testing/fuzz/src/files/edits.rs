@@ -1,8 +1,8 @@
 //! The changes that WebHDFS and restores make at a path.
 
 use quorate_namespace::{
-    AclChange, AclEntry, AclTag, Answer, Ask, CallId, Change, CreateOptions, Extent, Kind, Mode,
-    Namespace, RenameMode, XattrChange,
+    AclChange, AclEntry, AclTag, Answer, CallId, Change, CreateOptions, Extent, Kind, Mode,
+    Namespace, QueryKind, RenameMode, XattrChange,
 };
 
 use super::{copy_of, extent, extents, live_range, paths};
@@ -124,7 +124,7 @@ fn destination(c: &mut Choices<'_>, names: &Namespace, source: &str) -> String {
 }
 
 fn trash(names: &Namespace) -> Vec<(u64, String)> {
-    match paths::ask(names, "/", Ask::Trash) {
+    match paths::ask(names, "/", QueryKind::Trash) {
         Some(Answer::Trash(entries)) => entries.into_iter().map(|it| (it.id, it.path)).collect(),
         _ => Vec::new(),
     }

@@ -15,8 +15,8 @@ mod paths;
 use bytes::Bytes;
 use quorate_contracts::WireReader;
 use quorate_namespace::{
-    Ask, CallId, Caller, Change, ChunkId, Command, Done, Edit, ErrorKind, Extent, Namespace,
-    Outcome, Place, Query,
+    CallId, Caller, Change, ChunkId, Command, Done, Edit, ErrorKind, Extent, Namespace, Outcome,
+    Place, Query, QueryKind,
 };
 
 use crate::choices::Choices;
@@ -100,16 +100,16 @@ impl Generator for Commands {
     fn read(&self, c: &mut Choices<'_>, names: &Namespace) -> String {
         let mut path = paths::any(c, names);
         let ask = match c.below(12) {
-            0 => Ask::Summary,
-            1 => Ask::List { after: c.text() },
-            2 => Ask::Read { offset: c.number(), length: c.number(), file_id: None },
-            3 => Ask::Read { offset: 0, length: u64::MAX, file_id: None },
-            4 => Ask::Trash,
-            5 => Ask::Walk { after: c.option(|c| paths::any(c, names)).unwrap_or_default() },
-            6 => Ask::Admit { id: None, change: edits::edit(c, names).1 },
+            0 => QueryKind::Summary,
+            1 => QueryKind::List { after: c.text() },
+            2 => QueryKind::Read { offset: c.number(), length: c.number(), file_id: None },
+            3 => QueryKind::Read { offset: 0, length: u64::MAX, file_id: None },
+            4 => QueryKind::Trash,
+            5 => QueryKind::Walk { after: c.option(|c| paths::any(c, names)).unwrap_or_default() },
+            6 => QueryKind::Admit { id: None, change: edits::edit(c, names).1 },
             _ => {
                 path = objects::bucket(c);
-                Ask::Object(Box::new(objects::ask(c)))
+                QueryKind::Object(Box::new(objects::ask(c)))
             }
         };
         let answer = names.query(&Query { caller: caller(c), path, ask });

@@ -1,11 +1,11 @@
 //! The changes and queries of S3.
 
 use quorate_namespace::objects::{
-    Attributes, Condition, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectAsk,
-    ObjectChange, Parts, Period, Position, Retention, RetentionMode, Rewind, Selection, Settings,
+    Attributes, Condition, Content, DefaultRetention, Digest, Lock, ObjectAnswer, ObjectChange,
+    ObjectQuery, Parts, Period, Position, Retention, RetentionMode, Rewind, Selection, Settings,
     Span, Target, Terms, Version, VersionId, Write,
 };
-use quorate_namespace::{Answer, Ask, Change, Namespace};
+use quorate_namespace::{Answer, Change, Namespace, QueryKind};
 
 use super::{extents, paths};
 use crate::choices::Choices;
@@ -128,7 +128,7 @@ fn version(c: &mut Choices<'_>, names: &Namespace, bucket: &str, key: &str) -> O
     c.flag().then_some(())?;
     let selection = Selection { prefix: key.into(), count: 4, ..Selection::default() };
     let ObjectAnswer::Versions { entries, .. } =
-        answer(names, bucket, ObjectAsk::Versions { selection, after_version: None })?
+        answer(names, bucket, ObjectQuery::Versions { selection, after_version: None })?
     else {
         return None;
     };
@@ -139,37 +139,39 @@ fn version(c: &mut Choices<'_>, names: &Namespace, bucket: &str, key: &str) -> O
     odd.or_else(|| (!ids.is_empty()).then(|| c.pick(&ids)))
 }
 
-pub(super) fn ask(c: &mut Choices<'_>) -> ObjectAsk {
+pub(super) fn ask(c: &mut Choices<'_>) -> ObjectQuery {
     match c.below(11) {
-        8 => ObjectAsk::OpenVersion {
+        8 => ObjectQuery::OpenVersion {
             key: key(c),
             version: c.option(|_| VersionId::Null),
             span: Span::ALL,
         },
         9 => {
             let after_version = c.option(|c| VersionId::Numbered(c.number()));
-            ObjectAsk::Versions { selection: selection(c), after_version }
+            ObjectQuery::Versions { selection: selection(c), after_version }
         }
         10 => {
             let from = Position {
                 key: c.option(key).unwrap_or_default(),
                 below: c.option(Choices::number),
             };
-            ObjectAsk::Rewind(Rewind {
+            ObjectQuery::Rewind(Rewind {
                 prefix: c.option(key).unwrap_or_default(),
                 to_ms: c.number() as i64,
                 from,
             })
         }
-        0 => ObjectAsk::Buckets { after: c.text() },
-        1 => ObjectAsk::Uploads { selection: selection(c), after_upload: c.option(upload) },
-        2 => ObjectAsk::Admit { key: key(c), target: part(c), length: c.number(), replication: 3 },
+        0 => ObjectQuery::Buckets { after: c.text() },
+        1 => ObjectQuery::Uploads { selection: selection(c), after_upload: c.option(upload) },
+        2 => {
+            ObjectQuery::Admit { key: key(c), target: part(c), length: c.number(), replication: 3 }
+        }
         3..5 => {
             let from = Span::From { offset: c.number(), length: c.number() };
             let spans = [from, Span::Last(c.number()), Span::Part(c.number() as u16)];
-            ObjectAsk::Open { key: key(c), span: c.pick(&spans) }
+            ObjectQuery::Open { key: key(c), span: c.pick(&spans) }
         }
-        _ => ObjectAsk::List(selection(c)),
+        _ => ObjectQuery::List(selection(c)),
     }
 }
 
@@ -200,8 +202,9 @@ fn part(c: &mut Choices<'_>) -> Target {
     Target::Part { upload: upload(c), number: c.pick(&[1, 2, 3, 10_000]) }
 }
 
-fn answer(names: &Namespace, bucket: &str, ask: ObjectAsk) -> Option<ObjectAnswer> {
-    let Answer::Object(answer) = paths::ask(names, bucket, Ask::Object(Box::new(ask)))? else {
+fn answer(names: &Namespace, bucket: &str, ask: ObjectQuery) -> Option<ObjectAnswer> {
+    let Answer::Object(answer) = paths::ask(names, bucket, QueryKind::Object(Box::new(ask)))?
+    else {
         return None;
     };
     Some(answer)
@@ -211,7 +214,7 @@ fn answer(names: &Namespace, bucket: &str, ask: ObjectAsk) -> Option<ObjectAnswe
 fn content(c: &mut Choices<'_>, names: &Namespace) -> Content {
     let path = bucket(c);
     let key = key(c);
-    match answer(names, &path, ObjectAsk::Open { key: key.clone(), span: Span::NOTHING }) {
+    match answer(names, &path, ObjectQuery::Open { key: key.clone(), span: Span::NOTHING }) {
         Some(ObjectAnswer::Opened(opened)) => {
             let version = opened.object.version;
             let offset = c.option(Choices::number).unwrap_or(0);
@@ -225,7 +228,7 @@ fn content(c: &mut Choices<'_>, names: &Namespace) -> Content {
 /// Some of an upload's parts, in ascending order.
 fn parts(c: &mut Choices<'_>, names: &Namespace, bucket: &str, key: &str) -> Content {
     let upload = upload(c);
-    let ask = ObjectAsk::Parts { key: key.into(), upload: upload.clone(), after: 0, count: 10 };
+    let ask = ObjectQuery::Parts { key: key.into(), upload: upload.clone(), after: 0, count: 10 };
     let mut parts: Vec<(u16, Version)> = match answer(names, bucket, ask) {
         Some(ObjectAnswer::Parts { parts, .. }) => {
             parts.into_iter().map(|(number, part)| (number, part.version)).collect()

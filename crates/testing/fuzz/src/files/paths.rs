@@ -1,6 +1,6 @@
 //! Paths in the namespace. They are found by walking down from the root, also into snapshots.
 
-use quorate_namespace::{Answer, Ask, Caller, Inode, Namespace, Query};
+use quorate_namespace::{Answer, Caller, Inode, Namespace, Query, QueryKind};
 
 use crate::choices::Choices;
 
@@ -24,18 +24,18 @@ const NAMES: [&str; 16] = [
     "~s3~",
 ];
 
-pub(super) fn ask(names: &Namespace, path: &str, ask: Ask) -> Option<Answer> {
+pub(super) fn ask(names: &Namespace, path: &str, ask: QueryKind) -> Option<Answer> {
     let path = if path.is_empty() { "/" } else { path };
     names.query(&Query { caller: Caller::superuser("a"), path: path.into(), ask }).ok()
 }
 
 pub(super) fn inode(names: &Namespace, path: &str) -> Option<Inode> {
-    let Answer::Status(inode) = ask(names, path, Ask::Status)? else { return None };
+    let Answer::Status(inode) = ask(names, path, QueryKind::Status)? else { return None };
     Some(inode)
 }
 
 pub(super) fn list(names: &Namespace, path: &str) -> Vec<(String, Inode)> {
-    match ask(names, path, Ask::List { after: String::new() }) {
+    match ask(names, path, QueryKind::List { after: String::new() }) {
         Some(Answer::Listing { entries, .. }) => entries,
         _ => Vec::new(),
     }

@@ -13,7 +13,9 @@ use quorate_contracts::{LogIndex, NodeId, Random, Time};
 
 use super::exactly_once::{CallResult, ClientId};
 use super::fault_profile::FaultProfile;
-use super::register::{Answer, Ask, Key, Op, RegisterService, Reply, Ticket, WriteResult};
+use super::register::{
+    Answer, Key, Op, RegisterRequest, RegisterService, Reply, Ticket, WriteResult,
+};
 use super::server::Setting;
 use super::workload::Workload;
 use crate::Failure;
@@ -30,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 /// A client's pending call.
 #[derive(Clone, Copy)]
 struct PendingCall {
-    ask: Ask,
+    ask: RegisterRequest,
     /// The call's id in the history, if it is recorded.
     op: Option<OpId>,
     ticket: Ticket,
@@ -93,7 +95,7 @@ impl Workload for Clients {
         service.has_writes_in_flight()
     }
 
-    fn act(&mut self, now: Time) -> Vec<(NodeId, (Ticket, Ask))> {
+    fn act(&mut self, now: Time) -> Vec<(NodeId, (Ticket, RegisterRequest))> {
         (0..self.clients.len()).filter_map(|client| self.act_one(now, client)).collect()
     }
 
@@ -122,7 +124,7 @@ impl Workload for Clients {
                     WriteResult::Swapped(swapped) => Output::Swapped(swapped),
                 })
             }
-            (Answer::Read(values), Ask::Read { key, staleness_max }) => {
+            (Answer::Read(values), RegisterRequest::Read { key, staleness_max }) => {
                 self.check_staleness(key, calling.asked_at, at, staleness_max)?;
                 Some(Output::Value(seen(key, &values)))
             }
@@ -155,7 +157,7 @@ impl Workload for Clients {
 }
 
 impl Clients {
-    fn act_one(&mut self, now: Time, client: usize) -> Option<(NodeId, (Ticket, Ask))> {
+    fn act_one(&mut self, now: Time, client: usize) -> Option<(NodeId, (Ticket, RegisterRequest))> {
         let mut calling = match self.clients[client].calling {
             Some(calling) if now.since(calling.since) >= TIMEOUT => {
                 self.give_up(now, client);
@@ -182,10 +184,10 @@ impl Clients {
     fn begin(&mut self, now: Time, client: usize) -> PendingCall {
         let ask = self.draw(client);
         let input = match ask {
-            Ask::Open => None,
-            Ask::Read { staleness_max, .. } if staleness_max > Duration::ZERO => None,
-            Ask::Read { key, .. } => Some(kv::Input::new(&name(key), Input::Read)),
-            Ask::Do { key, op, .. } => Some(kv::Input::new(&name(key), to_input(op))),
+            RegisterRequest::Open => None,
+            RegisterRequest::Read { staleness_max, .. } if staleness_max > Duration::ZERO => None,
+            RegisterRequest::Read { key, .. } => Some(kv::Input::new(&name(key), Input::Read)),
+            RegisterRequest::Do { key, op, .. } => Some(kv::Input::new(&name(key), to_input(op))),
         };
         let caller = quorate_checker::ClientId(client as u64);
         let at = Nanos(now.as_nanos());
@@ -193,7 +195,7 @@ impl Clients {
         PendingCall { ask, op, ticket: 0, asked_at: now, since: now }
     }
 
-    fn draw(&mut self, client: usize) -> Ask {
+    fn draw(&mut self, client: usize) -> RegisterRequest {
         let key = self.random.below(KEYS) as Key;
         if self.random.chance_ppm(600_000) {
             let staleness_max = match self.random.below(2) {
@@ -201,9 +203,9 @@ impl Clients {
                 0 => Duration::MAX,
                 _ => Duration::from_millis(self.random.between(50, 2_000)),
             };
-            return Ask::Read { key, staleness_max };
+            return RegisterRequest::Read { key, staleness_max };
         }
-        let Some(id) = self.clients[client].id else { return Ask::Open };
+        let Some(id) = self.clients[client].id else { return RegisterRequest::Open };
         let value = self.next_number();
         let op = match self.random.below(4) {
             _ if u64::from(key) >= REGISTERS => Op::Append(value),
@@ -211,7 +213,7 @@ impl Clients {
             _ => Op::Write(value),
         };
         self.clients[client].number += 1;
-        Ask::Do { client: id, number: self.clients[client].number, key, op }
+        RegisterRequest::Do { client: id, number: self.clients[client].number, key, op }
     }
 
     fn give_up(&mut self, now: Time, client: usize) {
@@ -221,8 +223,8 @@ impl Clients {
         }
     }
 
-    fn commits(&mut self, now: Time, ask: Ask, at: LogIndex) {
-        let Ask::Do { key, .. } = ask else { return };
+    fn commits(&mut self, now: Time, ask: RegisterRequest, at: LogIndex) {
+        let RegisterRequest::Do { key, .. } = ask else { return };
         let known = self.acknowledged.entry(key).or_default();
         let newest = known.last().map_or(LogIndex::ZERO, |(_, index)| *index);
         known.push((now, newest.max(at)));

@@ -12,7 +12,7 @@ use quorate_sim::{StoreOptions, TraceEvent, TraceEventKind, World, WorldOptions}
 use super::exactly_once::{CallResult, ClientId, ExactlyOnce};
 use super::fault_profile::FaultProfile;
 use super::node::Command;
-use super::register::{Answer, Ask, Key, Op, RegisterService, Reply, Ticket};
+use super::register::{Answer, Key, Op, RegisterRequest, RegisterService, Reply, Ticket};
 use super::run::Run;
 use super::traces::merge;
 
@@ -76,7 +76,7 @@ trait Protocol {
     /// The node that orders writes: Raft's leader or the chain's head.
     fn orders(&self) -> Option<NodeId>;
     fn now(&self) -> Time;
-    fn request(&mut self, node: NodeId, question: (Ticket, Ask));
+    fn request(&mut self, node: NodeId, question: (Ticket, RegisterRequest));
     fn pass(&mut self) -> Vec<Reply>;
     fn messages(&self) -> u64;
     fn syncs(&self) -> u64;
@@ -116,7 +116,7 @@ impl Protocol for OnRaft {
         self.0.now()
     }
 
-    fn request(&mut self, node: NodeId, question: (Ticket, Ask)) {
+    fn request(&mut self, node: NodeId, question: (Ticket, RegisterRequest)) {
         self.0.request(node, question).expect("no property is violated");
     }
 
@@ -161,7 +161,7 @@ impl Protocol for OnChain {
         self.0.peers.now()
     }
 
-    fn request(&mut self, node: NodeId, question: (Ticket, Ask)) {
+    fn request(&mut self, node: NodeId, question: (Ticket, RegisterRequest)) {
         self.0.command(node, Command::Client(question));
     }
 
@@ -232,7 +232,7 @@ impl<C: Protocol> Client<C> {
         // Wait for the cluster to become ready by making a first call.
         let node = client.carrier.orders().expect("it was there");
         client.ticket += 1;
-        client.carrier.request(node, (client.ticket, Ask::Open));
+        client.carrier.request(node, (client.ticket, RegisterRequest::Open));
         client.id = loop {
             let opened = client.pass().into_iter().find_map(|(_, _, answer)| match answer {
                 Answer::Completed(CallResult::Opened(id)) => Some(id),
@@ -264,7 +264,7 @@ impl<C: Protocol> Client<C> {
         replies
     }
 
-    fn ask(&mut self, node: NodeId, ask: Ask) -> Ticket {
+    fn ask(&mut self, node: NodeId, ask: RegisterRequest) -> Ticket {
         self.ticket += 1;
         self.carrier.request(node, (self.ticket, ask));
         self.ticket
@@ -274,11 +274,11 @@ impl<C: Protocol> Client<C> {
         self.number += 1;
         let client = self.id;
         let number = self.number;
-        self.ask(node, Ask::Do { client, number, key: BUSY, op: Op::Write(number) })
+        self.ask(node, RegisterRequest::Do { client, number, key: BUSY, op: Op::Write(number) })
     }
 
     fn read(&mut self, node: NodeId, key: Key) -> Ticket {
-        self.ask(node, Ask::Read { key, staleness_max: Duration::ZERO })
+        self.ask(node, RegisterRequest::Read { key, staleness_max: Duration::ZERO })
     }
 
     fn wait(&mut self, ticket: Ticket) -> Duration {

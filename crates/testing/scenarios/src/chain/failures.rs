@@ -12,7 +12,7 @@ use quorate_contracts::{NodeId, Time};
 use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, TICK};
 use super::node::Command;
-use super::register::{Ask, Key, Op, Ticket};
+use super::register::{Key, Op, RegisterRequest, Ticket};
 use super::run::Run;
 use super::server::{MAIN, VIEW_SERVER};
 
@@ -236,7 +236,11 @@ fn the_head_decides_what_depends_on_time() {
     let mut fixture = Fixture::new(11);
     let line = fixture.line();
     let client = fixture.clients[MAIN];
-    let stamp = fixture.ask(MAIN, line[2], Ask::Do { client, number: 1, key: 1, op: Op::Stamp(0) });
+    let stamp = fixture.ask(
+        MAIN,
+        line[2],
+        RegisterRequest::Do { client, number: 1, key: 1, op: Op::Stamp(0) },
+    );
     fixture.until("the stamp", LEASE, |fixture| fixture.is_answered(stamp));
     let seen: Vec<_> = line.iter().map(|node| fixture.list(*node)).collect();
     assert!(seen[0][0] > 0 && seen.iter().all(|values| *values == seen[0]), "{seen:?}");

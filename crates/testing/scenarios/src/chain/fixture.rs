@@ -9,7 +9,7 @@ use quorate_views::View;
 
 use super::exactly_once::{CallResult, ClientId};
 use super::node::Command;
-use super::register::{Answer, Ask, Key, Op, Ticket};
+use super::register::{Answer, Key, Op, RegisterRequest, Ticket};
 use super::run::Run;
 use super::server::{MAIN, Request};
 
@@ -38,7 +38,7 @@ impl Fixture {
         self.clients.clear();
         for chain in 0..self.run.profile.chains {
             self.until("the chain heals", 20 * LEASE, |fixture| fixture.is_whole(chain));
-            let open = self.ask(chain, NodeId(2), Ask::Open);
+            let open = self.ask(chain, NodeId(2), RegisterRequest::Open);
             match self.answer(open) {
                 Answer::Completed(CallResult::Opened(client)) => self.clients.push(client),
                 other => panic!("{other:?}"),
@@ -94,7 +94,7 @@ impl Fixture {
         self.now().since(began)
     }
 
-    pub(super) fn ask(&mut self, chain: usize, node: NodeId, ask: Ask) -> Ticket {
+    pub(super) fn ask(&mut self, chain: usize, node: NodeId, ask: RegisterRequest) -> Ticket {
         self.ticket += 1;
         self.run.peers.request(node, Request::Replica(chain, Command::Client((self.ticket, ask))));
         self.ticket
@@ -105,7 +105,11 @@ impl Fixture {
         self.number += 1;
         let client = self.clients[chain];
         let number = self.number;
-        self.ask(chain, node, Ask::Do { client, number, key: LIST, op: Op::Append(number) })
+        self.ask(
+            chain,
+            node,
+            RegisterRequest::Do { client, number, key: LIST, op: Op::Append(number) },
+        )
     }
 
     pub(super) fn write(&mut self, node: NodeId) -> Ticket {
@@ -113,7 +117,7 @@ impl Fixture {
     }
 
     pub(super) fn read(&mut self, node: NodeId, key: Key) -> Ticket {
-        self.ask(MAIN, node, Ask::Read { key, staleness_max: Duration::ZERO })
+        self.ask(MAIN, node, RegisterRequest::Read { key, staleness_max: Duration::ZERO })
     }
 
     pub(super) fn is_answered(&self, ticket: Ticket) -> bool {

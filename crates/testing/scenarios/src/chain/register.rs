@@ -179,7 +179,7 @@ fn decode(command: &[u8]) -> Result<(Key, Op), Malformed> {
 
 /// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ask {
+pub(super) enum RegisterRequest {
     /// Registers a client id, which the client needs in order to make calls with sequence numbers.
     Open,
     Do {
@@ -240,17 +240,17 @@ impl RegisterService {
         !self.proposed.is_empty()
     }
 
-    fn ask(&mut self, now: Time, (ticket, ask): (Ticket, Ask), out: &mut Outputs) {
+    fn ask(&mut self, now: Time, (ticket, ask): (Ticket, RegisterRequest), out: &mut Outputs) {
         let id = self.next;
         self.next = id.next();
         let command;
         let call = match ask {
-            Ask::Read { key, staleness_max } => {
+            RegisterRequest::Read { key, staleness_max } => {
                 self.reads.insert(id, (ticket, key, staleness_max));
                 return out.push(ServiceOutput::ReadBarrier { id });
             }
-            Ask::Open => Call::Open,
-            Ask::Do { client, number, key, op } => {
+            RegisterRequest::Open => Call::Open,
+            RegisterRequest::Do { client, number, key, op } => {
                 command = encode(key, op);
                 Call::Do { client, number, command: &command }
             }
@@ -282,7 +282,7 @@ impl RegisterService {
 impl Service for RegisterService {
     type Machine = ExactlyOnce<Registers>;
     type Message = Infallible;
-    type Request = (Ticket, Ask);
+    type Request = (Ticket, RegisterRequest);
     type Reply = Reply;
 
     fn before_append(

@@ -12,7 +12,7 @@ use quorate_views::Epoch;
 use super::fault_profile::FaultProfile;
 use super::fixture::{Fixture, LEASE, LIST};
 use super::node::{Command, Hold};
-use super::register::{Answer, Ask};
+use super::register::{Answer, RegisterRequest};
 use super::server::MAIN;
 use crate::{Report, RunOptions, Summary};
 
@@ -124,7 +124,11 @@ fn call_neighbour(fixture: &mut Fixture, node: NodeId) {
         return fixture.pass(CALL_MAX / 5);
     }
     let write = fixture.append(NEIGHBOUR, node);
-    let read = fixture.ask(NEIGHBOUR, node, Ask::Read { key: LIST, staleness_max: Duration::ZERO });
+    let read = fixture.ask(
+        NEIGHBOUR,
+        node,
+        RegisterRequest::Read { key: LIST, staleness_max: Duration::ZERO },
+    );
     let are_answered = |fixture: &Fixture| fixture.is_answered(write) && fixture.is_answered(read);
     fixture.until("the other chain is undisturbed", CALL_MAX, are_answered);
 }

@@ -8,10 +8,10 @@ use quorate_checker::{ClientId, HistoryOf, Nanos, OpId, Value};
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::Error;
 use quorate_namespace::objects::{
-    Attributes, Condition, Content, Digest, Etag, ObjectAnswer, ObjectAsk, ObjectChange, Selection,
-    Span, Target, Write,
+    Attributes, Condition, Content, Digest, Etag, ObjectAnswer, ObjectChange, ObjectQuery,
+    Selection, Span, Target, Write,
 };
-use quorate_namespace::{Ask, Change, Done, ErrorKind};
+use quorate_namespace::{Change, Done, ErrorKind, QueryKind};
 
 use super::deployment::Deployment;
 use super::model::require;
@@ -129,8 +129,8 @@ impl Running {
         self.operation.change(site, BUCKET, Change::Object(change.into()));
     }
 
-    fn ask(&self, site: &mut Deployment, ask: ObjectAsk) {
-        self.operation.ask(site, BUCKET, Ask::Object(ask.into()));
+    fn ask(&self, site: &mut Deployment, ask: ObjectQuery) {
+        self.operation.ask(site, BUCKET, QueryKind::Object(ask.into()));
     }
 
     /// Sends the request of a step that needs no earlier answer.
@@ -143,10 +143,14 @@ impl Running {
             Step::CreateBucket => {
                 self.change(site, ObjectChange::CreateBucket { settings: Default::default() })
             }
-            Step::Open => self.ask(site, ObjectAsk::Open { key, span: Span::ALL }),
+            Step::Open => self.ask(site, ObjectQuery::Open { key, span: Span::ALL }),
             Step::List => self.ask(
                 site,
-                ObjectAsk::List(Selection { prefix: "a".into(), count: 9, ..Selection::default() }),
+                ObjectQuery::List(Selection {
+                    prefix: "a".into(),
+                    count: 9,
+                    ..Selection::default()
+                }),
             ),
             Step::PutSource => self.write(
                 site,
@@ -155,14 +159,16 @@ impl Running {
                 None,
             ),
             Step::OpenSource => {
-                self.ask(site, ObjectAsk::Open { key: upload, span: Span::NOTHING })
+                self.ask(site, ObjectQuery::Open { key: upload, span: Span::NOTHING })
             }
             Step::BeginUpload => self.change(
                 site,
                 ObjectChange::BeginUpload { key, upload, attributes, checksum: None },
             ),
             Step::PutPart => self.write(site, key, Target::Part { upload, number: 1 }, None),
-            Step::ListParts => self.ask(site, ObjectAsk::Parts { key, upload, after: 0, count: 1 }),
+            Step::ListParts => {
+                self.ask(site, ObjectQuery::Parts { key, upload, after: 0, count: 1 })
+            }
             Step::Download(_) | Step::Change => unreachable!("{step:?} needs more to be sent"),
         }
     }

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use quorate_contracts::NodeId;
 use quorate_files::{Error, Input, Request, Transfer};
 use quorate_namespace::objects::ObjectAnswer;
-use quorate_namespace::{Answer, Ask, Caller, Change, CreateOptions, Edit, Outcome, Query, Slice};
+use quorate_namespace::{
+    Answer, Caller, Change, CreateOptions, Edit, Outcome, Query, QueryKind, Slice,
+};
 
 use super::deployment::Deployment;
 use super::io::Response;
@@ -45,7 +47,7 @@ impl Operation {
     }
 
     pub(super) fn read(&self, site: &mut Deployment, path: &str) {
-        self.ask(site, path, Ask::Read { offset: 0, length: u32::MAX.into(), file_id: None });
+        self.ask(site, path, QueryKind::Read { offset: 0, length: u32::MAX.into(), file_id: None });
     }
 
     /// Sends an edit that has no bytes.
@@ -66,7 +68,7 @@ impl Operation {
         self.input(site, |id| Input::Read(id, slice.extents, u32::MAX));
     }
 
-    pub(super) fn ask(&self, site: &mut Deployment, path: &str, ask: Ask) {
+    pub(super) fn ask(&self, site: &mut Deployment, path: &str, ask: QueryKind) {
         let query = Query { caller: Caller::superuser("u"), path: path.to_owned(), ask };
         site.request(self.node, self.id, |ticket| Request::Query(ticket, query));
     }

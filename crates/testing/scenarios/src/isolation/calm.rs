@@ -9,7 +9,7 @@ use quorate_storage::Disk;
 use super::fragile::{FragileClerk, Place};
 use super::{FRAGILE, NEIGHBOUR, Run};
 use crate::Failure;
-use crate::ledger::Ask;
+use crate::ledger::LedgerRequest;
 
 /// A replica that has failed many times pauses for 30 s before each rebuild.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(400);
@@ -98,7 +98,7 @@ impl Run {
             for _ in 0..5 {
                 let node = run.any_node();
                 let value = run.new_value();
-                run.cluster.request(&run.neighbour, node, Ask::Write(value))?;
+                run.cluster.request(&run.neighbour, node, LedgerRequest::Write(value))?;
             }
             let Some(first) = first else { return Ok(None) };
             let all = run.cluster.ids().into_iter().map(|node| (node, run.segments(node)));

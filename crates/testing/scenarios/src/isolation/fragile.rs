@@ -13,7 +13,7 @@ use quorate_contracts::{
 };
 
 use crate::Failure;
-use crate::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 
 /// Only a corrected build can apply this value.
 pub(super) const POISON: u64 = 1 << 50;
@@ -167,7 +167,7 @@ impl FragileClerk {
 impl Service for FragileClerk {
     type Machine = Fragile;
     type Message = Infallible;
-    type Request = Ask;
+    type Request = LedgerRequest;
     type Reply = LedgerReply;
 
     fn before_append(

@@ -17,7 +17,7 @@ use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_roster::Registrar;
 use quorate_sim::{Cluster, Groups, Handle, MessageFault, WorldOptions};
 
-use crate::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::{Action, Planned, TICK};
@@ -119,7 +119,7 @@ impl Run {
     fn write_fragile(&mut self, node: NodeId, value: u64) -> Result<bool, Failure> {
         let replica = self.cluster.replica(&self.fragile, node);
         let serves = replica.is_some_and(|it| it.outage().is_none());
-        Ok(serves && self.cluster.request(&self.fragile, node, Ask::Write(value))?)
+        Ok(serves && self.cluster.request(&self.fragile, node, LedgerRequest::Write(value))?)
     }
 
     /// Lets time pass, and does what the servers and their controller do by themselves.
@@ -158,7 +158,7 @@ impl Run {
             self.write_fragile(node, value)?;
         }
         if self.random.chance_ppm(100_000) {
-            self.cluster.request(&self.neighbour, node, Ask::Write(value))?;
+            self.cluster.request(&self.neighbour, node, LedgerRequest::Write(value))?;
         }
         if self.random.chance_ppm(self.panic_ppm) {
             let place = Place::ALL[self.random.below(Place::ALL.len() as u64) as usize];

@@ -151,9 +151,9 @@ mod tests {
         result.is_ok()
     }
 
-    fn span(clerk_index: ClerkIndex, asked_ms: u64, told_ms: u64) -> Span {
+    fn span(clerk_index: ClerkIndex, asked_ms: u64, answered_ms: u64) -> Span {
         let at = |ms| Time::ZERO + Duration::from_millis(ms);
-        Span { clerk_index, asked: at(asked_ms), answered: at(told_ms) }
+        Span { clerk_index, asked: at(asked_ms), answered: at(answered_ms) }
     }
 
     fn account(name: &str, transfer: i64) -> KeyValue {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_clerk::{Ask, Attempt, Clerk, ClerkMessage, ClerkReply};
+use quorate_clerk::{Attempt, Clerk, ClerkMessage, ClerkReply, ClerkRequest};
 use quorate_contracts::{Input, NodeId, Output, Process, Random, Time};
 use quorate_etcd::command::Tag;
 use quorate_etcd::server::{
@@ -97,7 +97,7 @@ impl Clients {
         self.clerks.iter().map(Clerk::open_questions).sum()
     }
 
-    pub(crate) fn ask(&mut self, now: Time, clerk_index: ClerkIndex, ask: Ask) {
+    pub(crate) fn ask(&mut self, now: Time, clerk_index: ClerkIndex, ask: ClerkRequest) {
         self.step(now, clerk_index, Input::Requested(ask));
     }
 

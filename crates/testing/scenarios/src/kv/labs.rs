@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_checker::models::kv::{Input, Output};
 use quorate_checker::models::{Kv, register};
 use quorate_checker::{ClientId, History, Nanos, OpId, Value};
-use quorate_clerk::{Answer, Ask, AskId};
+use quorate_clerk::{Answer, ClerkRequest, ClerkRequestId};
 use quorate_contracts::{NodeId, Random, RequestId, Snapshottable, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Request, Response, Server, ServerConfig};
@@ -196,8 +196,8 @@ struct Lab {
     clients: Clients,
     random: Random,
     history: History<Input, Output>,
-    open: BTreeMap<AskId, (OpId, String, bool)>,
-    answers: BTreeMap<AskId, Response>,
+    open: BTreeMap<ClerkRequestId, (OpId, String, bool)>,
+    answers: BTreeMap<ClerkRequestId, Response>,
     next_ask: u64,
     partition_at: Time,
 }
@@ -205,7 +205,7 @@ struct Lab {
 /// The expected state of a client's own key in the generic test.
 #[derive(Clone, Default)]
 struct Own {
-    waits_for: Option<AskId>,
+    waits_for: Option<ClerkRequestId>,
     reads: bool,
     value: String,
     appended: u64,
@@ -278,10 +278,14 @@ impl Lab {
         Ok(())
     }
 
-    fn ask(&mut self, clerk_index: ClerkIndex, request: Request) -> AskId {
+    fn ask(&mut self, clerk_index: ClerkIndex, request: Request) -> ClerkRequestId {
         self.next_ask += 1;
-        let id = AskId(self.next_ask);
-        self.clients.ask(self.world.now(), clerk_index, Ask { id, request, timeout: TIMEOUT });
+        let id = ClerkRequestId(self.next_ask);
+        self.clients.ask(
+            self.world.now(),
+            clerk_index,
+            ClerkRequest { id, request, timeout: TIMEOUT },
+        );
         id
     }
 
@@ -291,7 +295,7 @@ impl Lab {
         key: &str,
         op: register::Input,
         request: Request,
-    ) -> AskId {
+    ) -> ClerkRequestId {
         let reads = op == register::Input::Read;
         let now = Nanos(self.world.now().as_nanos());
         let op = self.history.invoke(ClientId(clerk_index as u64), now, Input::new(key, op));
@@ -300,11 +304,11 @@ impl Lab {
         id
     }
 
-    fn get(&mut self, clerk_index: ClerkIndex, key: &str) -> AskId {
+    fn get(&mut self, clerk_index: ClerkIndex, key: &str) -> ClerkRequestId {
         self.ask_of_key(clerk_index, key, register::Input::Read, get(key))
     }
 
-    fn put(&mut self, clerk_index: ClerkIndex, key: &str, value: &str) -> AskId {
+    fn put(&mut self, clerk_index: ClerkIndex, key: &str, value: &str) -> ClerkRequestId {
         self.ask_of_key(
             clerk_index,
             key,
@@ -313,7 +317,13 @@ impl Lab {
         )
     }
 
-    fn append(&mut self, clerk_index: ClerkIndex, key: &str, number: u64, piece: &str) -> AskId {
+    fn append(
+        &mut self,
+        clerk_index: ClerkIndex,
+        key: &str,
+        number: u64,
+        piece: &str,
+    ) -> ClerkRequestId {
         let request = put(&format!("{key}/{clerk_index:02}-{number:06}"), piece);
         self.ask_of_key(
             clerk_index,
@@ -323,12 +333,12 @@ impl Lab {
         )
     }
 
-    fn is_answered(&self, id: AskId) -> bool {
+    fn is_answered(&self, id: ClerkRequestId) -> bool {
         self.answers.contains_key(&id)
     }
 
     /// Waits for an answer.
-    fn wait(&mut self, id: AskId, max: Duration) -> Result<Response, Failure> {
+    fn wait(&mut self, id: ClerkRequestId, max: Duration) -> Result<Response, Failure> {
         let end = self.world.now() + max;
         while !self.is_answered(id) {
             if self.world.now() >= end {
@@ -543,7 +553,7 @@ impl Lab {
     fn one_key(&mut self) -> Checked {
         self.put_and_wait(0, "k", "")?;
         for number in 0..10 {
-            let ids: Vec<AskId> = (0..5)
+            let ids: Vec<ClerkRequestId> = (0..5)
                 .map(|clerk_index| {
                     self.append(clerk_index, "k", number, &format!("x {clerk_index} {number} y"))
                 })

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_clerk::{Answer, Ask, AskId, ClerkReply};
+use quorate_clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_etcd::LeaseId;
 use quorate_etcd::messages::etcdserverpb as pb;
@@ -118,8 +118,8 @@ impl LeaseOwners {
     ) {
         self.all[at] = doing;
         self.next += 1;
-        let id = AskId(self.next * 10 + at as u64);
-        clients.ask(now, at, Ask { id, request, timeout: TIMEOUT });
+        let id = ClerkRequestId(self.next * 10 + at as u64);
+        clients.ask(now, at, ClerkRequest { id, request, timeout: TIMEOUT });
     }
 
     /// Handles a Clerk's result. Returns `false` if it belongs to another workload.

@@ -49,11 +49,11 @@ fn servers_outwait_faults(seed: u64) -> bool {
 /// Returns the factory for each server's initial store and service.
 pub(crate) fn service(seed: u64) -> impl FnMut(NodeId, u64) -> (Store, Server) + 'static {
     let client_idle_ms = client_idle_ms(seed);
-    let is_patient = servers_outwait_faults(seed);
+    let has_long_timeouts = servers_outwait_faults(seed);
     move |node, seed| {
         let mut config = ServerConfig::new(node, RequestId(seed & !0xffff_ffff));
         config.client_idle_ms = client_idle_ms;
-        if is_patient {
+        if has_long_timeouts {
             config.call_timeout_ms = QUIET_MS_MAX;
         }
         // On half of the servers, each deleted key takes a step of its own.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_checker::models::kv::{Input, Output};
 use quorate_checker::models::register;
 use quorate_checker::{ClientId, History, Nanos, OpId, Value};
-use quorate_clerk::{Answer, Ask, AskId, ClerkReply};
+use quorate_clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_contracts::{Random, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -127,7 +127,11 @@ impl Work {
     ) {
         self.next_ask += 1;
         self.doing.insert(clerk_index, doing);
-        clients.ask(now, clerk_index, Ask { id: AskId(self.next_ask), request, timeout: TIMEOUT });
+        clients.ask(
+            now,
+            clerk_index,
+            ClerkRequest { id: ClerkRequestId(self.next_ask), request, timeout: TIMEOUT },
+        );
     }
 
     fn draw(&mut self, now: Time, clerk_index: ClerkIndex) -> (PendingOperation, Request) {

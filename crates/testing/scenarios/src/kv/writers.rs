@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_clerk::{Answer, Ask, AskId, ClerkReply};
+use quorate_clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_contracts::{Random, Time};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -43,7 +43,7 @@ struct Writer {
 pub(super) struct Writers {
     all: Vec<Writer>,
     random: Random,
-    asked: BTreeMap<AskId, usize>,
+    asked: BTreeMap<ClerkRequestId, usize>,
     next_ask: u64,
 }
 
@@ -66,10 +66,10 @@ impl Writers {
             }
             writer.is_waiting = true;
             self.next_ask += 1;
-            let id = AskId(self.next_ask);
+            let id = ClerkRequestId(self.next_ask);
             self.asked.insert(id, at);
             let request = Request::Txn(writer.request());
-            clients.ask(now, writer.clerk, Ask { id, request, timeout: TIMEOUT });
+            clients.ask(now, writer.clerk, ClerkRequest { id, request, timeout: TIMEOUT });
         }
     }
 

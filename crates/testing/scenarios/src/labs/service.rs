@@ -89,7 +89,7 @@ pub(crate) struct Command {
 
 /// A request to a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum LabRequest {
     /// Proposes a command.
     Start(Command),
     /// Reads the number of commands linearizably.
@@ -102,7 +102,7 @@ pub(crate) type Found = Option<u64>;
 impl Service for Starter {
     type Machine = Commands;
     type Message = Infallible;
-    type Request = Ask;
+    type Request = LabRequest;
     type Reply = Found;
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
@@ -118,13 +118,15 @@ impl Service for Starter {
     ) {
         let id = self.next;
         match input {
-            ServiceInput::Requested(Ask::Start(Command { value, padding })) => {
+            ServiceInput::Requested(LabRequest::Start(Command { value, padding })) => {
                 out.push(ServiceOutput::Propose(Proposal::encode(self.node, id, |out| {
                     out.u64(value);
                     out.raw(&vec![b'x'; padding]);
                 })));
             }
-            ServiceInput::Requested(Ask::Read) => out.push(ServiceOutput::ReadBarrier { id }),
+            ServiceInput::Requested(LabRequest::Read) => {
+                out.push(ServiceOutput::ReadBarrier { id })
+            }
             ServiceInput::ReadReady { .. } => {
                 return out.push(ServiceOutput::Reply(Some(commands.len())));
             }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_contracts::{EntryKind, LogIndex, NodeId, Random, Term, Time};
 use quorate_sim::{NetworkOptions, World};
 
-use super::service::{Ask, Command, Starter};
+use super::service::{Command, LabRequest, Starter};
 use crate::Failure;
 
 /// The time that the tester allows for an election, independent of the servers' timers.
@@ -156,7 +156,7 @@ impl Lab {
 
     fn start_command(&mut self, node: NodeId, command: Command) -> Checked<Option<Started>> {
         let leads = self.world.replica(node).is_some_and(|r| r.raft().is_leader());
-        if !leads || !self.world.request(node, Ask::Start(command))? {
+        if !leads || !self.world.request(node, LabRequest::Start(command))? {
             return Ok(None);
         }
         let Some(replica) = self.world.replica(node) else { return Ok(None) };

@@ -19,7 +19,7 @@ use quorate_sim::{
 };
 
 use crate::labs::Row;
-use crate::labs::service::Ask;
+use crate::labs::service::LabRequest;
 use crate::labs::tester::{Checked, ELECTION, Lab, check, failed};
 
 /// The catalogue's name.
@@ -443,7 +443,7 @@ fn crash_in_snapshot(lab: &mut Lab) -> Checked {
 /// Performs a read. Returns `None` if it is refused.
 fn read(lab: &mut Lab, server: NodeId) -> Checked<Option<u64>> {
     lab.world.take_replies();
-    lab.world.request(server, Ask::Read)?;
+    lab.world.request(server, LabRequest::Read)?;
     for _ in 0..1_000 {
         if let Some((_, found)) = lab.world.take_replies().pop() {
             return Ok(found);
@@ -485,7 +485,7 @@ fn reads_asked_again(lab: &mut Lab) -> Checked {
         let reader = lab.after(leader, 1);
         let index = lab.one_any(2)?;
         lab.world.take_replies();
-        lab.world.request(reader, Ask::Read)?;
+        lab.world.request(reader, LabRequest::Read)?;
         lab.disconnect([leader]);
         let found = read(lab, reader)?;
         check(found.is_none_or(|found| found >= index), || {

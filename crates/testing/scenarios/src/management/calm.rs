@@ -14,7 +14,7 @@ use super::host::{DAY_S, Trust};
 use super::site::{Knowledge, Then};
 use super::{OPERATION_EVERY, Run};
 use crate::Failure;
-use crate::ledger::Ask;
+use crate::ledger::LedgerRequest;
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// Pauses and late proposals end within this time.
@@ -241,7 +241,7 @@ impl Run {
         self.run_until("all groups agree", |run| Ok(run.site.cluster.agreement().err()))?;
         let voters = self.site.cluster.newest().voters();
         let voter = voters.first().copied().unwrap_or(NodeId(1));
-        self.site.cluster.ask(0, voter, Ask::Write(LAST))?;
+        self.site.cluster.ask(0, voter, LedgerRequest::Write(LAST))?;
         self.run_until("progress", |run| {
             Ok((!run.written.contains(&LAST)).then(|| format!("{voter} cannot write")))
         })?;

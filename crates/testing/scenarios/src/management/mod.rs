@@ -26,7 +26,7 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_controller::joining::Replaces;
 use quorate_sim::MessageFault;
 
-use crate::ledger::{Ask, LedgerReply};
+use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::{self, Action, TICK};
 use crate::roster::FOUNDERS;
@@ -155,7 +155,9 @@ impl Run {
 
     fn perform(&mut self, action: &Action, is_quiet: bool) -> Result<(), Failure> {
         match *action {
-            Action::Write { node, value } => self.site.cluster.ask(0, node, Ask::Write(value))?,
+            Action::Write { node, value } => {
+                self.site.cluster.ask(0, node, LedgerRequest::Write(value))?
+            }
             Action::Restart { node } => self.site.start(node),
             _ if is_quiet => {}
             Action::Crash { node, .. } if self.site.is_worker(node) => self.site.crash(node),

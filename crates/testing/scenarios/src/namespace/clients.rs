@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::Random;
 use quorate_files::{Error, Reply, Request, Ticket};
-use quorate_namespace::{Ask, Caller, Change, Done, Edit, ErrorKind, Namespace, Query};
+use quorate_namespace::{Caller, Change, Done, Edit, ErrorKind, Namespace, Query, QueryKind};
 
 use crate::Failure;
 use crate::pages::require;
@@ -79,7 +79,7 @@ impl Clients {
     pub(super) fn check(&self, names: &Namespace) -> Result<(), Failure> {
         let exists = |directory: &Ticket| {
             let caller = Caller::superuser("u");
-            names.query(&Query { caller, path: path(*directory), ask: Ask::Status }).is_ok()
+            names.query(&Query { caller, path: path(*directory), ask: QueryKind::Status }).is_ok()
         };
         require(self.present.iter().all(exists), SURVIVE, "a directory is gone")?;
         require(!self.absent.iter().any(exists), SURVIVE, "a deleted or refused directory exists")

@@ -9,7 +9,7 @@ use quorate_sim::{MessageFault, World};
 use super::STORM;
 use super::plan::{self, Action, Planned, TICK};
 use super::recorder::Recorder;
-use crate::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::script::{Keep, Script, Scripted};
 use crate::{Failure, Report, Summary};
 
@@ -72,7 +72,7 @@ impl Run {
         self.world.annotate(Some(node), || format!("is asked to write {value}"));
         self.asked.insert(value);
         self.seen.writes(self.world.now(), node, value);
-        self.world.request(node, Ask::Write(value))?;
+        self.world.request(node, LedgerRequest::Write(value))?;
         Ok(())
     }
 
@@ -80,7 +80,7 @@ impl Run {
         self.world.annotate(Some(node), || format!("is asked for read {read}"));
         self.reads.insert(read, self.acknowledged_length);
         self.seen.reads(self.world.now(), node, read);
-        self.world.request(node, Ask::Read(read))?;
+        self.world.request(node, LedgerRequest::Read(read))?;
         Ok(())
     }
 

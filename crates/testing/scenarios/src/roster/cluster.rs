@@ -15,7 +15,7 @@ use quorate_sim::{Groups, Handle, Violation, WorldOptions};
 use quorate_views::{LeaseTerms, ViewServer, Views};
 
 use super::{FOUNDERS, member};
-use crate::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::Action;
 use crate::{Failure, Report, Summary};
@@ -195,7 +195,7 @@ impl Cluster {
         self.servers.request(&self.registry, node, request).map(drop)
     }
 
-    pub(crate) fn ask(&mut self, ledger: usize, node: NodeId, ask: Ask) -> Checked {
+    pub(crate) fn ask(&mut self, ledger: usize, node: NodeId, ask: LedgerRequest) -> Checked {
         self.servers.request(&self.ledgers[ledger], node, ask).map(drop)
     }
 

@@ -24,7 +24,7 @@ use quorate_contracts::{NodeId, Random, Time};
 use quorate_roster::{Change, Convergence, Edit, List, Member, Roster, RosterVersion};
 use quorate_sim::MessageFault;
 
-use crate::ledger::{Ask, LedgerReply};
+use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::{Action, TICK};
@@ -162,8 +162,9 @@ impl Run {
     }
 
     fn write(&mut self, node: NodeId, value: u64) -> Result<(), Failure> {
-        (0..self.written.len())
-            .try_for_each(|ledger| Ok(self.cluster.ask(ledger, node, Ask::Write(value))?))
+        (0..self.written.len()).try_for_each(|ledger| {
+            Ok(self.cluster.ask(ledger, node, LedgerRequest::Write(value))?)
+        })
     }
 
     /// Occasionally requests a membership change, and rolls back a change that has stalled.

@@ -17,7 +17,7 @@ use quorate_sim::MessageFault;
 
 use super::cluster::Cluster;
 use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, SERVERS, draw};
-use crate::ledger::{Ask, LedgerReply};
+use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::management::Site;
 use crate::raft::STORM;
 use crate::raft::plan::{Action, TICK};
@@ -105,8 +105,9 @@ impl Run {
     }
 
     fn write(&mut self, node: NodeId, value: u64) -> Result<(), Failure> {
-        (0..self.written.len())
-            .try_for_each(|ledger| Ok(self.site.cluster.ask(ledger, node, Ask::Write(value))?))
+        (0..self.written.len()).try_for_each(|ledger| {
+            Ok(self.site.cluster.ask(ledger, node, LedgerRequest::Write(value))?)
+        })
     }
 
     /// Ends the outages that are over, and sometimes begins one.

@@ -164,7 +164,7 @@ impl Connections {
                     self.carry_down(now, connection, Arrived::Packet(packet));
                 }
             }
-            ClientReply::TellWhenOut { connection } => {
+            ClientReply::NotifyWhenSent { connection } => {
                 let at = now + self.delay();
                 self.schedule(at, InTransit::Taken { connection });
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_contracts::{DiskSpace, NodeId, Random};
 use quorate_raft::Limits;
-use quorate_scenarios::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use quorate_scenarios::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use quorate_sim::{DiskOptions, World, WorldOptions};
 use quorate_storage::StorageOptions;
 
@@ -43,7 +43,7 @@ fn room(world: &World<Clerk>, id: NodeId) -> DiskSpace {
     world.replica(id).map_or(DiskSpace::Enough, |replica| replica.raft().room())
 }
 
-fn ask(world: &mut World<Clerk>, id: NodeId, ask: Ask) -> Vec<LedgerReply> {
+fn ask(world: &mut World<Clerk>, id: NodeId, ask: LedgerRequest) -> Vec<LedgerReply> {
     world.request(id, ask).expect("no property is violated");
     run(world, 50);
     world.take_replies().into_iter().map(|(_, reply)| reply).collect()
@@ -58,7 +58,7 @@ fn write_until(
     for _ in 0..2_000 {
         let at = world.leader().unwrap_or(NodeId(1));
         *values += 1;
-        let replies = ask(world, at, Ask::Write(*values));
+        let replies = ask(world, at, LedgerRequest::Write(*values));
         if done(world, &replies) {
             return;
         }
@@ -85,7 +85,7 @@ fn a_leader_with_a_full_disk_transfers_leadership_to_a_server_with_space() {
     for _ in 0..100 {
         values += 1;
         let at = world.leader().expect("somebody leads");
-        assert!(!refused(&ask(&mut world, at, Ask::Write(values))));
+        assert!(!refused(&ask(&mut world, at, LedgerRequest::Write(values))));
     }
     assert_ne!(world.leader(), Some(full));
     assert_eq!(room(&world, full), DiskSpace::Reserve, "it follows as far as it can");
@@ -106,25 +106,25 @@ fn with_all_disks_full_writes_are_refused_and_reads_go_on() {
     run(&mut world, 1_000);
     let follower = world.ids().into_iter().find(|id| *id != old).expect("there are others");
     values += 1;
-    ask(&mut world, follower, Ask::Write(values));
+    ask(&mut world, follower, LedgerRequest::Write(values));
     values += 1;
     assert!(
-        refused(&ask(&mut world, follower, Ask::Write(values))),
+        refused(&ask(&mut world, follower, LedgerRequest::Write(values))),
         "not in the first answer only"
     );
     world.crash(old, true);
     run(&mut world, 6_000);
     let new = world.leader().expect("votes are written to full disks");
-    let replies = ask(&mut world, new, Ask::Read(1));
+    let replies = ask(&mut world, new, LedgerRequest::Read(1));
     assert!(matches!(replies[..], [LedgerReply::Read { read: 1, .. }]), "{replies:?}");
     values += 1;
-    assert!(refused(&ask(&mut world, new, Ask::Write(values))));
+    assert!(refused(&ask(&mut world, new, LedgerRequest::Write(values))));
     world.restart(old);
     run(&mut world, 3_000);
     world.ids().into_iter().for_each(|id| empty(&world, id));
     run(&mut world, 10_000);
     values += 1;
-    let replies = ask(&mut world, new, Ask::Write(values));
+    let replies = ask(&mut world, new, LedgerRequest::Write(values));
     assert!(
         replies.iter().any(|reply| matches!(reply, LedgerReply::Written { .. })),
         "{replies:?}"
@@ -151,7 +151,7 @@ fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
                 3..=8 => world.ids().into_iter().for_each(|id| fill(&world, id)),
                 9 => empty(&world, id),
                 _ => {
-                    world.request(id, Ask::Write(next)).expect("no property is violated");
+                    world.request(id, LedgerRequest::Write(next)).expect("no property is violated");
                     next += 1;
                 }
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random};
 use quorate_raft::Limits;
-use quorate_scenarios::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use quorate_scenarios::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use quorate_sim::{DiskOptions, PHYSICAL_SECTOR_BYTES, SimDisk, World, WorldOptions};
 use quorate_storage::Disk;
 
@@ -27,7 +27,7 @@ fn with_values() -> (World<Clerk>, NodeId, [NodeId; 2]) {
     run(&mut world, 3_000);
     let leader = world.leader().expect("somebody was elected");
     for value in FIRST_VALUE..FIRST_VALUE + VALUES {
-        world.request(leader, Ask::Write(value)).expect("no property is violated");
+        world.request(leader, LedgerRequest::Write(value)).expect("no property is violated");
         run(&mut world, 50);
     }
     run(&mut world, 1_000);
@@ -231,7 +231,9 @@ fn a_missing_older_segment_is_restored_from_the_leader() {
     world.restart(broken);
     // After the restart, the server writes to a new segment.
     run(&mut world, 1_000);
-    world.request(leader, Ask::Write(FIRST_VALUE + VALUES)).expect("no property is violated");
+    world
+        .request(leader, LedgerRequest::Write(FIRST_VALUE + VALUES))
+        .expect("no property is violated");
     run(&mut world, 1_000);
     world.crash(broken, true);
     let disk = world.disk(broken).expect("it has a disk");
@@ -265,7 +267,7 @@ fn with_a_snapshot() -> (World<Clerk>, NodeId, NodeId, String) {
     run(&mut world, 3_000);
     let leader = world.leader().expect("somebody was elected");
     for value in FIRST_VALUE..FIRST_VALUE + VALUES {
-        world.request(leader, Ask::Write(value)).expect("no property is violated");
+        world.request(leader, LedgerRequest::Write(value)).expect("no property is violated");
         run(&mut world, 50);
     }
     run(&mut world, 1_000);
@@ -337,7 +339,7 @@ fn a_single_server_with_a_corrupt_snapshot_refuses_to_start() {
         World::new(1, options, |node, seed| (Ledger::default(), Clerk::new(node, seed)));
     run(&mut world, 3_000);
     for value in FIRST_VALUE..FIRST_VALUE + VALUES {
-        world.request(NodeId(1), Ask::Write(value)).expect("no property is violated");
+        world.request(NodeId(1), LedgerRequest::Write(value)).expect("no property is violated");
         run(&mut world, 50);
     }
     world.crash(NodeId(1), true);
@@ -369,7 +371,7 @@ fn random_crashes_on_real_storage_lose_no_acknowledged_write() {
                 0 if world.up().count() > 1 => world.crash(id, random.chance_ppm(500_000)),
                 1 | 2 => world.restart(id),
                 _ => {
-                    world.request(id, Ask::Write(next)).expect("no property is violated");
+                    world.request(id, LedgerRequest::Write(next)).expect("no property is violated");
                     next += 1;
                 }
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_raft::Timing;
-use quorate_scenarios::ledger::{Ask, Clerk, Ledger, LedgerReply};
+use quorate_scenarios::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use quorate_sim::{LinkProfile, NetworkOptions, World, WorldOptions};
 
 const SLEEPS_AFTER: Duration = Duration::from_millis(500);
@@ -76,9 +76,9 @@ fn a_dead_leader_of_a_sleeping_group_is_replaced_within_a_second() {
 fn a_write_and_a_read_wake_a_sleeping_group() {
     for server in 1..=3 {
         let (mut world, _) = asleep(server);
-        world.request(NodeId(server), Ask::Write(7)).expect("no property is violated");
+        world.request(NodeId(server), LedgerRequest::Write(7)).expect("no property is violated");
         run(&mut world, Duration::from_millis(100));
-        world.request(NodeId(server), Ask::Read(1)).expect("no property is violated");
+        world.request(NodeId(server), LedgerRequest::Read(1)).expect("no property is violated");
         run(&mut world, Duration::from_millis(100));
         let replies = world.take_replies();
         assert!(
@@ -121,7 +121,7 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
                 5 if id != other => world.cut_one_way(id, other),
                 6 | 7 => world.heal(),
                 8 | 9 => {
-                    world.request(id, Ask::Write(next)).expect("no property is violated");
+                    world.request(id, LedgerRequest::Write(next)).expect("no property is violated");
                     next += 1;
                 }
                 _ => {}
@@ -134,7 +134,7 @@ fn random_faults_leave_no_group_hibernating_with_pending_work() {
         world.ids().into_iter().for_each(|id| world.restart(id));
         run(&mut world, Duration::from_secs(10));
         let last_words = world.now();
-        world.request(NodeId(1), Ask::Write(next)).expect("no property is violated");
+        world.request(NodeId(1), LedgerRequest::Write(next)).expect("no property is violated");
         run(&mut world, Duration::from_secs(20));
         written.extend(acknowledged_values(&mut world));
         assert_all_have(&world, &written, next, seed, last_words);

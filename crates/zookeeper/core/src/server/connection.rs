@@ -70,7 +70,7 @@ pub(super) struct Connection {
     pub(super) heard: Time,
     /// The number of bytes that have been passed to the driver but not yet confirmed as sent.
     pub(super) unread_bytes: usize,
-    /// If a `TellWhenOut` request is pending, the number of bytes in `unread_bytes` that it will
+    /// If a `NotifyWhenSent` request is pending, the number of bytes in `unread_bytes` that it will
     /// confirm.
     pub(super) asked_about: Option<usize>,
     /// When that request was made, on the session clock.
@@ -197,14 +197,14 @@ impl Connection {
     }
 
     /// Whether the handshake is complete.
-    pub(super) fn has_come_in(&self) -> bool {
+    pub(super) fn is_established(&self) -> bool {
         matches!(self.stage, Stage::Attached { .. } | Stage::ReadOnly)
     }
 
     /// The time on the session clock at which the connection will time out if it stays idle.
     pub(super) fn silent_at(&self) -> Time {
         let timeout = Duration::from_millis(self.timeout_ms.into());
-        self.heard + if self.has_come_in() { timeout + SILENCE_MARGIN } else { HELLO_MAX }
+        self.heard + if self.is_established() { timeout + SILENCE_MARGIN } else { HELLO_MAX }
     }
 
     /// Whether the connection is paused even though the client is still reading its replies. Such a

@@ -205,7 +205,7 @@ impl Server {
     pub(super) fn close_silent(&mut self, step: &mut Step) {
         let steady = self.liveness.steady;
         let is_silent = |c: &Connection| {
-            let is_excused = c.is_unheard() && c.has_come_in();
+            let is_excused = c.is_unheard() && c.is_established();
             !is_excused && steady > c.silent_at()
         };
         self.close_where(is_silent, step);

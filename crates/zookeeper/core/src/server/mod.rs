@@ -177,7 +177,7 @@ pub enum ClientRequest {
         /// The connection.
         connection: ConnectionId,
     },
-    /// All data written before [`ClientReply::TellWhenOut`] has been sent.
+    /// All data written before [`ClientReply::NotifyWhenSent`] has been sent.
     Out {
         /// The connection.
         connection: ConnectionId,
@@ -225,7 +225,7 @@ pub enum ClientReply {
     },
     /// Respond with [`ClientRequest::Out`] once the socket has accepted all data written so far. Reads are deferred
     /// until then. At most one such request is pending per connection.
-    TellWhenOut {
+    NotifyWhenSent {
         /// The connection.
         connection: ConnectionId,
     },

@@ -74,7 +74,7 @@ impl Replies {
 
 fn ask_when_out(connection: ConnectionId, known: &mut Connection, now: Time, step: &mut Step) {
     (known.asked_about, known.asked_at) = (Some(known.unread_bytes), now);
-    step.reply(ClientReply::TellWhenOut { connection });
+    step.reply(ClientReply::NotifyWhenSent { connection });
 }
 
 impl Server {
@@ -145,7 +145,7 @@ impl Server {
     /// Keeps a session alive while a packet takes long to cross the client's link.
     pub(super) fn note_progress(&mut self, connection: ConnectionId) {
         let known = self.connections.get_mut(&connection);
-        let Some(known) = known.filter(|known| known.has_come_in()) else { return };
+        let Some(known) = known.filter(|known| known.is_established()) else { return };
         known.heard = self.liveness.steady();
         if let Some(session) = known.session() {
             self.liveness.touch(session);

@@ -35,7 +35,7 @@ pub(crate) struct Bench {
     paused: Vec<ConnectionId>,
     /// Clients that have stopped reading.
     stalled: Vec<ConnectionId>,
-    /// Pending `TellWhenOut` requests.
+    /// Pending `NotifyWhenSent` requests.
     asked: Vec<(usize, ConnectionId)>,
     /// The pending read barriers, each with the server that requested it.
     pub(crate) barriers: Vec<(usize, RequestId)>,
@@ -199,7 +199,7 @@ impl Bench {
                 ServiceOutput::Reply(ClientReply::Write { connection, bytes }) => {
                     self.replies.entry(connection).or_default().extend_from_slice(&bytes);
                 }
-                ServiceOutput::Reply(ClientReply::TellWhenOut { connection }) => {
+                ServiceOutput::Reply(ClientReply::NotifyWhenSent { connection }) => {
                     self.asked.push((at, connection));
                 }
                 ServiceOutput::Reply(ClientReply::Close { connection }) => {
@@ -253,7 +253,7 @@ impl Bench {
         self.stalled.extend(stalled.then_some(client.connection));
     }
 
-    /// Answers the pending `TellWhenOut` requests, except for those of stalled clients. Returns
+    /// Answers the pending `NotifyWhenSent` requests, except for those of stalled clients. Returns
     /// whether any were answered.
     fn take_all(&mut self) -> bool {
         let (kept, asked): (Vec<_>, Vec<_>) = std::mem::take(&mut self.asked)

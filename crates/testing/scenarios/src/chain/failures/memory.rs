@@ -27,7 +27,7 @@ impl Fixture {
         self.order(node, Command::Measured(Memory { used_bytes, limit_bytes: 0 }));
     }
 
-    fn order(&mut self, node: NodeId, command: Command<(Ticket, Ask)>) {
+    fn order(&mut self, node: NodeId, command: Command<(Ticket, RegisterRequest)>) {
         self.run.peers.request(node, Request::Replica(MAIN, command));
         self.pass(TICK);
     }
