@@ -99,11 +99,11 @@ impl Client {
 
     async fn wait_for_session(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         distrust: &OnceLock<String>,
     ) -> Result<(), ConnectError> {
         let settled = self.state.wait_for(|state| *state != State::Connecting);
-        if let Ok(Ok(state)) = tokio::time::timeout(patience, settled).await
+        if let Ok(Ok(state)) = tokio::time::timeout(timeout, settled).await
             && matches!(*state, State::Connected { .. })
         {
             return Ok(());
@@ -111,7 +111,7 @@ impl Client {
         let servers = self.servers.join(",");
         Err(match distrust.get() {
             Some(cause) => ConnectError::Distrusted { servers, cause: cause.clone() },
-            None => ConnectError::Unreachable { servers, patience },
+            None => ConnectError::Unreachable { servers, patience: timeout },
         })
     }
 
@@ -369,7 +369,7 @@ fn session_options(servers: usize, options: &Options) -> SessionOptions {
         servers,
         timeout: options.session_timeout,
         connect_timeout: options.connect_timeout,
-        patience: options.patience,
+        queue_timeout: options.patience,
         packet_bytes_max: options.packet_bytes_max,
         // Randomize the order to spread clients across the servers.
         seed: std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), servers),

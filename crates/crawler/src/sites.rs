@@ -227,7 +227,7 @@ impl Visitor<'_> {
         pacing::pause(self.znodes, url, pause).await
     }
 
-    fn announce(&self, wish: &str) {
-        self.crawl.output.announce(&format!("{} {wish}", self.rules_url.authority()));
+    fn announce(&self, notice: &str) {
+        self.crawl.output.announce(&format!("{} {notice}", self.rules_url.authority()));
     }
 }

@@ -27,7 +27,7 @@ use crate::system::{Poller, now, random, read_clock};
 /// How often a busy primary polls for input.
 const BUSY_POLL: Duration = Duration::from_micros(200);
 /// How often the second thread checks whether the primary is in a long turn.
-const STAND_IN: Duration = Duration::from_millis(25);
+const LONG_TURN_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// A backup batches entries for this long, to avoid one context switch per entry.
 const REPLAY_BATCH: Duration = Duration::from_millis(2);
 const NO_POISON: &str = "a panic ends the process";
@@ -166,7 +166,7 @@ impl Host {
     fn stand_in(&self, cpu_seconds: u64) -> ! {
         let mut busy_since = read_clock(ClockId::ProcessCPUTime);
         loop {
-            std::thread::sleep(STAND_IN);
+            std::thread::sleep(LONG_TURN_CHECK_INTERVAL);
             let Ok(mut replica_io) = self.replica_io.try_lock() else { continue };
             let cpu = read_clock(ClockId::ProcessCPUTime);
             if self.has_progressed.swap(false, Ordering::Relaxed) {
@@ -177,7 +177,7 @@ impl Host {
                     "it computed for {cpu_seconds} s without waiting, reading or answering, and may be in an endless loop. Raise --cpu if it needs longer"
                 ));
             }
-            if now().since(replica_io.polled_at) >= STAND_IN {
+            if now().since(replica_io.polled_at) >= LONG_TURN_CHECK_INTERVAL {
                 replica_io.poll(Some(Duration::ZERO));
             }
         }

@@ -162,9 +162,11 @@ impl Files {
             failures += 1;
             let has_tried_all = failures % self.servers().len() == 0;
             // Give up early if no node has ever answered, because the addresses are probably wrong.
-            let is_hopeless = has_tried_all && !is_in_doubt && !self.pool().has_had_reply;
+            let should_give_up = has_tried_all && !is_in_doubt && !self.pool().has_had_reply;
             let is_parked = error.to_string().contains(PARKED);
-            if is_hopeless || is_parked || self.record_failure_and_check_timeout(&mut failing_since)
+            if should_give_up
+                || is_parked
+                || self.record_failure_and_check_timeout(&mut failing_since)
             {
                 return Err(if is_in_doubt { Error::Unknown } else { Error::Unreachable }(error));
             }

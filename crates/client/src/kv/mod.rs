@@ -151,7 +151,7 @@ impl From<CallError> for KvError {
 pub struct Kv {
     servers: Arc<Servers>,
     asked: mpsc::UnboundedSender<PendingCall>,
-    patience: Duration,
+    timeout: Duration,
     exactly_once: bool,
 }
 
@@ -181,8 +181,8 @@ impl Kv {
         let servers = Arc::new(Servers::new(channels, options.user));
         let (asked, asks) = mpsc::unbounded_channel();
         tokio::spawn(shell::run(servers.clone(), ClientId(u128::from_be_bytes(id)), asks));
-        let Options { patience, exactly_once, .. } = options;
-        Ok(Self { servers, asked, patience, exactly_once })
+        let Options { patience: timeout, exactly_once, .. } = options;
+        Ok(Self { servers, asked, timeout, exactly_once })
     }
 
     calls! {
@@ -231,11 +231,11 @@ impl Kv {
     /// Makes a call, retrying as needed. A write takes effect at most once.
     pub async fn call(&self, request: Request) -> Result<Response, KvError> {
         if request.is_write() && !self.exactly_once {
-            let done = tokio::time::timeout(self.patience, self.servers.write_once(&request));
+            let done = tokio::time::timeout(self.timeout, self.servers.write_once(&request));
             return done.await.unwrap_or(Err(KvError::Unknown));
         }
         let (reply_to, answer) = oneshot::channel();
-        let asked = PendingCall { request, timeout: self.patience, reply_to };
+        let asked = PendingCall { request, timeout: self.timeout, reply_to };
         self.asked.send(asked).map_err(|_| KvError::Unknown)?;
         match answer.await.unwrap_or(Answer::Unknown) {
             Answer::Done(response) => Ok(*response),

@@ -172,7 +172,10 @@ impl Session {
     }
 
     fn fail_timed_out(&mut self, now: Time, out: &mut Vec<Output>) {
-        while self.queue.front().is_some_and(|waiting| now >= waiting.since + self.options.patience)
+        while self
+            .queue
+            .front()
+            .is_some_and(|waiting| now >= waiting.since + self.options.queue_timeout)
         {
             let Some(waiting) = self.queue.pop_front() else { return };
             out.push(Output::Answer(waiting.id, Err(Failure::Refused(Refusal::NotConnected))));

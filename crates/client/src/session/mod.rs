@@ -53,7 +53,7 @@ pub(crate) struct SessionOptions {
     /// handshake.
     pub(crate) connect_timeout: Duration,
     /// How long a request may wait for a connection before it fails.
-    pub(crate) patience: Duration,
+    pub(crate) queue_timeout: Duration,
     /// The maximum size of a request or reply, in bytes.
     pub(crate) packet_bytes_max: usize,
     /// The random seed that determines the order in which servers are tried.
@@ -244,7 +244,7 @@ impl Session {
             Phase::Over(_) => return None,
         };
         let request_deadline = self.queue.front().map(|waiting| {
-            (waiting.since + self.options.patience, "a request that waited too long")
+            (waiting.since + self.options.queue_timeout, "a request that waited too long")
         });
         let closing =
             self.closing.map(|(_, since)| (since + CLOSE_TIMEOUT, "the end of the session"));

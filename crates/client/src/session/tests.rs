@@ -26,7 +26,7 @@ impl World {
             servers,
             timeout: Duration::from_secs(6),
             connect_timeout: Duration::from_secs(1),
-            patience: Duration::from_secs(10),
+            queue_timeout: Duration::from_secs(10),
             packet_bytes_max: 1000,
             seed: 7,
         };

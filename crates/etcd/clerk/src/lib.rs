@@ -324,8 +324,8 @@ impl Process for Clerk {
 
     fn deadline(&self) -> Option<(Time, &'static str)> {
         let waiting = self.waiting.iter().map(|flight| flight.until);
-        let flying = self.flights.values().map(InFlight::due);
-        waiting.chain(flying).min().map(|at| (at, "an answer that does not come"))
+        let in_flight = self.flights.values().map(InFlight::due);
+        waiting.chain(in_flight).min().map(|at| (at, "an answer that does not come"))
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Outputs) {

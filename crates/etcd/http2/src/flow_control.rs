@@ -122,11 +122,11 @@ impl Connection {
             return;
         };
         let window = state.send_window.min(self.send_window).max(0) as usize;
-        let goes_at_once = state.queue.is_empty()
+        let can_send_now = state.queue.is_empty()
             && self.line.is_empty()
             && data.len() <= window.min(self.peer.payload_max)
             && self.output.len() - self.written < OUTPUT_BYTES;
-        if goes_at_once {
+        if can_send_now {
             state.send_window -= data.len() as i64;
             self.send_window -= data.len() as i64;
             state.ours_ended = end;

@@ -303,10 +303,10 @@ impl<E: Exchange> Call<'_, E> {
         span: Span,
     ) -> Result<(Lookup, Option<Rc<Policy>>)> {
         let question = AccessRequest { bucket, key, ..self.question(Action::GetObject) };
-        let is_told =
+        let may_see_missing_bucket =
             question.is_granted() || (self.identity.key.is_none() && bucket == self.request.bucket);
         let found = match self.look_up(bucket, key, version, span).await {
-            Err(error) if error.code == Code::NoSuchBucket && !is_told => {
+            Err(error) if error.code == Code::NoSuchBucket && !may_see_missing_bucket => {
                 return Err(self.refuse(&question, &Denial::Ungranted));
             }
             found => found?,

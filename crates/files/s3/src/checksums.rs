@@ -150,8 +150,8 @@ impl Digests {
     /// Adds the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
-        let summers = self.sha256.iter_mut().chain(self.checksum.iter_mut().map(|(_, it)| it));
-        summers.for_each(|checksum_state| checksum_state.update(bytes));
+        let hashers = self.sha256.iter_mut().chain(self.checksum.iter_mut().map(|(_, it)| it));
+        hashers.for_each(|checksum_state| checksum_state.update(bytes));
     }
 
     /// Returns what describes an object, and the signed hash.

@@ -87,10 +87,10 @@ fn each_verdict_has_its_own_exit_code() {
     let no = stale.check(&[]);
     assert_eq!(no.code, Some(1), "{no:?}");
     assert!(no.out.contains("key x: A stale read: c2 saw 1"), "{no:?}");
-    let told: serde_json::Value =
+    let report: serde_json::Value =
         serde_json::from_str(&stale.check(&["--json"]).out).expect("one JSON object");
-    assert_eq!(told["answer"], "not linearizable");
-    assert_eq!(told["parts"][0]["breach"]["stuck"]["client"], 2);
+    assert_eq!(report["answer"], "not linearizable");
+    assert_eq!(report["parts"][0]["breach"]["stuck"]["client"], 2);
 
     let hard = HistoryFile::new("hard", hard().as_bytes());
     for limit in [["--timeout", "0"], ["--memory", "0"]] {

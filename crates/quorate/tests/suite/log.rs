@@ -60,7 +60,7 @@ fn write_batches(dir: &Path) {
     let options = StorageOptions { segment_bytes: 1 << 16, ..StorageOptions::default() };
     let disk = disk.expect("threads can be started");
     let (mut storage, _) = Storage::open(disk, identity, options).expect("an empty log opens");
-    let mut news = Vec::new();
+    let mut events = Vec::new();
     for index in 1..=3 {
         let id = EntryId::new(LogIndex(index), Term(4));
         let data = format!("set x={index}").into();
@@ -68,10 +68,10 @@ fn write_batches(dir: &Path) {
         let entries = vec![Entry::new(id, EntryKind::Command, data)];
         let record = Record { hard_state, entries, ..Record::default() };
         storage.persist(GroupId::COORDINATION, WriteMark(index), record);
-        storage.flush(Time::ZERO, &mut news);
+        storage.flush(Time::ZERO, &mut events);
         let durable = |event: &StorageEvent| matches!(event, StorageEvent::Persisted { mark, .. } if mark.0 == index);
-        while !news.iter().any(durable) {
-            storage.complete(completions.recv().expect("the disk answers"), &mut news);
+        while !events.iter().any(durable) {
+            storage.complete(completions.recv().expect("the disk answers"), &mut events);
         }
     }
 }
@@ -173,7 +173,7 @@ fn verify_predicts_whether_a_node_would_start_repair_or_refuse() {
 fn each_kind_of_wrong_directory_gets_its_own_hint() {
     let written = Written::new("foreign");
     let dir = written.0.with_extension("others");
-    let told = |path: &Path| {
+    let error_for = |path: &Path| {
         let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["log", "inspect"])
             .arg(path)
@@ -189,10 +189,10 @@ fn each_kind_of_wrong_directory_gets_its_own_hint() {
     ] {
         let one = dir.join(word.replace(' ', "-"));
         std::fs::create_dir_all(one.join(inside)).expect("a directory can be made");
-        let text = told(&one);
+        let text = error_for(&one);
         assert!(text.contains(word), "{text}");
     }
-    assert!(told(&written.0.join("log")).contains("inside a data directory"));
-    assert!(told(Path::new("/nonexistent/quorate")).contains("is the path right?"));
+    assert!(error_for(&written.0.join("log")).contains("inside a data directory"));
+    assert!(error_for(Path::new("/nonexistent/quorate")).contains("is the path right?"));
     std::fs::remove_dir_all(dir).expect("it can be removed");
 }

@@ -198,7 +198,7 @@ impl Pacer {
             let summary = format!("stopped the rolling restart: {cause}");
             return propose(Restart { end: Some(End::Stopped(cause)), ..restart }, summary);
         }
-        let is_calm = now.since(self.whole_since?) >= STABLE_FOR;
+        let is_stable = now.since(self.whole_since?) >= STABLE_FOR;
         match (restart.turn, restart.next_node(survey)) {
             (Some(turn), _) if !turn.is_granted => {
                 let summary = format!("{} may restart", turn.node);
@@ -209,7 +209,7 @@ impl Pacer {
             }
             (Some(_), _) if restart.wish.by_command => None,
             (Some(turn), _) => Some(Step::Restart { node: turn.node, run: turn.run }),
-            (None, _) if !is_calm => None,
+            (None, _) if !is_stable => None,
             (None, Some(node)) => {
                 let run = survey.reports.get(&node)?.run;
                 let turn = Some(Turn { node, run, is_granted: false });

@@ -344,8 +344,8 @@ mod tests {
         let port = Port::bind("127.0.0.1:0", "clients").unwrap();
         let address = port.listener.local_addr().unwrap();
         let timeout = Duration::from_secs(20);
-        let knock = |_| TcpStream::connect_timeout(&address, timeout).unwrap();
-        let waiting: Vec<TcpStream> = (0..CLIENTS).map(knock).collect();
+        let connect = |_| TcpStream::connect_timeout(&address, timeout).unwrap();
+        let waiting: Vec<TcpStream> = (0..CLIENTS).map(connect).collect();
         assert_eq!(waiting.len(), CLIENTS);
     }
 

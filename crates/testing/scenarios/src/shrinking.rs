@@ -107,12 +107,12 @@ impl<R: Scripted> Shrinking<'_, R> {
         while found && self.runs > 0 {
             found = false;
             for simplifications in self.script.profile.simplifications() {
-                let stormy = std::mem::replace(&mut self.script.profile, simplifications);
+                let original_profile = std::mem::replace(&mut self.script.profile, simplifications);
                 if self.fails(decisions) {
                     found = true;
                     break;
                 }
-                self.script.profile = stormy;
+                self.script.profile = original_profile;
             }
         }
     }

@@ -158,12 +158,12 @@ impl Cluster {
     }
 
     /// Whether every group has an undisputed leader that satisfies the predicate.
-    fn leaders_agree(&self, says: impl Fn(&Raft) -> bool) -> bool {
+    fn leaders_agree(&self, predicate: impl Fn(&Raft) -> bool) -> bool {
         let has_begun = |group: &GroupId| {
             group.begins_with_cluster() || self.rafts(*group).any(Raft::has_begun)
         };
         let mut groups = self.group_ids().into_iter().filter(has_begun);
-        groups.all(|group| self.undisputed_leader(group).is_some_and(&says))
+        groups.all(|group| self.undisputed_leader(group).is_some_and(&predicate))
     }
 
     /// Returns the group's leader, provided that it has the highest term and has committed an entry

@@ -363,8 +363,8 @@ mod tests {
             event(wrote).to_json(),
             r#"{"t":12418000000,"e":"wrote","n":2,"mark":9,"truncated":17,"entries":[[17,3],[18,3]]}"#
         );
-        let said = TraceEventKind::Note { node: None, text: "a \"quote\"\n".into() };
-        assert_eq!(event(said).to_json(), r#"{"t":12418000000,"e":"said","text":"a \"quote\"\n"}"#);
+        let note = TraceEventKind::Note { node: None, text: "a \"quote\"\n".into() };
+        assert_eq!(event(note).to_json(), r#"{"t":12418000000,"e":"said","text":"a \"quote\"\n"}"#);
     }
 
     #[test]

@@ -143,7 +143,7 @@ impl Request {
             .or(self.txn.map(Body::Txn));
         let leases =
             self.lease_grant.map(Body::LeaseGrant).or(self.lease_revoke.map(Body::LeaseRevoke));
-        let house = self.compaction.map(Body::Compact).or(self.alarm.map(Body::Alarm));
+        let maintenance = self.compaction.map(Body::Compact).or(self.alarm.map(Body::Alarm));
         let added = self.user_add.map(|mut user| {
             hashed(&mut user.password, &mut user.hashed_password, hash);
             AuthChange::UserAdd(user)
@@ -165,7 +165,7 @@ impl Request {
         let permissions =
             permissions.or(self.role_revoke_permission.map(AuthChange::RoleRevokePermission));
         let change = auth.or(users).or(granted).or(roles).or(permissions).map(Body::Auth);
-        keys.or(leases).or(house).or(change)
+        keys.or(leases).or(maintenance).or(change)
     }
 }
 

@@ -143,9 +143,9 @@ impl Wal {
             Record::decode(bytes).map_err(|_| damaged("a record is malformed"))?;
         if kind == kind::CHECKSUM {
             // Each file starts with the final checksum of the previous file.
-            let goes_on = self.checksum.is_none_or(|before| before == checksum);
+            let is_continuous = self.checksum.is_none_or(|before| before == checksum);
             self.checksum = Some(checksum);
-            return if goes_on {
+            return if is_continuous {
                 Ok(())
             } else {
                 Err(damaged("the file before this one lacks its end"))

@@ -156,7 +156,7 @@ impl<'a> ChunkHealth<'a> {
     /// Whether moving the chunk to `receiver` would even out disk usage. The margin keeps chunks
     /// from moving back and forth.
     fn balances_usage(&self, receiver: &Server, margin: f64) -> bool {
-        let is_fuller = |giver: &Server| giver.usage(-margin) > receiver.usage(margin) * IMBALANCE;
+        let is_fuller = |donor: &Server| donor.usage(-margin) > receiver.usage(margin) * IMBALANCE;
         self.good.len() == self.wanted
             && receiver.usage(0.0) <= self.servers.summary.usage_mean
             && self.good.iter().any(|server| is_fuller(server))

@@ -166,9 +166,10 @@ impl Proposals {
     pub(super) fn deadline(&self) -> Option<Time> {
         let oldest = self.queue.front().into_iter().chain(self.slow.front());
         let queued = oldest.map(|(_, _, expires)| *expires).min();
-        let flying = self.flights.front().map(|flight| flight.expires.min(self.flights.timer.at));
+        let in_flight =
+            self.flights.front().map(|flight| flight.expires.min(self.flights.timer.at));
         let can_launch = self.can_launch() || self.can_launch_slow();
-        [can_launch.then_some(Time::ZERO), queued, flying].into_iter().flatten().min()
+        [can_launch.then_some(Time::ZERO), queued, in_flight].into_iter().flatten().min()
     }
 
     pub(super) fn wake(&mut self, now: Time) -> Vec<Proposal> {

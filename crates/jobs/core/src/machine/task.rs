@@ -64,8 +64,9 @@ impl Task {
 
     /// The number of times that the task failed or lost its output on a node.
     pub(crate) fn failures_on(&self, node: NodeId) -> usize {
-        let setbacks = self.with(AttemptState::Failed).chain(self.with(AttemptState::OutputLost));
-        setbacks.filter(|(_, attempt)| attempt.worker.node == node).count()
+        let failed_or_lost =
+            self.with(AttemptState::Failed).chain(self.with(AttemptState::OutputLost));
+        failed_or_lost.filter(|(_, attempt)| attempt.worker.node == node).count()
     }
 
     /// Returns the record on which each failed attempt failed, if known.

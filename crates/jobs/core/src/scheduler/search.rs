@@ -150,12 +150,12 @@ impl<'a> Search<'a> {
         let job = self.job;
         let id = self.job.next_attempt(self.kind, number);
         let task = job.task(id).filter(|_| !plan.chosen.contains(&id) && job.may_start(id))?;
-        let setbacks = |host: &Host| {
+        let failures_on = |host: &Host| {
             let is_there = job.runs(id.kind, id.task).any(|(_, worker)| worker == host.worker);
             (!is_there).then(|| task.failures_on(host.worker.node))
         };
-        let own = setbacks(host)?;
-        if own > 0 && self.usable.iter().filter_map(setbacks).any(|other| other < own) {
+        let own = failures_on(host)?;
+        if own > 0 && self.usable.iter().filter_map(failures_on).any(|other| other < own) {
             return None;
         }
         let node = host.worker.node;

@@ -26,17 +26,17 @@ If there is still no space, the next write raises the alarm again.")]
 impl Alarm {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), KvError> {
         let raised = ask(client, AlarmAction::Get, pb::AlarmMember::default()).await?;
-        let told = match self {
+        let reported = match self {
             Self::List => raised,
             Self::Disarm => disarm(client, raised).await?,
         };
         if json {
-            let alarms: Vec<Value> = told.iter().map(value).collect();
+            let alarms: Vec<Value> = reported.iter().map(value).collect();
             print_result(&json!({ "alarms": alarms }).to_string());
-        } else if told.is_empty() {
+        } else if reported.is_empty() {
             print_message("no alarm is raised");
         } else {
-            told.iter().for_each(|alarm| print_result(&line(alarm)));
+            reported.iter().for_each(|alarm| print_result(&line(alarm)));
         }
         Ok(())
     }

@@ -129,22 +129,22 @@ pub(super) async fn observe(
 ) -> Result<(), KvError> {
     let request = v3electionpb::LeaderRequest { name: election.to_string().into() };
     if !follow {
-        let told = client.once("/v3electionpb.Election/Leader", &request).await?;
-        print_leader(&told, json);
+        let response = client.once("/v3electionpb.Election/Leader", &request).await?;
+        print_leader(&response, json);
         return Ok(());
     }
     loop {
         let method = "/v3electionpb.Election/Observe";
         let mut leaders = client.begin::<v3electionpb::LeaderResponse>(method, &request).await?;
-        while let Some(Ok(told)) = leaders.next().await {
-            print_leader(&told, json);
+        while let Some(Ok(response)) = leaders.next().await {
+            print_leader(&response, json);
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-fn print_leader(told: &v3electionpb::LeaderResponse, json: bool) {
-    let kv = told.kv.clone().unwrap_or_default();
+fn print_leader(response: &v3electionpb::LeaderResponse, json: bool) {
+    let kv = response.kv.clone().unwrap_or_default();
     print(json, &key_value(&kv), &format!("{} {}", shown(&kv.key), shown(&kv.value)));
 }
 

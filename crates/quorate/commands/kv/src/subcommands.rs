@@ -287,7 +287,7 @@ async fn keep_alive(client: &Client, id: i64, once: bool, json: bool) -> Result<
 /// Asks each server for its own status. The exit code is 1 unless a majority of the servers
 /// respond.
 async fn status((servers, options): (&[String], &Options), json: bool) -> Result<Done, Failure> {
-    let mut told = Vec::new();
+    let mut statuses = Vec::new();
     let mut answered = 0;
     for server in servers {
         let reply = status_of(server, options).await;
@@ -299,13 +299,13 @@ async fn status((servers, options): (&[String], &Options), json: bool) -> Result
                 (value, format!("{server}  does not answer: {error}"))
             }
         };
-        told.push(value);
+        statuses.push(value);
         if !json {
             print_result(&text);
         }
     }
     if json {
-        print_result(&json!({ "servers": told }).to_string());
+        print_result(&json!({ "servers": statuses }).to_string());
     }
     Ok(if answered > servers.len() / 2 { Done::Yes } else { Done::No })
 }

@@ -61,8 +61,11 @@ mod tests {
     #[test]
     fn binary_values_and_lease_ids_use_hexadecimal() {
         let kv = KeyValue { key: "k".into(), value: vec![0xff, 0].into(), ..Default::default() };
-        let told = key_value(&kv);
-        assert_eq!((told["key"].as_str(), told["value_hex"].as_str()), (Some("k"), Some("ff00")));
+        let printed = key_value(&kv);
+        assert_eq!(
+            (printed["key"].as_str(), printed["value_hex"].as_str()),
+            (Some("k"), Some("ff00"))
+        );
         assert_eq!(lease("ffffffffffffffff"), Ok(-1));
         assert!(lease("no").is_err());
     }

@@ -376,12 +376,13 @@ impl<M: HistoryFormat> Report<'_, M> {
     }
 
     fn part(&self, part: &Part) -> Value {
-        let told = |ids: &[OpId]| ids.iter().map(|id| self.operation(*id)).collect::<Vec<_>>();
+        let describe_all =
+            |ids: &[OpId]| ids.iter().map(|id| self.operation(*id)).collect::<Vec<_>>();
         let breach = part.breach.as_ref().map(|breach| {
             json!({
                 "why": breach.why,
                 "stuck": self.operation(breach.stuck),
-                "core": breach.core.as_deref().map(told),
+                "core": breach.core.as_deref().map(describe_all),
                 "linearizable_prefix": part.order.len(),
             })
         });

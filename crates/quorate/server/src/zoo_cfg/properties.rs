@@ -35,19 +35,19 @@ fn is_blank(c: char) -> bool {
 /// Drops comments and joins continuation lines. Returns each line with its number.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
-    let mut goes_on = false;
+    let mut is_continued = false;
     for (at, line) in text.split('\n').enumerate() {
         let line = line.trim_start_matches(is_blank);
-        if !goes_on {
+        if !is_continued {
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
             lines.push((at + 1, String::new()));
         }
         let backslashes = line.chars().rev().take_while(|c| *c == '\\').count();
-        goes_on = backslashes % 2 == 1;
+        is_continued = backslashes % 2 == 1;
         if let Some((_, whole)) = lines.last_mut() {
-            whole.push_str(&line[..line.len() - usize::from(goes_on)]);
+            whole.push_str(&line[..line.len() - usize::from(is_continued)]);
         }
     }
     lines

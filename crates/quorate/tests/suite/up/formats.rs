@@ -311,7 +311,7 @@ async fn keys(cluster: &Cluster) {
         revision,
         ..Default::default()
     };
-    let told = |kvs: &[mvccpb::KeyValue]| -> Vec<String> {
+    let describe = |kvs: &[mvccpb::KeyValue]| -> Vec<String> {
         let text = |kv: &mvccpb::KeyValue| {
             let key = String::from_utf8_lossy(&kv.key);
             let value = String::from_utf8_lossy(&kv.value);
@@ -323,10 +323,10 @@ async fn keys(cluster: &Cluster) {
         kvs.iter().map(text).collect()
     };
     let reply = client.range(range(0)).await.unwrap();
-    assert_eq!(told(&reply.kvs), EXPECTED_KEYS);
+    assert_eq!(describe(&reply.kvs), EXPECTED_KEYS);
     let past = client.range(range(5)).await.unwrap();
     assert_eq!(
-        told(&past.kvs),
+        describe(&past.kvs),
         ["k/counted=three at 4 of 2, version 3", "k/deleted=gone at 5 of 5, version 1"]
     );
     assert!(client.range(range(2)).await.is_err(), "revision 2 was compacted");

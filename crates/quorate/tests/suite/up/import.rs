@@ -18,7 +18,7 @@ fn import(words: &[&str]) -> Ran {
     Directory::new().run(&[&["import"], words].concat())
 }
 
-fn told(ran: &Ran) -> Value {
+fn json_output(ran: &Ran) -> Value {
     assert_eq!(ran.code, 0, "{ran:?}");
     serde_json::from_str(&ran.stdout).unwrap()
 }
@@ -33,16 +33,17 @@ fn a_separate_log_directory_is_reported_missing_until_it_is_given() {
     assert!(refused.stderr.contains("acknowledged writes may be missing"), "{refused:?}");
     assert!(refused.stderr.contains("--log-from"), "{refused:?}");
     assert!(refused.stdout.contains("found     24 znodes"), "{refused:?}");
-    let taken = told(&import(&["zookeeper", "--from", &data, "--allow-incomplete", "--json"]));
+    let taken =
+        json_output(&import(&["zookeeper", "--from", &data, "--allow-incomplete", "--json"]));
     assert_eq!(taken["lacking"].as_array().unwrap().len(), 1, "{taken}");
     assert_eq!(taken["znodes"], 24);
-    let all = told(&import(&["zookeeper", "--from", &data, "--log-from", &logs, "--json"]));
+    let all = json_output(&import(&["zookeeper", "--from", &data, "--log-from", &logs, "--json"]));
     assert_eq!(all["znodes"], 29);
     let place = Directory::new();
     let configuration = place.path.join("zoo.cfg");
     std::fs::write(&configuration, format!("dataDir: {data}\ndataLogDir: {logs}\n")).unwrap();
     let configuration = configuration.display().to_string();
-    assert_eq!(told(&import(&["zookeeper", "--zoo-cfg", &configuration, "--json"])), all);
+    assert_eq!(json_output(&import(&["zookeeper", "--zoo-cfg", &configuration, "--json"])), all);
 }
 
 /// ZK-19: a damaged snapshot is skipped regardless of its compression format. The logs are then
@@ -73,8 +74,12 @@ fn a_damaged_compressed_snapshot_is_skipped() {
             .unwrap();
         }
         std::fs::write(place.path.join(name), bytes).unwrap();
-        let found =
-            told(&import(&["zookeeper", "--from", &place.path.display().to_string(), "--json"]));
+        let found = json_output(&import(&[
+            "zookeeper",
+            "--from",
+            &place.path.display().to_string(),
+            "--json",
+        ]));
         assert!(found["read"][0].to_string().contains(&format!("damaged   {name}")), "{found}");
         assert_eq!(found["znodes"], 29, "{name}: {found}");
     }
@@ -92,11 +97,11 @@ fn writes_found_only_in_the_etcd_wal_are_imported() {
     assert_eq!(alone.code, 65, "{alone:?}");
     assert!(alone.stderr.contains("acknowledged writes may be missing"), "{alone:?}");
     let node = place.path.join("n1").display().to_string();
-    let found = told(&import(&["etcd", "--from", &member, "--to", &node, "--json"]));
+    let found = json_output(&import(&["etcd", "--from", &member, "--to", &node, "--json"]));
     let counts =
         ["revision", "keys", "leases", "users", "compacted"].map(|name| found[name].as_i64());
     assert_eq!(counts, [36, 13, 1, 2, 20].map(Some), "{found}");
-    let named = told(&import(&["etcd", "--from", &files("etcd/member/snap/db"), "--json"]));
+    let named = json_output(&import(&["etcd", "--from", &files("etcd/member/snap/db"), "--json"]));
     assert_eq!(named["read"], found["read"]);
 
     let cluster = Cluster::start_on(place);

@@ -66,9 +66,9 @@ fn a_write_is_read_and_watched_at_every_server() {
                 let read = reader.range(get("k")).await.unwrap();
                 assert_eq!(values(&read.kvs), [value.as_bytes()]);
             }
-            let told = watching.next().await.unwrap().unwrap();
-            assert_eq!(told.header.unwrap().revision, revision);
-            assert_eq!(told.events[0].kv.as_ref().unwrap().value, value);
+            let response = watching.next().await.unwrap().unwrap();
+            assert_eq!(response.header.unwrap().revision, revision);
+            assert_eq!(response.events[0].kv.as_ref().unwrap().value, value);
         }
         let refused = clients[0].put(put("", "v")).await;
         let words = refused.unwrap_err().to_string();
@@ -254,8 +254,8 @@ fn graceful_shutdown_sends_goaway() {
         |event: &Event| matches!(event, Event::Trailers { stream, .. } if *stream == call);
     while !answered(&next(&mut http).expect("an answer")) {}
     signal(node["pid"].as_u64().unwrap(), rustix::process::Signal::TERM);
-    let said = next(&mut http);
-    assert!(matches!(said, Some(Event::GoAway { code: ErrorCode::NO_ERROR })), "{said:?}");
+    let received = next(&mut http);
+    assert!(matches!(received, Some(Event::GoAway { code: ErrorCode::NO_ERROR })), "{received:?}");
 }
 
 /// KV-8: a health watch on an unknown service reports the service as unknown and stays open, as

@@ -243,17 +243,17 @@ fn status_reports_when_no_majority_has_undamaged_logs() {
     }
     let _up = cluster.directory.up(3, cluster.offset);
     let directory = cluster.directory.path.display().to_string();
-    let mut told = String::new();
+    let mut output = String::new();
     until("status says that nobody can lead", || {
         let ran = cluster.directory.run(&["status", "--dir", &directory]);
-        told = ran.stdout;
-        ran.code == 1 && told.contains("no majority with undamaged data is up")
+        output = ran.stdout;
+        ran.code == 1 && output.contains("no majority with undamaged data is up")
     });
     for node in 1..=3 {
         let lacks = format!("n{node} lacks some of the log of group coordination: entry ");
-        assert!(told.contains(&lacks), "{told}");
+        assert!(output.contains(&lacks), "{output}");
     }
-    assert!(told.contains("quorate restore"), "no way out: {told}");
+    assert!(output.contains("quorate restore"), "no way out: {output}");
 }
 
 /// Bad arguments, a bad configuration and an unusable directory each have their own exit code and advice.

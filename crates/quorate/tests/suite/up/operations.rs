@@ -12,24 +12,24 @@ fn doctor_passes_on_a_running_cluster() {
     let cluster = Cluster::start(3);
     let directory = cluster.directory.path.display().to_string();
     let ran = cluster.directory.run(&["doctor", "--dir", &directory, "--json"]);
-    let told: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
-    let findings = told["findings"].as_array().unwrap();
+    let report: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
+    let findings = report["findings"].as_array().unwrap();
     let found = |topic: &str, word: &str| {
         let about = findings.iter().filter(|finding| finding["topic"] == topic);
         about.filter(|finding| finding["what"].as_str().unwrap().contains(word)).count()
     };
-    assert_eq!(found("ports", "in use by this node"), 24, "{told:#}");
-    assert_eq!(found("ports", "answers"), 6, "{told:#}");
-    assert_eq!(found("clocks", "agrees"), 6, "{told:#}");
-    assert_eq!(found("disk", "fdatasync of"), 3, "{told:#}");
+    assert_eq!(found("ports", "in use by this node"), 24, "{report:#}");
+    assert_eq!(found("ports", "answers"), 6, "{report:#}");
+    assert_eq!(found("clocks", "agrees"), 6, "{report:#}");
+    assert_eq!(found("disk", "fdatasync of"), 3, "{report:#}");
     // Ignore findings about the test machine's disk.
     let own =
         findings.iter().filter(|f| !["disk", "limits"].contains(&f["topic"].as_str().unwrap()));
-    assert!(own.clone().all(|finding| finding["level"] != "bad"), "{told:#}");
+    assert!(own.clone().all(|finding| finding["level"] != "bad"), "{report:#}");
     // The cluster id has the form that `quorate format --cluster` takes.
     let status = cluster.status();
     let id = status[0]["cluster"].as_str().unwrap();
-    assert_eq!(found("configuration", &format!("of cluster {id}")), 3, "{id}: {told:#}");
+    assert_eq!(found("configuration", &format!("of cluster {id}")), 3, "{id}: {report:#}");
 }
 
 /// With `--log-format json`, each log line is a JSON object.
@@ -81,15 +81,15 @@ fn a_backup_has_znodes_and_keys() {
     run(&["kv", "--servers", &at("etcd"), "put", "kept", "value"]);
     let place = Directory::new();
     let file = place.path.join("backup").display().to_string();
-    let told = run(&["backup", "--admin", &at("admin"), "--to", &file, "--json"]);
-    let told: Value = serde_json::from_str(&told).unwrap();
-    assert_eq!((&told["keys"], &told["revision"]), (&1.into(), &2.into()), "{told}");
+    let report = run(&["backup", "--admin", &at("admin"), "--to", &file, "--json"]);
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!((&report["keys"], &report["revision"]), (&1.into(), &2.into()), "{report}");
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     let to = place.path.join("n1").display().to_string();
     let restored = run(&["restore", "--from", &file, "--to", &to, "--json"]);
     let restored: Value = serde_json::from_str(&restored).unwrap();
-    assert_eq!(restored["founded"]["keys"], told["keys"], "{restored}");
-    assert_eq!(restored["founded"]["znodes"], told["znodes"], "{restored}");
+    assert_eq!(restored["founded"]["keys"], report["keys"], "{restored}");
+    assert_eq!(restored["founded"]["znodes"], report["znodes"], "{restored}");
 }
 
 /// ZK-19: without a majority, a backup might be stale. The command therefore fails quickly and

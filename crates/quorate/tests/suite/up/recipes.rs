@@ -101,15 +101,17 @@ async fn one_of_many_is_chosen(cluster: &Cluster) {
         });
     }
     let mut won = Vec::new();
-    let mut told = BTreeSet::new();
+    let mut reported_winners = BTreeSet::new();
     while let Some(chosen) = choosing.join_next().await {
         match chosen.unwrap().unwrap() {
             (name, Choice::Won(held)) => won.push((name, held)),
-            (_, Choice::Lost(name)) => drop(told.insert(String::from_utf8(name).unwrap())),
+            (_, Choice::Lost(name)) => {
+                reported_winners.insert(String::from_utf8(name).unwrap());
+            }
         }
     }
     assert_eq!(won.len(), 1, "several won");
-    assert_eq!(told, BTreeSet::from([won[0].0.clone()]));
+    assert_eq!(reported_winners, BTreeSet::from([won[0].0.clone()]));
 }
 
 /// ZK-16: readers share the lock, a writer holds it alone, and the queue is fair.
@@ -276,8 +278,8 @@ fn a_lagging_server_does_not_let_a_client_through_a_closed_barrier() {
 
 /// Cuts or heals a link between two members, as the playground's page does.
 fn cut_link(cluster: &Cluster, link: [usize; 2], cut: bool) {
-    let said = cluster.stdout();
-    let (_, address) = said.split_once("Playground: http://").unwrap();
+    let output = cluster.stdout();
+    let (_, address) = output.split_once("Playground: http://").unwrap();
     let (host, rest) = address.split_once('/').unwrap();
     let key = rest.trim_start_matches('#').split_whitespace().next().unwrap();
     let body = serde_json::json!({ "link": link, "cut": cut }).to_string();
@@ -310,10 +312,10 @@ fn releasing_a_queued_lock_wakes_only_the_next_waiter() {
         });
         let in_line = in_line.await;
         println!("notifications a release, 100 waiters: simple {simple:?}, in line {in_line:?}");
-        assert!(in_line.iter().all(|told| *told <= 1), "{in_line:?}");
+        assert!(in_line.iter().all(|notified| *notified <= 1), "{in_line:?}");
         // The first release wakes all 100 waiters, the second wakes the remaining 99, and so on.
         assert!(
-            simple.iter().zip((0..=100).rev()).all(|(told, waiting)| *told >= waiting),
+            simple.iter().zip((0..=100).rev()).all(|(notified, waiting)| *notified >= waiting),
             "{simple:?}"
         );
     });
@@ -344,17 +346,17 @@ where
         }
         before
     };
-    let mut told = Vec::new();
+    let mut notified = Vec::new();
     let mut before = settled().await;
     for _ in 0..5 {
         held.release().await.unwrap();
         held = holding.recv().await.unwrap();
         let after = settled().await;
-        told.push(after - before);
+        notified.push(after - before);
         before = after;
     }
     waiting.abort_all();
-    told
+    notified
 }
 
 /// ZK-15: a holder that is paused for longer than its session timeout loses the lock without

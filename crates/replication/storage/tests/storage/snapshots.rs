@@ -374,7 +374,7 @@ fn snapshots_are_paced() {
     let mut bench = Bench::new(options);
     let piece = Bytes::from(vec![7; 1_000]);
     bench.storage.snapshot(G1, SnapshotOutput::Begin { meta: meta(4) }, &mut bench.events);
-    let mut told_at = Vec::new();
+    let mut reported_at = Vec::new();
     let mut now = Time::ZERO;
     for i in 0..4 {
         let write = SnapshotOutput::Write { offset: i * 1_000, bytes: piece.clone() };
@@ -385,9 +385,9 @@ fn snapshots_are_paced() {
             bench.flush_at(now);
         }
         assert_eq!(bench.events.drain(..).count(), 1);
-        told_at.push(now.since(Time::ZERO).as_millis());
+        reported_at.push(now.since(Time::ZERO).as_millis());
     }
-    assert_eq!(told_at, [0, 250, 500, 750]);
+    assert_eq!(reported_at, [0, 250, 500, 750]);
 }
 
 /// ZK-19: a finished snapshot can be read on its own as a backup. Any corrupt or missing byte is detected.

@@ -67,7 +67,7 @@ impl Model for Set {
         let fits = match output {
             None => true,
             Some(Output::Done) => changes,
-            Some(told) => *told == truth,
+            Some(answer) => *answer == truth,
         };
         match (fits, next == *state) {
             (false, _) => Step::Impossible,
@@ -90,17 +90,17 @@ impl Model for Set {
     }
 
     fn describe(&self, input: &Input, output: Option<&Output>) -> String {
-        let told = match output {
+        let answer = match output {
             None => " ?".to_owned(),
             Some(Output::Done) => String::new(),
             Some(Output::Told(yes)) => format!(" = {}", if *yes { "yes" } else { "no" }),
             Some(Output::Members(members)) => format!(" = {}", self.describe_state(members)),
         };
         match input {
-            Input::Add(value) => format!("add {value}{told}"),
-            Input::Remove(value) => format!("remove {value}{told}"),
-            Input::Contains(value) => format!("contains {value}{told}"),
-            Input::Read => format!("read{told}"),
+            Input::Add(value) => format!("add {value}{answer}"),
+            Input::Remove(value) => format!("remove {value}{answer}"),
+            Input::Contains(value) => format!("contains {value}{answer}"),
+            Input::Read => format!("read{answer}"),
         }
     }
 
@@ -121,7 +121,7 @@ impl HistoryFormat for Set {
         outcome: Outcome<Value>,
     ) -> Result<ParsedOperation<Self>, String> {
         let value = invocation.value.clone();
-        let told = |value| match value {
+        let parse_answer = |value| match value {
             Value::Bool(yes) => Ok(Output::Told(yes)),
             other => Err(format!("`contains` is answered by true or false, not {other}")),
         };
@@ -135,7 +135,7 @@ impl HistoryFormat for Set {
         Ok(match &*invocation.f {
             "add" => (Input::Add(value), parse_outcome(outcome, changed)?),
             "remove" => (Input::Remove(value), parse_outcome(outcome, changed)?),
-            "contains" => (Input::Contains(value), parse_outcome(outcome, told)?),
+            "contains" => (Input::Contains(value), parse_outcome(outcome, parse_answer)?),
             "read" => (Input::Read, parse_outcome(outcome, members)?),
             other => return Err(unknown_name("set", other, "add, remove, contains, read")),
         })

@@ -559,9 +559,9 @@ fn lease_outlives_the_link(lab: &mut Lab) -> Checked {
         lab.sleep(ELECTION)?;
         lab.world.cut(old, follower);
         lab.world.hang_up(old, follower);
-        let heirs = [follower, candidate];
-        poll(lab, |lab| heirs.iter().any(|node| leads(lab, *node)))?;
-        let new = heirs.into_iter().find(|node| leads(lab, *node));
+        let successors = [follower, candidate];
+        poll(lab, |lab| successors.iter().any(|node| leads(lab, *node)))?;
+        let new = successors.into_iter().find(|node| leads(lab, *node));
         let value = lab.any();
         if let Some(new) = new
             && let Some(started) = lab.start(new, value)?

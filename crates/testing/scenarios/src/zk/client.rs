@@ -707,9 +707,9 @@ impl Client {
         let Reading { generation: Some(generation), events, found } = &self.reading else {
             return Ok(());
         };
-        let untold = *events == self.ready_events;
-        history.configurations += u64::from(untold && found.len() == CONFIG.len());
-        if untold && found.iter().any(|value| value != generation) {
+        let has_no_new_event = *events == self.ready_events;
+        history.configurations += u64::from(has_no_new_event && found.len() == CONFIG.len());
+        if has_no_new_event && found.iter().any(|value| value != generation) {
             let what = format!(
                 "{:?} saw the ready file of {generation}, was told nothing, and read {found:?}",
                 self.id

@@ -205,8 +205,8 @@ impl Server {
     pub(super) fn close_silent(&mut self, step: &mut Step) {
         let steady = self.liveness.steady;
         let is_silent = |c: &Connection| {
-            let is_excused = c.is_unheard() && c.is_established();
-            !is_excused && steady > c.silent_at()
+            let is_exempt = c.is_unheard() && c.is_established();
+            !is_exempt && steady > c.silent_at()
         };
         self.close_where(is_silent, step);
     }

@@ -89,8 +89,10 @@ impl Server {
 
     /// The limit that has been reached, if any.
     pub(super) fn exhausted(&self) -> Option<Limit> {
-        let overworked = self.replies.ns > self.config.limits.work_ns();
-        self.unread_exceeds(1).then_some(Limit::Replies).or(overworked.then_some(Limit::Work))
+        let exceeds_work_limit = self.replies.ns > self.config.limits.work_ns();
+        self.unread_exceeds(1)
+            .then_some(Limit::Replies)
+            .or(exceeds_work_limit.then_some(Limit::Work))
     }
 
     /// Sends a packet. A client that stops reading is disconnected when its backlog exceeds the limit.

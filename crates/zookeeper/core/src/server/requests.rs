@@ -281,8 +281,8 @@ impl Server {
     }
 
     /// Sets the connection's read consistency. Returns false for an unknown mode.
-    fn set_read_mode(&mut self, connection: ConnectionId, wish: &[u8]) -> bool {
-        let linearizable = match wish {
+    fn set_read_mode(&mut self, connection: ConnectionId, mode: &[u8]) -> bool {
+        let linearizable = match mode {
             b"linearizable" => true,
             b"local" => self.config.linearizable_reads,
             _ => return false,

@@ -80,7 +80,7 @@ fn a_write_of_unknown_outcome_does_not_wait_for_ever() {
 fn a_server_on_its_disk_reserve_refuses_new_clients() {
     let mut bench = Bench::new(1);
     let (old, _) = bench.client(0);
-    let knock = |bench: &mut Bench, session| {
+    let try_connect = |bench: &mut Bench, session| {
         let client = bench.open(0);
         let request = ConnectRequest { session, ..ConnectRequest::default() };
         bench.send(client, request.encode().slice(4..));
@@ -88,13 +88,13 @@ fn a_server_on_its_disk_reserve_refuses_new_clients() {
         bench.is_closed(client)
     };
     room_is(&mut bench, DiskSpace::Little);
-    assert!(!knock(&mut bench, 0), "a little room does for sessions");
+    assert!(!try_connect(&mut bench, 0), "a little room does for sessions");
     room_is(&mut bench, DiskSpace::Reserve);
-    assert_eq!([knock(&mut bench, 0), knock(&mut bench, 77)], [true, true]);
+    assert_eq!([try_connect(&mut bench, 0), try_connect(&mut bench, 77)], [true, true]);
     bench.read(old, 1, opcode::EXISTS, "/a", false);
     assert_eq!(bench.transcript(old), ["1 error -101"], "who is here goes on reading");
     room_is(&mut bench, DiskSpace::Enough);
-    assert!(!knock(&mut bench, 0));
+    assert!(!try_connect(&mut bench, 0));
 }
 
 /// A server with only its reserved space left also disconnects clients in the middle of a

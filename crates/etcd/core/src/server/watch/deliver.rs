@@ -106,7 +106,7 @@ impl WatchRegistry {
         let mut room = self.events.room();
         let mut wanted: BTreeMap<WatchRef, Vec<Event>> = BTreeMap::new();
         for id in mvcc.written_since(first) {
-            let mut telling = SharedEvents::new(mvcc, id);
+            let mut shared_events = SharedEvents::new(mvcc, id);
             let (key, at) = mvcc.key_and_position(id);
             if *matches > MATCHES_MAX {
                 return None;
@@ -122,7 +122,7 @@ impl WatchRegistry {
                 if let Some(watch) = stream.watches.get(&to.1)
                     && watch.wants(id.is_live(), at.revision)
                 {
-                    let event = telling.event(watch.prev_kv);
+                    let event = shared_events.event(watch.prev_kv);
                     room = room.checked_sub(event_bytes(&event))?;
                     wanted.entry(to).or_default().push(event);
                 }

@@ -247,18 +247,18 @@ pub(crate) fn lines(responses: &[pb::WatchResponse]) -> Vec<String> {
 fn line(response: &pb::WatchResponse) -> String {
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     let mut words = vec![response.watch_id.to_string()];
-    let mut say = |is: bool, word: String| {
+    let mut add_if = |is: bool, word: String| {
         if is {
             words.push(word)
         }
     };
-    say(response.created, "created".to_string());
-    say(response.canceled, "canceled".to_string());
-    say(response.compact_revision != 0, format!("compacted {}", response.compact_revision));
-    say(!response.cancel_reason.is_empty(), response.cancel_reason.clone());
-    say(response.fragment, "to be continued".to_string());
+    add_if(response.created, "created".to_string());
+    add_if(response.canceled, "canceled".to_string());
+    add_if(response.compact_revision != 0, format!("compacted {}", response.compact_revision));
+    add_if(!response.cancel_reason.is_empty(), response.cancel_reason.clone());
+    add_if(response.fragment, "to be continued".to_string());
     let events: Vec<String> = response.events.iter().map(show).collect();
-    say(!events.is_empty(), events.join(", "));
-    say(true, format!("at {revision}"));
+    add_if(!events.is_empty(), events.join(", "));
+    add_if(true, format!("at {revision}"));
     words.join(" ")
 }

@@ -27,13 +27,14 @@ struct Shown {
 impl Upgrade {
     pub(super) fn by_controller(&self, first: &Survey) -> Result<(), Failure> {
         check_downtime(first, &order(first, &self.only())?, self.allow_downtime)?;
-        let wish = RestartRequest {
+        let restart_request = RestartRequest {
             only: self.only().into_iter().collect(),
             timeout_s: self.timeout,
             allow_downtime: self.allow_downtime,
             by_command: self.run.is_some(),
         };
-        let begun: Value = request(&first.via, "POST /restarts", &json!(wish).to_string(), WHAT)?;
+        let begun: Value =
+            request(&first.via, "POST /restarts", &json!(restart_request).to_string(), WHAT)?;
         let id = begun["id"].as_u64().unwrap_or_default();
         let admins = first.admins();
         let mut shown = Shown::default();

@@ -131,20 +131,20 @@ impl Watch {
     /// it must have started.
     fn until_whole(&self, what: &str, restarted: Option<(NodeId, u64)>) -> Result<Survey, Failure> {
         let began = Instant::now();
-        let mut calm = 0;
-        let mut told = String::new();
+        let mut healthy_polls = 0;
+        let mut last_cause = String::new();
         loop {
             match self.look(restarted) {
-                Ok(survey) if calm + 1 == STABLE_POLLS => return Ok(survey),
-                Ok(_) => calm += 1,
+                Ok(survey) if healthy_polls + 1 == STABLE_POLLS => return Ok(survey),
+                Ok(_) => healthy_polls += 1,
                 Err(cause) if began.elapsed() >= self.timeout => {
                     return Err(Failure::new(Kind::Refused, what, cause, STOPPED));
                 }
                 Err(cause) => {
-                    if cause != told {
+                    if cause != last_cause {
                         print_message(&format!("  waiting: {cause}"));
                     }
-                    (calm, told) = (0, cause);
+                    (healthy_polls, last_cause) = (0, cause);
                 }
             }
             std::thread::sleep(POLL);

@@ -93,12 +93,12 @@ mod tests {
         };
         let rows =
             put_right(vec![row(1, true), row(2, false), row(3, true), row(6, false)], cluster);
-        let told = |row: &Row<()>| (row.id.unwrap().0, row.status.is_some(), row.removed);
+        let summarize = |row: &Row<()>| (row.id.unwrap().0, row.status.is_some(), row.removed);
         let expected = [(1, true, true), (3, true, false), (4, true, false), (5, false, false)];
         let (workers, members): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_worker);
-        assert_eq!(members.into_iter().map(told).collect::<Vec<_>>(), expected);
+        assert_eq!(members.into_iter().map(summarize).collect::<Vec<_>>(), expected);
         assert_eq!(
-            workers.into_iter().map(told).collect::<Vec<_>>(),
+            workers.into_iter().map(summarize).collect::<Vec<_>>(),
             [(6, false, false), (7, false, false)]
         );
     }

@@ -153,10 +153,10 @@ fn check_sum(file: &mut (impl Read + Seek)) -> io::Result<bool> {
         sum.update(&piece[..wanted]);
         left -= wanted as u64;
     }
-    let mut told = Vec::new();
-    file.read_to_end(&mut told)?;
+    let mut stored_sum = Vec::new();
+    file.read_to_end(&mut stored_sum)?;
     file.rewind()?;
-    if sum.finish().as_ref() == told {
+    if sum.finish().as_ref() == stored_sum {
         Ok(true)
     } else {
         Err(io::Error::other("its checksum does not match: it is damaged"))

@@ -316,8 +316,10 @@ impl Compare {
         let found = live::read(&self.with, tls, &self.auth)?;
         let differences = compare(&source, &found);
         if self.json {
-            let told: Vec<String> = differences.iter().map(Difference::to_string).collect();
-            print_result(&json!({"znodes": source.znodes.len(), "differences": told}).to_string());
+            let descriptions: Vec<String> = differences.iter().map(Difference::to_string).collect();
+            print_result(
+                &json!({"znodes": source.znodes.len(), "differences": descriptions}).to_string(),
+            );
         } else {
             differences.iter().for_each(|difference| print_result(&difference.to_string()));
             print_result(&format!(

@@ -71,14 +71,14 @@ impl Report {
 
     fn json(&self) -> serde_json::Value {
         let s = &self.summary;
-        let told = |differences: &Vec<Difference>| -> Vec<String> {
+        let to_strings = |differences: &Vec<Difference>| -> Vec<String> {
             differences.iter().map(Difference::to_string).collect()
         };
         json!({
             "read": self.lines, "lacking": self.lacks.causes().collect::<Vec<_>>(), "znodes": s.znodes, "data_bytes": s.data_bytes, "sessions": s.sessions,
             "last_zxid": format!("0x{:x}", s.last_zxid.0), "containers": s.containers, "ttl": s.ttl,
             "etcd": self.keys, "restricted": s.restricted, "quotas": s.quotas, "ephemerals_dropped": s.ephemerals,
-            "differences": self.differences.as_ref().map(told),
+            "differences": self.differences.as_ref().map(to_strings),
             "founded": self.founded.as_ref().map(NewCluster::json),
         })
     }

@@ -105,11 +105,11 @@ impl Load<'_> {
             loader.wait_until_deleted(unfinished.options["password"].as_str())?;
         }
         let created = cluster.create_instance(self.name, &self.options).map_err(failed)?;
-        let roomy = (needed + needed / 2).next_multiple_of(MIB);
+        let with_headroom = (needed + needed / 2).next_multiple_of(MIB);
         if self.options["maxmemory"].is_null()
-            && created["instance"]["maxmemory"].as_u64() < Some(roomy)
+            && created["instance"]["maxmemory"].as_u64() < Some(with_headroom)
         {
-            let grown = cluster.change_instance(self.name, &json!({ "maxmemory": roomy }));
+            let grown = cluster.change_instance(self.name, &json!({ "maxmemory": with_headroom }));
             grown.map_err(|miss| loader.failure(Kind::Refused, failed(miss).cause()))?;
         }
         let password = created["password"].as_str().map(str::to_owned);

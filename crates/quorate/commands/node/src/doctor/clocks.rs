@@ -49,8 +49,8 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
 /// `--cluster`.
 fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
     let mut found = Findings::about("members");
-    let told = nodes.iter().filter(|node| !node.cluster.is_empty());
-    for NodeStatus { id, cluster, .. } in told.filter(|node| node.cluster != own) {
+    let with_cluster_id = nodes.iter().filter(|node| !node.cluster.is_empty());
+    for NodeStatus { id, cluster, .. } in with_cluster_id.filter(|node| node.cluster != own) {
         let what = format!(
             "node {} belongs to cluster {cluster}, this one to cluster {own}: they refuse each other",
             id.0

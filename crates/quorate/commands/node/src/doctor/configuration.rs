@@ -175,7 +175,7 @@ mod tests {
     use super::super::would_be;
     use super::*;
 
-    fn said(config: &ServeConfig) -> Vec<String> {
+    fn messages(config: &ServeConfig) -> Vec<String> {
         let mut found = Findings::about("configuration");
         exposure(&mut found, config);
         found.all.into_iter().map(|finding| finding.what).collect()
@@ -189,12 +189,12 @@ mod tests {
             std::env::temp_dir().join(format!("quorate-doctor-owner-{}", std::process::id()));
         DataDir::format(&directory, ClusterId(1), NodeId(1)).unwrap();
         let owner = directory.metadata().unwrap().uid();
-        let told = |owner| {
+        let count_findings = |owner| {
             let mut found = Findings::about("configuration");
             ownership(&mut found, &directory, owner);
             found.all.len()
         };
-        assert_eq!((told(owner), told(owner + 1)), (0, 1));
+        assert_eq!((count_findings(owner), count_findings(owner + 1)), (0, 1));
         std::fs::remove_dir_all(&directory).unwrap();
     }
 
@@ -204,7 +204,7 @@ mod tests {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
         config.members[0].admin = "10.0.0.1:8080".parse().unwrap();
         let open = "10.0.0.1:8080 is open to administrators beyond loopback";
-        assert_eq!(said(&config), [format!("{open} without TLS")]);
+        assert_eq!(messages(&config), [format!("{open} without TLS")]);
         let tls = |client_certificate| ClientTls {
             certificate: "n1.pem".into(),
             key: "n1.key".into(),
@@ -213,8 +213,8 @@ mod tests {
             client_certificate,
         };
         config.admin_tls = Some(tls(ClientCertificate::None));
-        assert_eq!(said(&config), [format!("{open} without authentication")]);
+        assert_eq!(messages(&config), [format!("{open} without authentication")]);
         config.admin_tls = Some(tls(ClientCertificate::Need));
-        assert!(said(&config).is_empty());
+        assert!(messages(&config).is_empty());
     }
 }

@@ -222,8 +222,8 @@ mod tests {
         findings.ok("fast");
         findings.bad("full", "make room");
         let text = in_words(&findings.all);
-        let told = "ok   disk          fast\nBAD  disk          full\n                   fix: make room\nerrors: 1, warnings: 0";
-        assert_eq!(text, told);
+        let expected = "ok   disk          fast\nBAD  disk          full\n                   fix: make room\nerrors: 1, warnings: 0";
+        assert_eq!(text, expected);
     }
 
     fn level_of(findings: &Findings, word: &str) -> Option<Level> {

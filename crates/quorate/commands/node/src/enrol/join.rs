@@ -100,7 +100,7 @@ impl Join {
             if self.replace_same_address { Replaces::SameAddress } else { Replaces::Nothing };
         let replaces = self.replace.map(NodeId).map_or(other, Replaces::Node);
         let start = Instant::now();
-        let mut told = Vec::new();
+        let mut last_causes = Vec::new();
         loop {
             let mut refusal = None;
             let mut causes = Vec::new();
@@ -129,9 +129,9 @@ impl Join {
                             this host? It is safe to repeat the command";
                 return Err(Failure::new(Kind::Unreachable, WHAT, causes.join("; "), help));
             }
-            if causes != told {
+            if causes != last_causes {
                 print_message(&format!("waiting for the cluster: {}", causes.join("; ")));
-                told = causes;
+                last_causes = causes;
             }
             std::thread::sleep(RETRY);
         }

@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn invalid_actions_are_refused_with_a_reason() {
-        let told = |what, state| {
+        let outcome_of = |what, state| {
             allowed(NodeAction { node: NodeId(2), what }, state).err().unwrap_or_default()
         };
         for (what, state, expected) in [
@@ -169,7 +169,7 @@ mod tests {
             (ActionKind::Slow(100), State::Stopped, ""),
             (ActionKind::Slow(1 << 20), State::Runs, "a disk can be slowed by 10000 ms at most"),
         ] {
-            assert_eq!(told(what, state), expected, "{what:?} of one that is {state:?}");
+            assert_eq!(outcome_of(what, state), expected, "{what:?} of one that is {state:?}");
         }
     }
 

@@ -79,9 +79,9 @@ impl Batches {
     /// Returns the batches that are ready for their first check, and marks them as checked.
     pub(super) fn take_ready(&mut self, now: Nanos) -> Vec<(Number, HistoryOf<Kv>)> {
         let now = Number::at(now);
-        let is_ripe =
+        let is_ready =
             |number: &Number, batch: &Batch| *number < now && batch.open == 0 && !batch.judged;
-        let ready = self.0.iter_mut().filter(|(number, batch)| is_ripe(number, batch));
+        let ready = self.0.iter_mut().filter(|(number, batch)| is_ready(number, batch));
         ready
             .map(|(number, batch)| {
                 batch.judged = true;

@@ -140,13 +140,13 @@ mod tests {
         let cuts = Cuts::default();
         tokio::spawn(relay(listener, NodeId(2), at, cuts.clone()));
 
-        let mut said = [0; HELLO_BYTES];
+        let mut received = [0; HELLO_BYTES];
         let mut one = [0; 1];
         let mut first = TcpStream::connect(address).await.unwrap();
         first.write_all(&hello(1)).await.unwrap();
         let (mut heard, _) = member.accept().await.unwrap();
-        heard.read_exact(&mut said).await.unwrap();
-        assert_eq!(said, hello(1));
+        heard.read_exact(&mut received).await.unwrap();
+        assert_eq!(received, hello(1));
         first.write_all(b"a").await.unwrap();
         heard.read_exact(&mut one).await.unwrap();
 
@@ -161,8 +161,8 @@ mod tests {
         let mut third = TcpStream::connect(address).await.unwrap();
         third.write_all(&hello(3)).await.unwrap();
         let (mut of_third, _) = member.accept().await.unwrap();
-        of_third.read_exact(&mut said).await.unwrap();
-        assert_eq!(said, hello(3), "what was said over the cut link arrived");
+        of_third.read_exact(&mut received).await.unwrap();
+        assert_eq!(received, hello(3), "what was said over the cut link arrived");
 
         assert!(cuts.heal(Link::between(NodeId(1), NodeId(2))));
         assert_eq!(heard.read(&mut one).await.unwrap(), 0, "the old connection went on");

@@ -123,7 +123,7 @@ impl Campaign {
         total: &mut Total,
     ) {
         let mut early = BTreeMap::new();
-        let mut told = Instant::now();
+        let mut reported_at = Instant::now();
         for (nth, outcome) in outcomes {
             early.insert(nth, outcome);
             while let Some(outcome) = early.remove(&total.seeds) {
@@ -134,8 +134,8 @@ impl Campaign {
                     Err(report) => self.failed(report, one, total),
                 }
             }
-            if told.elapsed() > Duration::from_secs(2) {
-                told = Instant::now();
+            if reported_at.elapsed() > Duration::from_secs(2) {
+                reported_at = Instant::now();
                 let Total { seeds, failures, undecided, .. } = total;
                 let count = self.seeds.count;
                 print_message(&format!(

@@ -66,18 +66,18 @@ impl Faults {
         while rest(stopped, self.between(REST_MS)) && Instant::now() < end {
             let nodes = ClusterFile::read(&self.directory)?.nodes;
             let node = &nodes[self.random.below(nodes.len() as u64) as usize];
-            let hurt = self.between(DOWNTIME_MS);
+            let downtime = self.between(DOWNTIME_MS);
             made += 1;
             if self.random.below(2) == 0 {
                 send(node, Signal::KILL)?;
                 recorder.note(&format!("kill -9 {}", node.id));
-                rest(stopped, hurt);
+                rest(stopped, downtime);
                 self.start(node)?;
                 recorder.note(&format!("{} is back", node.id));
             } else {
                 send(node, Signal::STOP)?;
                 recorder.note(&format!("pause {}", node.id));
-                rest(stopped, hurt);
+                rest(stopped, downtime);
                 send(node, Signal::CONT)?;
                 recorder.note(&format!("{} resumes", node.id));
             }

@@ -269,9 +269,9 @@ mod tests {
     /// invalid or never sent counts as refused.
     #[test]
     fn refusals_and_unknown_outcomes_are_told_apart() {
-        let told = |code| failed(&CallError::Refused(Status::new(code, "why".to_owned())));
-        assert!(matches!(told(Code::InvalidArgument), Unanswered::Refused(_)));
-        assert!(matches!(told(Code::Unavailable), Unanswered::Unknown(_)));
+        let classify = |code| failed(&CallError::Refused(Status::new(code, "why".to_owned())));
+        assert!(matches!(classify(Code::InvalidArgument), Unanswered::Refused(_)));
+        assert!(matches!(classify(Code::Unavailable), Unanswered::Unknown(_)));
         assert!(matches!(failed(&CallError::Lost(String::new())), Unanswered::Unknown(_)));
         assert!(matches!(failed(&CallError::NotSent(String::new())), Unanswered::Refused(_)));
     }

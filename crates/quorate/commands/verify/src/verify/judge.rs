@@ -104,12 +104,12 @@ fn promised(what: String, kept: Kept) -> Finding {
         Kept::Yes => (Done::Yes, vec![]),
         Kept::Unknown(why) => (Done::Undecided, vec![why]),
         Kept::No(broken) => {
-            let told = broken.into_iter().take(5);
-            let told = told.map(|way| match way.key {
+            let shown = broken.into_iter().take(5);
+            let shown = shown.map(|way| match way.key {
                 Some(key) => format!("{key}: {}", way.why),
                 None => way.why,
             });
-            (Done::No, told.collect())
+            (Done::No, shown.collect())
         }
     };
     Finding { what, answer, details }
