@@ -133,10 +133,10 @@ impl Namespace {
         let file = open_file(&inode, &query.caller, READ, path)?;
         let same = file_id.is_none_or(|id| id == inode.id);
         ensure!(same, NotFound, "File {path} was replaced; the old file does not exist any more");
-        Ok(Answer::Slice(self.slice(inode.id, file, (offset, length))))
+        Ok(Answer::Slice(self.slice(inode.id, file, offset, length)))
     }
 
-    pub(crate) fn slice(&self, file_id: u64, file: File, (offset, length): (u64, u64)) -> Slice {
+    pub(crate) fn slice(&self, file_id: u64, file: File, offset: u64, length: u64) -> Slice {
         let offset = offset.min(file.length);
         let length = length.min(file.length - offset);
         let extents = self.extents(file, offset..offset + length).take(PAGE_EXTENTS).collect();

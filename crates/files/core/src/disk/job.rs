@@ -151,7 +151,7 @@ impl Work {
             Self::Inventory { replicas } => inventory(volume, replicas),
             Self::Append { chunk, slot, pieces } => append(volume, *chunk, *slot, pieces),
             Self::Stage { chunk, name, piece, last } => {
-                layout::append(volume, (*chunk, name), 0, std::slice::from_ref(piece))?;
+                layout::append(volume, *chunk, name, 0, std::slice::from_ref(piece))?;
                 if *last { publish(volume, *chunk, name) } else { Ok(Done::Changed) }
             }
             Self::Read { range, purpose, .. } => read(volume, *range, *purpose),
@@ -207,7 +207,7 @@ fn append(
     pieces: &[Piece],
 ) -> io::Result<Done> {
     let name = file_name(chunk);
-    layout::append(volume, (chunk, &name), slot, pieces)?;
+    layout::append(volume, chunk, &name, slot, pieces)?;
     volume.sync(&name)?;
     if pieces.first().is_some_and(|piece| piece.offset == 0) {
         volume.sync_directory()?;

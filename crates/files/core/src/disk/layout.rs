@@ -74,7 +74,8 @@ fn bare_header(chunk: ChunkId, tails: [Tail; 2]) -> Vec<u8> {
 /// Writes consecutive pieces without syncing them. The first piece of a chunk creates the file.
 pub(super) fn append(
     volume: &mut dyn Volume,
-    (chunk, name): (ChunkId, &str),
+    chunk: ChunkId,
+    name: &str,
     slot: usize,
     pieces: &[Piece],
 ) -> io::Result<()> {

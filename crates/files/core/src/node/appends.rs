@@ -46,7 +46,8 @@ impl Appends {
         cx: &mut Context,
         store: &mut Store,
         from: NodeId,
-        (route, piece): (Route, Piece),
+        route: Route,
+        piece: Piece,
     ) {
         let chunk = route.chunk;
         if piece.offset == 0 {

@@ -48,12 +48,7 @@ impl Compaction {
         let body = join(&std::mem::take(&mut self.parts));
         self.writing += 1;
         cx.counters.compacted_bytes += length as u64;
-        uploads.write(
-            cx,
-            (job, self.replication),
-            body,
-            Some(Command::Relocate { from, to: from }),
-        );
+        uploads.write(cx, job, self.replication, body, Some(Command::Relocate { from, to: from }));
     }
 
     pub(super) fn stop_reading(&mut self) {

@@ -29,8 +29,8 @@ pub(super) struct Write {
 
 impl Write {
     fn upload(self, cx: &mut Context, uploads: &mut Uploads) {
-        let job = (Job::Client(self.id.0), self.replication);
-        uploads.write(cx, job, self.bytes, self.edit.map(Command::Edit));
+        let job = Job::Client(self.id.0);
+        uploads.write(cx, job, self.replication, self.bytes, self.edit.map(Command::Edit));
     }
 }
 
@@ -129,7 +129,8 @@ impl Gateway {
         cx: &mut Context,
         uploads: &mut Uploads,
         id: u64,
-        (appended, in_doubt): (Option<(u64, bool)>, bool),
+        appended: Option<(u64, bool)>,
+        in_doubt: bool,
     ) {
         let Some(Forwarded { write, .. }) = self.forwarded.remove(&id) else { return };
         if let Some((offset, duplicate)) = appended {
@@ -146,7 +147,7 @@ impl Gateway {
         let overdue = self.forwarded.iter().filter(|(_, forwarded)| is_overdue(forwarded));
         for (id, primary) in overdue.map(|(id, it)| (*id, it.to)).collect::<Vec<_>>() {
             self.primaries.retain(|node| *node != primary);
-            self.answered(cx, uploads, id, (None, true));
+            self.answered(cx, uploads, id, None, true);
         }
     }
 }

@@ -259,7 +259,7 @@ impl DataNode {
         match head {
             Head::Append { route, offset, sums, tail } => {
                 let piece = Piece { offset, sums, tail, bytes: payload };
-                self.appends.receive(cx, store, from, (route, piece));
+                self.appends.receive(cx, store, from, route, piece);
             }
             Head::Synced { chunk, length } => uploads.synced(cx, from, chunk, length),
             Head::Broken { chunk, at } => uploads.streams.broken(cx, chunk, at),
@@ -271,11 +271,11 @@ impl DataNode {
                 if let Some(command) =
                     gateway.admit(from, id, &edit).filter(|_| !uploads.contains(job))
                 {
-                    uploads.write(cx, (job, replication as u16), payload, Some(command));
+                    uploads.write(cx, job, replication as u16, payload, Some(command));
                 }
             }
             Head::Recorded { id, appended, in_doubt } => {
-                gateway.answered(cx, uploads, id, (appended, in_doubt));
+                gateway.answered(cx, uploads, id, appended, in_doubt);
             }
             Head::Heartbeat { heartbeat } => {
                 store.has_changes |= heartbeat.sequence == 1;

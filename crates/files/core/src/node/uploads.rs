@@ -94,7 +94,8 @@ impl Uploads {
     pub(super) fn write(
         &mut self,
         cx: &mut Context,
-        (job, replication): (Job, u16),
+        job: Job,
+        replication: u16,
         bytes: Bytes,
         command: Option<Command>,
     ) {
@@ -243,7 +244,7 @@ mod tests {
         let mut uploads = Uploads::default();
         cx.config.memory_bytes = 1_000;
         for client in 0..100 {
-            uploads.write(&mut cx, (Job::Client(client), 3), vec![0; 100].into(), None);
+            uploads.write(&mut cx, Job::Client(client), 3, vec![0; 100].into(), None);
         }
         let kept: usize = uploads.all.values().flat_map(|it| &it.body).map(Bytes::len).sum();
         assert_eq!((kept, uploads.all.len()), (500, 100));
@@ -255,9 +256,9 @@ mod tests {
         let mut cx = Context::default();
         let mut uploads = Uploads::default();
         let job = Job::Client(1);
-        uploads.write(&mut cx, (job, 3), "lost".into(), None);
+        uploads.write(&mut cx, job, 3, "lost".into(), None);
         uploads.all.get_mut(&job).unwrap().body.clear();
         let command = Command::Relocate { from: Extent::default(), to: Extent::default() };
-        uploads.write(&mut cx, (job, 3), Bytes::new(), Some(command));
+        uploads.write(&mut cx, job, 3, Bytes::new(), Some(command));
     }
 }

@@ -116,7 +116,8 @@ impl Namespace {
     ) -> Result<Box<Opened>> {
         let found = Object::of(inode).zip(inode.file());
         let (object, file) = found.ok_or_else(|| error!(NotFound, "The key does not exist"))?;
-        let slice = self.slice(inode.id, file, span.within(&object));
+        let (offset, length) = span.within(&object);
+        let slice = self.slice(inode.id, file, offset, length);
         Ok(Box::new(Opened { object, path, slice, settings }))
     }
 }

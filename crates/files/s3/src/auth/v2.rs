@@ -57,13 +57,13 @@ fn text_to_sign(request: &Request, time: &str, path: &str) -> Vec<u8> {
 
 impl Verifier<'_> {
     pub(super) fn v2_header(self, request: &Request, fields: &str) -> Result<Identity> {
-        let claim = fields
+        let (id, signature) = fields
             .split_once(':')
             .ok_or_else(|| error!(InvalidArgument, "The authorization header is malformed"))?;
         let own = request.header("x-amz-date");
         let date = request.header("date");
         self.check_skew(own.or(date).and_then(dates::parse_http))?;
-        self.v2(request, claim, date.filter(|_| own.is_none()).unwrap_or_default())
+        self.v2(request, id, signature, date.filter(|_| own.is_none()).unwrap_or_default())
     }
 
     pub(super) fn v2_url(self, request: &mut Request) -> Result<Identity> {
@@ -74,11 +74,11 @@ impl Verifier<'_> {
             ["AWSAccessKeyId", "Signature", "Expires"].map(|name| request.text(name));
         let is_valid = expires.parse().is_ok_and(|second: i64| self.unix_ms / 1_000 < second);
         ensure!(is_valid, AccessDenied, "Request has expired");
-        self.v2(request, (&id, &signature), &expires)
+        self.v2(request, &id, &signature, &expires)
     }
 
     /// Clients differ in whether the path of a bucket ends with a slash.
-    fn v2(self, request: &Request, (id, signature): (&str, &str), time: &str) -> Result<Identity> {
+    fn v2(self, request: &Request, id: &str, signature: &str, time: &str) -> Result<Identity> {
         let key = self.key(id)?;
         let start = if request.is_virtual { format!("/{}", request.bucket) } else { String::new() };
         let ends = [""].into_iter().chain(request.key.is_empty().then_some("/"));

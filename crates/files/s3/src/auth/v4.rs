@@ -100,7 +100,8 @@ fn canonical_request(request: &Request, path: &str, headers: &str, payload: &str
 /// Signs a request as a client does, without covering its body. It must have a `host` header.
 pub fn sign(
     head: &mut Parts,
-    (id, secret): (&str, &str),
+    id: &str,
+    secret: &str,
     region: &str,
     unix_ms: i64,
     keys: &SigningKeys,

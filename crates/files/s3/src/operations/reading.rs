@@ -47,7 +47,7 @@ fn part_checksum(
     Some((checksum.algorithm, checksums::base64(value)))
 }
 
-fn write_parts(xml: &mut Xml, digest: &Digest, parts: &Parts, (after, most): (usize, usize)) {
+fn write_parts(xml: &mut Xml, digest: &Digest, parts: &Parts, after: usize, most: usize) {
     let is_truncated = after + most < count(parts);
     xml.leaf("PartsCount", count(parts));
     xml.leaf("PartNumberMarker", after);
@@ -230,7 +230,7 @@ impl<E: Exchange> Call<'_, E> {
         let number = |name, default| {
             self.request.header_number::<u16>(name).map(|it| usize::from(it.unwrap_or(default)))
         };
-        let page =
+        let (after, most) =
             (number("x-amz-part-number-marker", 0)?, number("x-amz-max-parts", 1_000)?.min(1_000));
         let digest = &object.digest;
         let response = document("GetObjectAttributesResponse", |xml| {
@@ -242,7 +242,7 @@ impl<E: Exchange> Call<'_, E> {
                 });
             }
             if let Some(parts) = digest.parts.as_ref().filter(|_| wants("ObjectParts")) {
-                xml.element("ObjectParts", |xml| write_parts(xml, digest, parts, page));
+                xml.element("ObjectParts", |xml| write_parts(xml, digest, parts, after, most));
             }
             xml.optional("StorageClass", wants("StorageClass").then_some("STANDARD"));
             xml.optional("ObjectSize", wants("ObjectSize").then_some(object.version.length));

@@ -108,7 +108,8 @@ impl Server {
         if key != "-" {
             quorate_s3::sign(
                 &mut head,
-                (&key.replace('/', "+").replace(':', "_"), SECRET),
+                &key.replace('/', "+").replace(':', "_"),
+                SECRET,
                 "us-east-1",
                 self.unix_ms,
                 &Default::default(),

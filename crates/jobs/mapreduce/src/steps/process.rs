@@ -77,7 +77,7 @@ impl Process<'_> {
         pipelines
             .iter()
             .flat_map(|it| it.failures(&exits))
-            .try_for_each(|it| self.judge_in_pipeline(it))
+            .try_for_each(|(command, code)| self.judge_in_pipeline(command, code))
     }
 
     pub(super) fn failure(&self, what: &str) -> Error {
@@ -177,7 +177,7 @@ impl Process<'_> {
         Ok(())
     }
 
-    fn judge_in_pipeline(&self, (command, code): (&str, u32)) -> Result<()> {
+    fn judge_in_pipeline(&self, command: &str, code: u32) -> Result<()> {
         if self.context.options.pipefail {
             return Err(
                 self.failure(&format!("failed, because `{command}` exited with code {code}"))

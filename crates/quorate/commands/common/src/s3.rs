@@ -139,7 +139,8 @@ impl Connection {
         let Credentials { id, secret, region } = &self.credentials;
         quorate_s3::sign(
             &mut head,
-            (id, secret),
+            id,
+            secret,
             region,
             unix_ms().cast_signed(),
             &self.signing_keys,

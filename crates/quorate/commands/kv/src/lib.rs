@@ -268,8 +268,8 @@ impl Kv {
     pub fn run(self) -> Result<Done, Failure> {
         let (servers, options) = self.reach.find()?;
         let json = self.reach.json;
-        Reach::connect((servers.clone(), options.clone()), async move |client| {
-            self.act.run(&client, (&servers, &options), json).await
+        Reach::connect(servers.clone(), options.clone(), async move |client| {
+            self.act.run(&client, &servers, &options, json).await
         })
     }
 }
@@ -302,11 +302,13 @@ impl Reach {
         &self,
         act: impl AsyncFnOnce(Client) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        Self::connect(self.find()?, act)
+        let (servers, options) = self.find()?;
+        Self::connect(servers, options, act)
     }
 
     fn connect<T>(
-        (servers, options): (Vec<String>, Options),
+        servers: Vec<String>,
+        options: Options,
         act: impl AsyncFnOnce(Client) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let runtime = quorate_cli::process::runtime();

@@ -17,7 +17,8 @@ impl Action {
     pub(super) async fn run(
         self,
         client: &Client,
-        reach: (&[String], &Options),
+        servers: &[String],
+        options: &Options,
         json: bool,
     ) -> Result<Done, Failure> {
         match self {
@@ -88,7 +89,7 @@ impl Action {
                 print(json, &json!({ "compacted": revision, "revision": header.revision }), &text);
             }
             Self::Alarm(alarm) => alarm.run(client, json).await.map_err(explain)?,
-            Self::Status => return status(reach, json).await,
+            Self::Status => return status(servers, options, json).await,
             Self::Members => members(client, json).await.map_err(explain)?,
         }
         Ok(Done::Yes)
@@ -286,7 +287,7 @@ async fn keep_alive(client: &Client, id: i64, once: bool, json: bool) -> Result<
 
 /// Asks each server for its own status. The exit code is 1 unless a majority of the servers
 /// respond.
-async fn status((servers, options): (&[String], &Options), json: bool) -> Result<Done, Failure> {
+async fn status(servers: &[String], options: &Options, json: bool) -> Result<Done, Failure> {
     let mut statuses = Vec::new();
     let mut answered = 0;
     for server in servers {

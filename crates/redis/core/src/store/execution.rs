@@ -184,7 +184,8 @@ impl Execution {
                 continue;
             }
             if let (Operation::Relay, [step]) = (operation, &strings[..]) {
-                self.run_relay_step(store, WireFormat::from_slice(step)?, &mut input)?;
+                let (claim, step) = <(Claim, RelayStep)>::from_slice(step)?;
+                self.run_relay_step(store, claim, step, &mut input)?;
                 continue;
             }
             hooks.begin(start, self);
@@ -348,7 +349,8 @@ impl Execution {
     fn run_relay_step(
         &mut self,
         store: &mut Store,
-        (claim, step): (Claim, RelayStep),
+        claim: Claim,
+        step: RelayStep,
         input: &mut WireReader<'_>,
     ) -> Result<(), Malformed> {
         self.reply_start = self.reply.bytes.len();

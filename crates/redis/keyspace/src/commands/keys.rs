@@ -77,9 +77,9 @@ fn move_key(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
     let deadline_ms = context.view().deadline(key).flatten();
     let entry = if exists_in(context, db, key) { None } else { context.take(key) };
     reply.integer(entry.is_some().into());
-    if let Some(entry) = entry {
+    if let Some((entry, loan)) = entry {
         context.changed(Class::Generic, "move_from", key);
-        insert_in(context, db, entry, deadline_ms, "move_to");
+        insert_in(context, db, entry, loan, deadline_ms, "move_to");
     }
     Ok(())
 }
@@ -98,7 +98,7 @@ fn copy(context: &mut Context, args: Args, reply: &mut Reply) -> Result {
         context.keyspace.room().check(entry.memory() + to.len())?;
         let entry = entry.copied(to);
         let deadline_ms = context.view().deadline(from).flatten();
-        insert_in(context, db, (entry, None), deadline_ms, "copy_to");
+        insert_in(context, db, entry, None, deadline_ms, "copy_to");
     }
     Ok(())
 }
@@ -126,7 +126,8 @@ fn exists_in(context: &mut Context, db: usize, key: &[u8]) -> bool {
 fn insert_in(
     context: &mut Context,
     db: usize,
-    (entry, loan): (Entry, Option<Loan>),
+    entry: Entry,
+    loan: Option<Loan>,
     deadline_ms: Option<i64>,
     event: &str,
 ) {

@@ -51,7 +51,8 @@ impl Uplinks {
                 uplinks.refusals.borrow_mut().remove(&id);
             }
             for voter in voters {
-                let dial = uplinks.clone().keep_dialling(voter.clone());
+                let (id, address) = voter.clone();
+                let dial = uplinks.clone().keep_dialling(id, address);
                 dialled.entry(voter).or_insert_with(|| spawn_essential("link to a voter", dial));
             }
             if changes.changed().await.is_err() {
@@ -60,7 +61,7 @@ impl Uplinks {
         }
     }
 
-    async fn keep_dialling(self: Rc<Self>, (voter, address): (NodeId, String)) {
+    async fn keep_dialling(self: Rc<Self>, voter: NodeId, address: String) {
         let mut own = self.registration.clone();
         let mut random = Random::new(own.borrow().incarnation.0 ^ voter.0);
         let mut pause_ms = REDIAL_MS;

@@ -240,7 +240,7 @@ impl RegisterService {
         !self.proposed.is_empty()
     }
 
-    fn ask(&mut self, now: Time, (ticket, ask): (Ticket, RegisterRequest), out: &mut Outputs) {
+    fn ask(&mut self, now: Time, ticket: Ticket, ask: RegisterRequest, out: &mut Outputs) {
         let id = self.next;
         self.next = id.next();
         let command;
@@ -315,7 +315,7 @@ impl Service for RegisterService {
     ) {
         let at = machine.inner().at;
         match input {
-            ServiceInput::Requested(question) => self.ask(now, question, out),
+            ServiceInput::Requested((ticket, request)) => self.ask(now, ticket, request, out),
             ServiceInput::Applied { id: Some(id), outcome, .. } => {
                 if let Some(proposed) = self.proposed.remove(&id) {
                     out.push(ServiceOutput::Reply((

@@ -46,7 +46,7 @@ impl Gateway {
         let (mut head, body) = request.into_parts();
         let key = login.as_ref().map(Login::credential);
         // The stand-in's key is known only to this request, so it needs no secret.
-        let key =
+        let (key_id, secret) =
             key.map_or(("dashboard", ""), |it| (it.access_key.as_str(), it.secret_key.as_str()));
         let stand_in = login.is_none().then(|| AccessKey {
             secret: String::new(),
@@ -56,7 +56,7 @@ impl Gateway {
         wait_for_voters().await;
         head.headers.insert(header::HOST, HeaderValue::from_static("localhost"));
         let quorate_s3::Settings { region, signing_keys, .. } = &self.settings;
-        quorate_s3::sign(&mut head, key, region, unix_ms().cast_signed(), signing_keys)
+        quorate_s3::sign(&mut head, key_id, secret, region, unix_ms().cast_signed(), signing_keys)
             .map_err(|error| io::Error::other(error.message))?;
         let peer = Peer { address, has_tls, stand_in, ..Peer::default() };
         let mut body = RequestBody::passed_on(body);
