@@ -17,7 +17,8 @@ use quorate_crawler::{Url, links_of};
 
 /// Fetches each URL reachable from `start` exactly once, with at most `workers` concurrent fetches.
 pub(crate) fn crawl(start: Url, workers: usize) -> BTreeSet<Url> {
-    let (mut seen, mut queue) = (BTreeSet::from([start.clone()]), vec![start]);
+    let mut seen = BTreeSet::from([start.clone()]);
+    let mut queue = vec![start];
     let (sender, results) = mpsc::channel();
     let mut fetching = 0;
     loop {

@@ -22,7 +22,9 @@ const RANKED_MAX: usize = 5000;
 const SHOWN_MAX: usize = 50;
 
 fn main() -> io::Result<()> {
-    let (listener, mut site, mut clients) = (system::listener(3), Site::default(), Vec::new());
+    let listener = system::listener(3);
+    let mut site = Site::default();
+    let mut clients = Vec::new();
     loop {
         let mut fds: Vec<PollFd> = clients.iter().map(Client::interest).collect();
         fds.push(PollFd::new(listener.as_raw_fd(), true, false));
@@ -80,7 +82,8 @@ impl Client {
             || request.to_lowercase().contains("\nconnection: close");
         let (status, page) =
             query.map_or(("404 Not Found", String::new()), |query| site.page(&query));
-        let (length, connection) = (page.len(), if self.closing { "close" } else { "keep-alive" });
+        let length = page.len();
+        let connection = if self.closing { "close" } else { "keep-alive" };
         self.output = format!(
             "HTTP/1.1 {status}\r\nContent-Type: text/html; charset=utf-8\r\nContent-Length: {length}\r\n\
              Connection: {connection}\r\n\r\n{page}"
@@ -204,7 +207,8 @@ fn is_punctuation(c: char) -> bool {
 }
 
 fn item(url: &str, title: &str) -> String {
-    let (title, url) = (escape(if title.is_empty() { url } else { title }), escape(url));
+    let title = escape(if title.is_empty() { url } else { title });
+    let url = escape(url);
     let link = if url.starts_with("http://") || url.starts_with("https://") { &url } else { "#" };
     format!("<li><a href=\"{link}\">{title}</a><cite>{url}</cite></li>\n")
 }

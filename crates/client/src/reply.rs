@@ -63,7 +63,9 @@ pub(crate) fn multi(body: &[u8]) -> Result<Result<Vec<MultiReply>, MultiRefused>
     let mut replies = Vec::new();
     let mut refused = None;
     for at in 0.. {
-        let (opcode, done, _) = (input.int()?, input.bool()?, input.int()?);
+        let opcode = input.int()?;
+        let done = input.bool()?;
+        input.int()?;
         if done {
             break;
         }

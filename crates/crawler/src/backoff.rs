@@ -45,7 +45,8 @@ mod tests {
             let mut times = vec![0.0];
             let mut now = start;
             while let Some(next) = Backoff::after(backoff, now + request, retry_time) {
-                (backoff, now) = (Some(next), next.due);
+                backoff = Some(next);
+                now = next.due;
                 times.push((now - start).as_secs_f64());
             }
             assert_eq!(times, attempts, "{retry_seconds} s");

@@ -187,7 +187,8 @@ async fn run_workers(shared: &Rc<Shared>, workers: usize) -> Result<(), CrawlErr
 
 /// Counts what is left. Returns `None` if there is more work, because a limit has been raised.
 async fn sum_up(frontier: &Frontier) -> Result<Option<Summary>, Failure> {
-    let (deferred, (terms, _)) = (frontier.deferred().await?, frontier.terms().await?);
+    let deferred = frontier.deferred().await?;
+    let (terms, _) = frontier.terms().await?;
     let is_cut_by_pages = terms.is_format_1 && frontier.seen().await? >= terms.limits.pages;
     let mut summary = Summary { is_cut_by_pages, ..Summary::default() };
     for (reason, count) in deferred {

@@ -143,7 +143,8 @@ impl<'a> Worker<'a> {
         if place.number >= self.limits.pages {
             return Ok(self.beyond_pages("beyond --pages"));
         }
-        let (Shared { crawl, sites, .. }, url) = (self.shared, &task.link.url);
+        let Shared { crawl, sites, .. } = self.shared;
+        let url = &task.link.url;
         let wanted = Purpose {
             page_bytes_max: self.limits.page_bytes as usize,
             may_be_sitemap: task.link.is_sitemap || place.depth == 0,

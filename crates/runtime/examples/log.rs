@@ -157,7 +157,8 @@ fn log_rate(directory: &Path, waiting: u64, duration: Duration) -> Outcome<f64> 
         durable = writer.wait(durable + 1)?;
         if before == 0 && durable > 6 * per_segment {
             // From here on, segments are reused.
-            (start, before) = (Instant::now(), durable);
+            start = Instant::now();
+            before = durable;
         }
     }
     Ok((durable - before) as f64 / start.elapsed().as_secs_f64())

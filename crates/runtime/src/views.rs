@@ -50,7 +50,8 @@ struct Latest {
 impl Latest {
     fn take(&mut self, as_of: LogIndex, views: &BTreeMap<String, View>) {
         if as_of > self.as_of {
-            (self.as_of, self.views) = (as_of, views.clone());
+            self.as_of = as_of;
+            self.views = views.clone();
         }
     }
 }

@@ -58,7 +58,8 @@ impl Room {
 }
 
 fn main() -> io::Result<()> {
-    let (listener, mut room) = (system::listener(3), Room::default());
+    let listener = system::listener(3);
+    let mut room = Room::default();
     listener.set_nonblocking(true)?;
     println!("the chat room is open");
     loop {

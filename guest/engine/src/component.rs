@@ -21,10 +21,12 @@ pub(crate) const WAITS: [&str; 4] = [
 
 /// Returns the core modules that define a memory.
 pub(crate) fn main_modules(component: &[u8]) -> Result<Vec<&[u8]>, BinaryReaderError> {
-    let (mut reader, mut modules) = (BinaryReader::new(component, 0), Vec::new());
+    let mut reader = BinaryReader::new(component, 0);
+    let mut modules = Vec::new();
     reader.read_bytes(HEADER_BYTES)?;
     while !reader.eof() {
-        let (id, length) = (reader.read_u8()?, reader.read_var_u32()?);
+        let id = reader.read_u8()?;
+        let length = reader.read_var_u32()?;
         let section = reader.read_bytes(length as usize)?;
         let mut payloads = Parser::new(0).parse_all(section).map_while(Result::ok);
         if id == CORE_MODULE_SECTION && payloads.any(|it| matches!(it, Payload::MemorySection(_))) {
@@ -53,7 +55,8 @@ pub(crate) fn entry_point(module: &Module) -> Option<&str> {
 pub(crate) fn define(linker: &mut Linker<Host>, module: &Module) -> Result<()> {
     linker.allow_shadowing(true);
     for import in module.imports() {
-        let (from, name) = (import.module(), import.name());
+        let from = import.module();
+        let name = import.name();
         let Some((interface, _)) = from.strip_prefix("wasi:").and_then(|it| it.split_once("@0.2."))
         else {
             continue;

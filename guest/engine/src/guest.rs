@@ -59,7 +59,8 @@ impl<'a> Guest<'a> {
         let instance = linked.instantiate(&mut *store)?;
         let memory = instance.get_memory(&mut *store, "memory").expect("the exports were checked");
         let limits = &mut store.data_mut().limits;
-        (limits.deferred, limits.is_instantiated) = (false, true);
+        limits.deferred = false;
+        limits.is_instantiated = true;
         store.data().limits.check_memory(memory.data_size(&*store))?;
         let mut guest = Self { store, instance, memory, layout };
         image.map_or(Ok(()), |image| guest.restore(&image))?;
@@ -101,7 +102,8 @@ impl<'a> Guest<'a> {
         let (stack, top) = self.saved_stack();
         let pages =
             self.memory().chunks(PAGE_BYTES).map(|page| (!is_zero(page)).then_some(page)).collect();
-        let (layout, stack) = (self.layout.unwrap_or_default(), &stack.data(&self.store)[top..]);
+        let layout = self.layout.unwrap_or_default();
+        let stack = &stack.data(&self.store)[top..];
         Image { layout, globals, stack, pages }.encode(&self.store.data().kernel, buffer)
     }
 

@@ -98,8 +98,10 @@ fn allocate(caller: &mut Caller<'_, Host>, align: u32, bytes: u32) -> Result<()>
     let allocator =
         allocator.ok_or_else(|| Failure::Module("it does not export `cabi_realloc`".into()))?;
     caller.data_mut().phase = Phase::Allocating;
-    let (address, host) = (allocator.call(&mut *caller, (0, 0, align, bytes))?, caller.data_mut());
-    (host.phase, host.allocator) = (Phase::Running, Some(allocator));
+    let address = allocator.call(&mut *caller, (0, 0, align, bytes))?;
+    let host = caller.data_mut();
+    host.phase = Phase::Running;
+    host.allocator = Some(allocator);
     host.kernel.allocated(address);
     Ok(())
 }
@@ -125,7 +127,9 @@ impl Host {
         recorder: Option<Recorder>,
         hypervisor: Box<dyn Hypervisor>,
     ) -> Self {
-        let (phase, outputs, turn) = (Phase::Running, Vec::new(), Turn::default());
+        let phase = Phase::Running;
+        let outputs = Vec::new();
+        let turn = Turn::default();
         let limits = Limits {
             memory_bytes: kernel.setup().memory_bytes,
             abi: kernel.setup().abi,
@@ -154,11 +158,12 @@ impl Host {
                 self.phase = Phase::UnwindingForRecorder;
                 return Ok(Next::Capture);
             }
-            let (call, outputs) = (self.kernel.calls(), &mut self.outputs);
+            let call = self.kernel.calls();
+            let outputs = &mut self.outputs;
             let digest = &mut |part| self.kernel.digest() ^ memory_digest(memory, part);
             self.turn.call = call;
-            let (has_listened, files) =
-                (self.kernel.has_listened(), &|path: &str| self.kernel.copy_files(path));
+            let has_listened = self.kernel.has_listened();
+            let files = &|path: &str| self.kernel.copy_files(path);
             let pause =
                 Pause { call, idle_until_ns, can_capture, outputs, digest, has_listened, files };
             match self.hypervisor.pause(pause, &mut self.turn) {

@@ -69,7 +69,8 @@ impl Lifecycle {
     }
 
     fn enter(&mut self, phase: Phase) {
-        (self.condition.phase, self.is_observed) = (phase, false);
+        self.condition.phase = phase;
+        self.is_observed = false;
     }
 
     pub(crate) fn start(&mut self) {
@@ -79,7 +80,8 @@ impl Lifecycle {
 
     pub(crate) fn note_listening(&mut self) {
         if let Some(Trial { id, module, .. }) = self.trial.take() {
-            (self.condition.module, self.condition.upgraded) = (module, Some((id, None)));
+            self.condition.module = module;
+            self.condition.upgraded = Some((id, None));
         }
         if self.condition.phase != Phase::Listening {
             self.has_ever_listened = true;

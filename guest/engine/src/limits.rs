@@ -20,7 +20,8 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), Failure> {
-        let (wanted, limit) = (bytes as u64, self.memory_bytes);
+        let wanted = bytes as u64;
+        let limit = self.memory_bytes;
         if self.deferred || wanted <= limit {
             Ok(())
         } else {

@@ -41,7 +41,8 @@ pub(crate) struct Recorder {
 impl Recorder {
     pub(crate) fn start(path: &Path, module: Bytes, start: Start) -> Self {
         let pending = Arc::<Mutex<Pending>>::default();
-        let (path, shared) = (path.to_owned(), pending.clone());
+        let path = path.to_owned();
+        let shared = pending.clone();
         let thread = thread::spawn(move || {
             if let Err(error) = write(&path, &module, start, &shared) {
                 eprintln!("warning: stopped recording to {}: {error}", path.display());
@@ -70,7 +71,8 @@ impl Recorder {
     }
 
     pub(crate) fn restart(&mut self, state: Bytes) {
-        (self.turn_bytes, self.state_bytes) = (0, state.len());
+        self.turn_bytes = 0;
+        self.state_bytes = state.len();
         *lock(&self.pending) = Pending { restart: Some(Start::State(state)), ..Pending::default() };
         self.wake();
     }

@@ -67,7 +67,9 @@ impl<'a> Image<'a> {
         if input.u8()? != VERSION {
             return Err(Malformed("it comes from another version of quorate-guest"));
         }
-        let (layout, kernel, globals) = (input.u64()?, Kernel::decode(input)?, input.get()?);
+        let layout = input.u64()?;
+        let kernel = Kernel::decode(input)?;
+        let globals = input.get()?;
         let pages = (0..input.count(4)?).map(|_| match input.bytes()? {
             [] => Ok(None),
             page if page.len() == PAGE_BYTES => Ok(Some(page)),

@@ -111,7 +111,8 @@ impl Supervisor<'_> {
         let Ending { outputs, result, store, .. } =
             program.run(Start::State(state), self.recording, Box::new(relay.clone()));
         let Some(store) = store else { return Err(result.expect_err("the state was unreadable")) };
-        let (mut kernel, shared) = (store.into_data().kernel, &mut *relay.0.borrow_mut());
+        let mut kernel = store.into_data().kernel;
+        let shared = &mut *relay.0.borrow_mut();
         shared.outputs.extend(outputs);
         let has_crashed = self.stop(shared, &mut kernel, result)?;
         if let Some(path) = self

@@ -47,7 +47,8 @@ impl Exports {
 /// After any error, the node sees the connection end early.
 fn send(socket: OwnedFd, encode: impl FnOnce() -> Vec<Bytes> + Send + 'static) {
     _ = std::thread::Builder::new().name("export".into()).spawn(move || -> io::Result<()> {
-        let (mut socket, parts) = (UnixStream::from(socket), encode());
+        let mut socket = UnixStream::from(socket);
+        let parts = encode();
         socket.set_nonblocking(false)?;
         socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
         socket.write_all(&parts.iter().map(|part| part.len() as u64).sum::<u64>().to_be_bytes())?;

@@ -60,8 +60,8 @@ impl Host {
         fail_stop();
         let poller = Poller::new()?;
         let update = control::connect(&poller)?;
-        let (spec, incarnation) =
-            (update.0.spec.clone(), Incarnation(u64::from_be_bytes(random()?)));
+        let spec = update.0.spec.clone();
+        let incarnation = Incarnation(u64::from_be_bytes(random()?));
         let mut replica_io = ReplicaIo::new(
             Replica::new(NodeId(node), incarnation, random()?),
             poller.clone(),
@@ -74,7 +74,8 @@ impl Host {
             has_progressed: Arc::default(),
             preemption: Preemption::At(None),
         };
-        let (second, cpu_seconds) = (host.clone(), spec.cpu_seconds);
+        let second = host.clone();
+        let cpu_seconds = spec.cpu_seconds;
         std::thread::Builder::new().name("links".into()).spawn(move || {
             second.serve_until_primary(&poller);
             second.stand_in(cpu_seconds)
@@ -128,7 +129,8 @@ impl Host {
     pub fn finish(mut self, mut outputs: Vec<Output>, reason: String) -> ! {
         self.lock().replica.end(reason);
         loop {
-            let (outputs, digest) = (&mut outputs, &mut |_| 0);
+            let outputs = &mut outputs;
+            let digest = &mut |_| 0;
             let pause = Pause {
                 call: u64::MAX,
                 idle_until_ns: u64::MAX,
@@ -186,7 +188,8 @@ impl Host {
 
 impl Hypervisor for Host {
     fn pause(&mut self, mut pause: Pause<'_>, turn: &mut Turn) -> Next {
-        let (mut replica_io, mut time) = (self.replica_io.lock().expect(NO_POISON), now());
+        let mut replica_io = self.replica_io.lock().expect(NO_POISON);
+        let mut time = now();
         if pause.idle_until_ns > 0 {
             self.has_progressed.store(true, Ordering::Relaxed);
         }
@@ -219,7 +222,8 @@ impl Hypervisor for Host {
                 (Poll::Wait(_), false) => {
                     replica_io =
                         self.changed.wait_timeout(replica_io, REPLAY_BATCH).expect(NO_POISON).0;
-                    (replica_io.is_guest_asleep, time) = (true, now());
+                    replica_io.is_guest_asleep = true;
+                    time = now();
                 }
             }
         }

@@ -118,7 +118,8 @@ impl<T> Mailbox<T> {
     }
 
     pub(crate) fn sender(&self) -> impl Fn(T) + Clone + use<T> {
-        let (sender, waker) = (self.sender.clone(), self.waker.clone());
+        let sender = self.sender.clone();
+        let waker = self.waker.clone();
         move |result| {
             _ = sender.send(result);
             _ = rustix::io::write(&waker, &1_u64.to_ne_bytes());
@@ -140,8 +141,8 @@ impl Ticker {
             TimerfdClockId::Monotonic,
             TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
         )?;
-        let (it_value, it_interval) =
-            (Timespec { tv_sec: 0, tv_nsec: 1 }, TICK.try_into().map_err(io::Error::other)?);
+        let it_value = Timespec { tv_sec: 0, tv_nsec: 1 };
+        let it_interval = TICK.try_into().map_err(io::Error::other)?;
         timerfd_settime(&timer, TimerfdTimerFlags::empty(), &Itimerspec { it_interval, it_value })?;
         poller.add(&timer, Token::Ticker)?;
         Ok(Self(timer))

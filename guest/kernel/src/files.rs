@@ -282,7 +282,8 @@ impl Files {
     fn attach(&mut self, id: u64, place: Place) -> Result<(), Errno> {
         self.entries_mut(place.directory)?.insert(place.name, id);
         let inode = self.get_mut(id)?;
-        (inode.links, inode.parent) = (inode.links + 1, place.directory);
+        inode.links += 1;
+        inode.parent = place.directory;
         Ok(())
     }
 

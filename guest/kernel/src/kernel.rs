@@ -136,8 +136,10 @@ impl Kernel {
                 Object::Console | Object::Listener | Object::Upstream => {}
             }
         }
-        (self.attempt, self.idle_until_ns) = (Attempt::default(), None);
-        (self.network.listener_closed, self.network.has_listened) = (false, false);
+        self.attempt = Attempt::default();
+        self.idle_until_ns = None;
+        self.network.listener_closed = false;
+        self.network.has_listened = false;
     }
 
     /// Disconnects waiting and future clients, until the next [`Self::end_program`].
@@ -208,7 +210,9 @@ impl Kernel {
 
     /// Ends a pause.
     pub fn begin(&mut self, turn: &Turn) {
-        (self.idle_until_ns, self.work, self.polls) = (None, 0, 0);
+        self.idle_until_ns = None;
+        self.work = 0;
+        self.polls = 0;
         self.now_ns = self.now_ns.max(turn.time_ns);
         for event in &turn.events {
             match event {

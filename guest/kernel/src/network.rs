@@ -70,7 +70,9 @@ impl Connection {
     }
 
     fn break_off(&mut self) {
-        (self.input_ended, self.output_ended, self.reset) = (true, true, true);
+        self.input_ended = true;
+        self.output_ended = true;
+        self.reset = true;
     }
 }
 

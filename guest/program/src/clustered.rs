@@ -60,16 +60,20 @@ impl Replica {
             host.use_disk(self.directory.join("state"))
                 .map_err(|error| format!("cannot open the guest's state on disk: {error}"))?;
         }
-        let (shared, report) = (programs.clone(), host.compilation_reporter());
+        let shared = programs.clone();
+        let report = host.compilation_reporter();
         thread::spawn(move || {
             for module in modules {
-                let (programs, report) = (shared.clone(), report.clone());
+                let programs = shared.clone();
+                let report = report.clone();
                 thread::spawn(move || report(module, programs.prepare(module, can_capture)));
             }
         });
-        let (start, hypervisor) = (self.await_start(host, spec)?, Box::new(host.clone()));
+        let start = self.await_start(host, spec)?;
+        let hypervisor = Box::new(host.clone());
         let recording = spec.is_recorded.then(|| self.directory.join("recording"));
-        let (recording, load) = (recording.as_deref(), &|module| programs.load(module));
+        let recording = recording.as_deref();
+        let load = &|module| programs.load(module);
         let Some(options) = &spec.options else {
             let ending = load(spec.module)?.run(start, recording, hypervisor);
             host.clone().finish(
@@ -77,7 +81,8 @@ impl Replica {
                 ending.result.map_or_else(|it| it.to_string(), Exit::reason),
             )
         };
-        let (module, restart) = (host.module(), options.restart);
+        let module = host.module();
+        let restart = options.restart;
         Ok(Supervisor { module, restart, can_capture, recording, load }.run(start, hypervisor)?)
     }
 

@@ -50,12 +50,14 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         }
         cut_after(&mut turns, until);
     }
-    let (replayed, program) =
-        (count_events(&turns), Program::compile(&module, start.abi()?, local::cache().as_deref())?);
+    let replayed = count_events(&turns);
+    let program = Program::compile(&module, start.abi()?, local::cache().as_deref())?;
     let transcript =
         Transcript { shown_bytes: if arguments.full { usize::MAX } else { SHOWN_BYTES } };
-    let (turns, watchdog) = (turns.into_iter(), Watchdog::start(arguments.cpu));
-    let (from, until) = (arguments.from, arguments.until.unwrap_or(u64::MAX));
+    let turns = turns.into_iter();
+    let watchdog = Watchdog::start(arguments.cpu);
+    let from = arguments.from;
+    let until = arguments.until.unwrap_or(u64::MAX);
     let ending = program.run(
         start,
         None,

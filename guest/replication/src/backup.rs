@@ -174,7 +174,8 @@ impl Backup {
         };
         let mut input = WireReader::from_slice(&image);
         if !self.transfer.is_history {
-            (cx.streams, cx.history) = (Streams::decode(&mut input)?, None);
+            cx.streams = Streams::decode(&mut input)?;
+            cx.history = None;
             let state = image.slice_ref(input.rest());
             cx.store_checkpoint(&state, self.transfer.epoch);
             cx.effects.push(Effect::Restore(state));
@@ -221,7 +222,8 @@ impl Backup {
             ));
         }
         self.ack.queued_bytes -= entry.size();
-        (turn.call, turn.time_ns) = (entry.call, entry.time_ns);
+        turn.call = entry.call;
+        turn.time_ns = entry.time_ns;
         turn.events.extend(entry.inputs.iter().filter_map(|input| cx.streams.apply(input)));
         for input in &entry.inputs {
             match input {

@@ -163,7 +163,8 @@ impl Context {
     }
 
     pub(crate) fn restore(&mut self, checkpoint: &Checkpoint) -> Result<(), Malformed> {
-        (self.streams, self.history) = (Streams::from_slice(&checkpoint.streams)?, None);
+        self.streams = Streams::from_slice(&checkpoint.streams)?;
+        self.history = None;
         self.origin = Origin { seed: checkpoint.origin.0, unix_ns: checkpoint.origin.1 };
         self.clock = (self.now, checkpoint.time_ns);
         Ok(())

@@ -136,13 +136,15 @@ impl Journal {
 
     /// Sets the number of turns before the first entry.
     pub(crate) fn start_at(&mut self, turns: u64) {
-        (self.appended, self.submitted) = (turns, turns);
+        self.appended = turns;
+        self.submitted = turns;
     }
 
     /// Continues the log that is on the disk.
     pub(crate) fn reopen(&mut self, checkpoint: &Checkpoint, turns: u64) {
         self.start_at(turns);
-        (self.synced, self.state_bytes) = (Some(turns), Some(checkpoint.state.len() as u64));
+        self.synced = Some(turns);
+        self.state_bytes = Some(checkpoint.state.len() as u64);
     }
 
     pub(crate) fn append(&mut self, entry: &Entry) {
@@ -173,7 +175,8 @@ impl Journal {
     }
 
     pub(crate) fn finish_write(&mut self) {
-        (self.synced, self.writing_since) = (Some(self.submitted), None);
+        self.synced = Some(self.submitted);
+        self.writing_since = None;
     }
 
     pub(crate) fn finish_compaction(&mut self) {

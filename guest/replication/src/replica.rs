@@ -96,7 +96,8 @@ impl Replica {
     /// the disk. Call this before [`Self::compiled`], if the guest can be captured.
     pub fn use_disk(&mut self, stored: Result<Option<Epoch>, String>) {
         self.cx.journal.mode = self.cx.record.spec.durability();
-        (self.spare.stored, self.spare.damage) = (stored.clone().ok().flatten(), stored.err());
+        self.spare.stored = stored.clone().ok().flatten();
+        self.spare.damage = stored.err();
     }
 
     /// Handles the result of [`Effect::Load`].
@@ -172,7 +173,8 @@ impl Replica {
             return self.halt(None);
         }
         let cx = &mut self.cx;
-        (cx.is_stopping, cx.proposal) = (true, None);
+        cx.is_stopping = true;
+        cx.proposal = None;
         cx.effects.extend(std::mem::take(&mut cx.links).into_keys().map(Effect::Close));
         cx.journal.request_sync();
     }
@@ -188,12 +190,14 @@ impl Replica {
         let cx = &mut self.cx;
         self.fresh.unix_ns = unix_ns;
         let is_new = record.view.epoch != cx.epoch();
-        (cx.record, cx.nodes) = (record, nodes);
+        cx.record = record;
+        cx.nodes = nodes;
         cx.proposal.take_if(|_| is_new);
         let is_primary = cx.record.primary() == Some(cx.own);
         match &mut self.role {
             Role::Spare if is_primary => {
-                (cx.origin.unix_ns, cx.clock) = (unix_ns, (cx.now, 0));
+                cx.origin.unix_ns = unix_ns;
+                cx.clock = (cx.now, 0);
                 cx.effects.push(Effect::Boot(cx.origin));
                 self.role = Role::Primary(Primary::start(cx));
             }
@@ -262,7 +266,8 @@ impl Replica {
     fn advance(&mut self, pause: &mut Pause<'_>, turn: &mut Turn) -> Poll {
         let cx = &mut self.cx;
         turn.events.clear();
-        (turn.control, turn.preempted_at) = (None, None);
+        turn.control = None;
+        turn.preempted_at = None;
         cx.can_capture |= pause.can_capture;
         cx.history.take_if(|_| pause.can_capture);
         if self.ending.is_some() {

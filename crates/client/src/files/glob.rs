@@ -24,7 +24,8 @@ impl Files {
 
     fn collect(&self, mut path: String, mut names: &[Name], found: &mut Vec<Status>) -> Result<()> {
         while let Some(name) = names.first().and_then(|name| literal(name)) {
-            (path, names) = (join(&path, &name), &names[1..]);
+            path = join(&path, &name);
+            names = &names[1..];
         }
         let Some((name, below)) = names.split_first() else {
             found.extend(self.find(&path)?);

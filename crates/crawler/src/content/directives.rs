@@ -23,7 +23,8 @@ impl Directives {
         let mut applies = true;
         for mut item in list.to_ascii_lowercase().split([',', ';']) {
             if let Some((name, rest)) = item.split_once(':').filter(|it| is_name(it.0.trim())) {
-                (applies, item) = ([AGENT, "*", "robots"].contains(&name.trim()), rest);
+                applies = [AGENT, "*", "robots"].contains(&name.trim());
+                item = rest;
             }
             let words = item.split_whitespace().take_while(|it| applies && !it.contains(':'));
             for word in words {

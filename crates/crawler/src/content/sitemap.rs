@@ -87,7 +87,8 @@ pub(super) fn links(url: &Url, format: Format, source: &str) -> (Links, Option<S
 fn read_xml(source: &str, path: &[&str], add: &mut dyn FnMut(&str)) -> Result<(), String> {
     let mut reader = Reader::from_str(source);
     let config = reader.config_mut();
-    (config.expand_empty_elements, config.allow_dangling_amp) = (true, true);
+    config.expand_empty_elements = true;
+    config.allow_dangling_amp = true;
     // `matched` counts the open elements that follow `path`.
     let mut depth = 0;
     let mut matched = 0;

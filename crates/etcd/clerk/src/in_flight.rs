@@ -55,7 +55,8 @@ impl InFlight {
     }
 
     pub(crate) fn sent(&mut self, to: NodeId, retry_at: Time) {
-        (self.to, self.retry_at) = (to, retry_at);
+        self.to = to;
+        self.retry_at = retry_at;
         self.attempts += 1;
     }
 

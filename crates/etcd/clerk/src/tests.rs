@@ -74,7 +74,8 @@ fn open() -> Fixture {
     fixture.answer(0, done());
     fixture.answer(1, done());
     assert_eq!(fixture.replies.len(), 1);
-    (fixture.sent, fixture.replies) = (Vec::new(), Vec::new());
+    fixture.sent = Vec::new();
+    fixture.replies = Vec::new();
     fixture
 }
 

@@ -110,7 +110,9 @@ impl Values {
         if value.len() > KEPT_BYTES_MAX.max(self.buffer.len()) {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
-        (self.read, self.depth, self.place) = (0, 0, Place::Between);
+        self.read = 0;
+        self.depth = 0;
+        self.place = Place::Between;
         value
     }
 }

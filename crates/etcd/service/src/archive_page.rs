@@ -97,7 +97,8 @@ impl Segment {
         if length > READ_AHEAD_BYTES {
             return Ok(data);
         }
-        (*start, *window) = (offset, data);
+        *start = offset;
+        *window = data;
         Ok(window[..length].to_vec())
     }
 }

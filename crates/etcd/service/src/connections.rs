@@ -143,7 +143,8 @@ impl Client {
     pub(super) fn record_credentials(&self, context: &Context) {
         let mut known = self.context.borrow_mut();
         if known.token != context.token || known.certified != context.certified {
-            (known.token, known.certified) = (context.token.clone(), context.certified.clone());
+            known.token = context.token.clone();
+            known.certified = context.certified.clone();
         }
     }
 

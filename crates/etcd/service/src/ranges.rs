@@ -115,7 +115,8 @@ pub(super) async fn stream(
             return Ok(());
         }
         let (read, behind) = piece(api, context, rest.request(), false).await?;
-        (kvs, next) = (read.kvs, behind);
+        kvs = read.kvs;
+        next = behind;
     }
     let _ = out.send(Ok(chunk(pb::RangeResponse { header: *header, kvs, more, count }))).await;
     Ok(())

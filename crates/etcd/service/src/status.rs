@@ -51,7 +51,8 @@ impl ServiceStatus for Status {
     }
 
     fn add_stats(&self, stats: &mut Stats) {
-        (stats.keys, stats.leases) = (self.keys, self.leases as u64);
+        stats.keys = self.keys;
+        stats.leases = self.leases as u64;
     }
 
     /// Adds metrics for the store's size, quota and alarms. An alarm stays active until it is

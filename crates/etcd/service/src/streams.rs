@@ -139,20 +139,23 @@ async fn keep_alive(mut stream: Stream, context: &Context, mut requests: Request
     let mut failed = None;
     while is_sending || outstanding > 0 {
         let next = tokio::select! {
-            biased;
-            next = stream.receive(), if outstanding > 0 => next,
-            request = requests.next(), if is_sending && outstanding < KEEP_ALIVES_MAX => {
-                match request.map(|request| request.and_then(decode::<pb::LeaseKeepAliveRequest>)) {
-                    Some(Ok(request)) => {
-                        stream.keep_alive(context, request);
-                        outstanding += 1;
+                    biased;
+                    next = stream.receive(), if outstanding > 0 => next,
+                    request = requests.next(), if is_sending && outstanding < KEEP_ALIVES_MAX => {
+                        match request.map(|request| request.and_then(decode::<pb::LeaseKeepAliveRequest>)) {
+                            Some(Ok(request)) => {
+                                stream.keep_alive(context, request);
+                                outstanding += 1;
+                            }
+                            ended => {
+        is_sending = false;
+                            failed = ended.and_then(Result::err);
+        }
+                        }
+                        continue;
                     }
-                    ended => (is_sending, failed) = (false, ended.and_then(Result::err)),
-                }
-                continue;
-            }
-            () = out.closed() => return,
-        };
+                    () = out.closed() => return,
+                };
         outstanding -= 1;
         match next {
             Some(StreamResponse::KeepAlive(response)) => {

@@ -105,7 +105,8 @@ impl<I: DataIo> Connections<I> {
         }
         let has_room = |it: &&mut Outgoing<_>| io.backlog(&it.writer) < BACKLOG_BYTES_MAX;
         let Some(outgoing) = self.writers.get_mut(&to).filter(has_room) else { return false };
-        (outgoing.used, outgoing.is_ending) = (now, message.head == Head::Goodbye);
+        outgoing.used = now;
+        outgoing.is_ending = message.head == Head::Goodbye;
         io.write(&outgoing.writer, message);
         true
     }
@@ -142,7 +143,8 @@ impl<I: DataIo> Connections<I> {
         {
             if io.backlog(&it.writer) == 0 {
                 io.write(&it.writer, goodbye());
-                (it.used, it.is_ending) = (now, true);
+                it.used = now;
+                it.is_ending = true;
             }
         }
     }

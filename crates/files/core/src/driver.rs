@@ -307,7 +307,8 @@ impl<I: DataIo> DataDriver<I> {
             Down::Parked(explanation) => self.remote.park(now, explanation),
             Down::Orders(orders) => {
                 if orders.fence.term > 0 {
-                    (self.remote.leader, self.remote.parked) = (Some(voter), None);
+                    self.remote.leader = Some(voter);
+                    self.remote.parked = None;
                 } else {
                     self.remote.leader.take_if(|leader| *leader == voter);
                 }

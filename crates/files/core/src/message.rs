@@ -175,7 +175,8 @@ mod tests {
             let (header, payload) = message.encode();
             let decode = |header: &[u8]| Message::decode(header, payload.clone());
             assert_eq!(decode(&header), Ok(message));
-            let (mut header, at) = (header.to_vec(), random.below(header.len() as u64) as usize);
+            let mut header = header.to_vec();
+            let at = random.below(header.len() as u64) as usize;
             assert!(decode(&header[..at]).is_err());
             header[at] = random.next_u64() as u8;
             assert!(decode(&header).iter().all(|other| header.starts_with(&other.encode().0)));

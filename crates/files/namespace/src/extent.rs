@@ -64,7 +64,8 @@ impl Extent {
     /// Removes up to `length` bytes from the start, and returns them.
     pub fn take(&mut self, length: u32) -> Self {
         let start = Self { length: length.min(self.length), ..*self };
-        (self.offset, self.length) = (start.end(), self.length - start.length);
+        self.offset = start.end();
+        self.length -= start.length;
         start
     }
 

@@ -129,7 +129,8 @@ impl Namespace {
         length: u64,
         file_id: Option<u64>,
     ) -> Result<Answer> {
-        let ((inode, _), path) = (self.find(query)?, &query.path);
+        let (inode, _) = self.find(query)?;
+        let path = &query.path;
         let file = open_file(&inode, &query.caller, READ, path)?;
         let same = file_id.is_none_or(|id| id == inode.id);
         ensure!(same, NotFound, "File {path} was replaced; the old file does not exist any more");
@@ -199,7 +200,8 @@ impl Namespace {
         while let Some(directory) = next.filter(|(inode, _)| inode.is_directory()) {
             let name = names.next().unwrap_or_default();
             stack.push((path.clone(), self.entries(caller, &directory, &path, name)?));
-            (path, next) = (format!("{path}/{name}"), self.enter(&directory, name));
+            path = format!("{path}/{name}");
+            next = self.enter(&directory, name);
         }
         Ok(stack)
     }

@@ -212,7 +212,8 @@ impl<S: ObjectStore> Sweep<'_, S> {
             for (key, upload) in
                 entries.into_iter().filter_map(|(key, upload)| Some((key, upload?)))
             {
-                (selection.after, after_upload) = (key.clone(), Some(upload.id.clone()));
+                selection.after = key.clone();
+                after_upload = Some(upload.id.clone());
                 if after_days(upload.begun_ms, days) <= self.store.unix_ms() {
                     unless_overtaken(
                         self.change(ObjectChange::AbortUpload { key, upload: upload.id }).await,

@@ -231,7 +231,8 @@ impl Stamp {
     }
 
     fn check(self, found: Self, directory: &Path) -> Result<(), String> {
-        let (Self { format, cluster, .. }, directory) = (found, directory.display());
+        let Self { format, cluster, .. } = found;
+        let directory = directory.display();
         if format != self.format {
             Err(format!(
                 "{directory} has format {format}, and this build reads {FORMAT}: use a newer build"

@@ -302,7 +302,8 @@ pub(super) struct Download {
 impl Download {
     /// Sets the extents of a download that has not started.
     pub(super) fn set(&mut self, extents: Vec<Extent>) {
-        (self.bytes_left, self.extents) = (Extent::total(&extents), extents);
+        self.bytes_left = Extent::total(&extents);
+        self.extents = extents;
     }
 
     /// Returns the next verified bytes, at most `bytes_max`. There must be bytes left.

@@ -69,14 +69,15 @@ impl Driver for Io {
             data_path.shared.set_outage(driver.parked().map(str::to_owned));
         }
         let mut activity = data_path.shared.activity();
-        (activity.counters, activity.scrub) = (driver.counters(), driver.node().scrub_progress());
+        activity.counters = driver.counters();
+        activity.scrub = driver.node().scrub_progress();
         drop(activity);
         if self.shrink_at <= now {
             self.shrink_at = now + SHRINK_EVERY;
             data_path.buffers.shrink();
             let mut activity = data_path.shared.activity();
-            (activity.replicas, activity.disks) =
-                (driver.node().replica_count(), driver.node().disks());
+            activity.replicas = driver.node().replica_count();
+            activity.disks = driver.node().disks();
             activity.disk_problems = driver.node().disk_problems();
             activity.data_connections = driver.connection_count();
         }

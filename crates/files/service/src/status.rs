@@ -115,10 +115,14 @@ pub struct Activity {
 
 impl Status {
     pub(super) fn count(&mut self, node: NodeId, usage: Usage, health: &Health) {
-        (self.files, self.directories, self.bytes) = (usage.files, usage.directories, usage.length);
+        self.files = usage.files;
+        self.directories = usage.directories;
+        self.bytes = usage.length;
         let census = health.census;
-        (self.chunks, self.repair_bytes) = (census.chunks, census.repair_bytes);
-        (self.under_replicated, self.missing) = (census.under_replicated, census.missing);
+        self.chunks = census.chunks;
+        self.repair_bytes = census.repair_bytes;
+        self.under_replicated = census.under_replicated;
+        self.missing = census.missing;
         self.chunkservers = health.servers.len() as u64;
         let live = health.servers.iter().filter(|server| server.liveness == Liveness::Live);
         self.live_chunkservers = live.count() as u64;

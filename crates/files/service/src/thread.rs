@@ -176,7 +176,8 @@ async fn run(
     let calls = parts.calls.lock_owned().await;
     spawn_essential("calls of other services", serve_services(api, gateway, first_call, calls));
     let mut event_loop = EventLoop::new(data_path.shared.waker.clone());
-    let (commands, uptime) = (parts.commands.lock_owned().await, Uptime::start());
+    let commands = parts.commands.lock_owned().await;
+    let uptime = Uptime::start();
     let mut topology = data_path.shared.topology.subscribe();
     topology.mark_changed();
     let shrink_at = Time::ZERO;

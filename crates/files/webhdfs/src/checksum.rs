@@ -32,7 +32,8 @@ impl Checksum {
         while !bytes.is_empty() {
             let count = bytes.len().min((CRC_BYTES - self.length % CRC_BYTES) as usize);
             self.crc = crc32c::crc32c_append(self.crc, &bytes[..count]);
-            (self.length, bytes) = (self.length + count as u64, &bytes[count..]);
+            self.length += count as u64;
+            bytes = &bytes[count..];
             self.close_units(true);
         }
     }

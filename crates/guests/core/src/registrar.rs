@@ -147,7 +147,8 @@ impl Service for Registrar {
             }
             ServiceInput::Leader { leader, term } => {
                 self.feeds.change_leader((leader == Some(self.node)).then_some(term));
-                (self.drains, self.has_changes) = (Drains::default(), true);
+                self.drains = Drains::default();
+                self.has_changes = true;
                 out.extend(leader.map(|_| ServiceOutput::Reply(Notice::NewLeader)));
             }
             ServiceInput::Wake | ServiceInput::Restored | ServiceInput::Members { .. } => {

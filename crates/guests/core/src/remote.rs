@@ -51,7 +51,8 @@ impl Feeds {
 
     /// Starts again after a change of leader. `term` is set if this replica leads.
     pub(crate) fn change_leader(&mut self, term: Option<Term>) {
-        (self.term, self.ask_at) = (term, term.map(|_| Time::ZERO));
+        self.term = term;
+        self.ask_at = term.map(|_| Time::ZERO);
         self.sent.values_mut().for_each(|sent| *sent = None);
     }
 

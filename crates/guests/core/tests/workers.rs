@@ -199,7 +199,8 @@ fn a_cancelled_drain_withdraws_its_move() {
 #[test]
 fn a_restarted_leader_keeps_the_hosts_and_tells_them_only_after_a_new_barrier() {
     let mut leader = Leader::confirmed(2);
-    let (hosts, [worker, ..]) = (leader.guest.hosts.clone(), leader.workers());
+    let hosts = leader.guest.hosts.clone();
+    let [worker, ..] = leader.workers();
     leader.registrar = leader.registrar.restarted(1).unwrap();
     (leader.sent, leader.barrier, leader.guest) = Default::default();
     leader.step(ServiceInput::Restored);

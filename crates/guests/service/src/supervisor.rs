@@ -173,7 +173,8 @@ impl Supervisor<'_> {
         while fits.is_ok() {
             tokio::select! {
                 () = sleep_until(measure_at) => {
-                    (measure_at, fits) = (Instant::now() + budget.interval(), memory.check());
+                    measure_at = Instant::now() + budget.interval();
+                    fits = memory.check();
                 }
                 _ = record.changed() => process.order(&self.update()).await,
                 report = process.report(&mut buffer) => {

@@ -116,7 +116,8 @@ impl Calls {
 
     pub(crate) fn refused(&mut self, now: Time, id: RequestId) {
         if let Some(Pending { stage: Stage::Sending { retry, in_log }, .. }) = self.0.get_mut(&id) {
-            (retry.at, *in_log) = (now + BACKOFF, in_log.saturating_sub(1));
+            retry.at = now + BACKOFF;
+            *in_log = in_log.saturating_sub(1);
         }
     }
 

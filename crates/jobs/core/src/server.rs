@@ -113,7 +113,9 @@ impl Server {
     }
 
     fn change_leader(&mut self, now: Time, leader: Option<NodeId>, term: Term) {
-        (self.is_leader, self.scheduler, self.decision) = (leader == Some(self.node), None, None);
+        self.is_leader = leader == Some(self.node);
+        self.scheduler = None;
+        self.decision = None;
         self.feeds.change_leader(self.is_leader.then_some(term));
         self.worker.report_again();
         self.calls.send_again(now);

@@ -127,7 +127,8 @@ impl Worker {
             (Event::Progress(share), Stage::Running { progress, advanced, .. })
                 if share.min(1.0) > *progress =>
             {
-                (*progress, *advanced) = (share.min(1.0), now);
+                *progress = share.min(1.0);
+                *advanced = now;
             }
             (Event::Fetched { node, count }, Stage::Fetching(shuffle)) => {
                 match shuffle.fetched(now, node, count) {

@@ -36,13 +36,15 @@ pub fn run(spec: &JobSpec, host: Host<'_>, threads: usize) -> Result<JobStatus> 
     match result {
         Ok(counters) => {
             let all = |total| TaskCounts { total, done: total, running: 0, progress: 1.0 };
-            (status.maps, status.reduces) = (all(spec.splits.len() as u32), all(spec.reduces));
-            (status.state, status.counters) = (JobState::Succeeded, counters);
+            status.maps = all(spec.splits.len() as u32);
+            status.reduces = all(spec.reduces);
+            status.state = JobState::Succeeded;
+            status.counters = counters;
         }
         Err(error) => {
             commit::clean_up(&definition.job, host.storage)?;
-            (status.state, status.cause) =
-                (JobState::Failed, Some(cause.into_inner().ok_or(error)?));
+            status.cause = Some(cause.into_inner().ok_or(error)?);
+            status.state = JobState::Failed;
         }
     }
     Ok(status)

@@ -231,7 +231,8 @@ impl Requests {
         if let Some((header, count)) =
             short_header(b'*', self.rest()).filter(|_| !limits.is_anonymous)
         {
-            (self.parsed, self.expected) = (self.parsed + header, Some(count));
+            self.parsed += header;
+            self.expected = Some(count);
             return Ok(true);
         }
         let Some(line) = self.line("mbulk count string")? else { return Ok(false) };
@@ -264,16 +265,19 @@ impl Requests {
         while let Some(mut it) = self.oversized {
             let bytes = it.bytes_left.min(self.len());
             self.start += bytes;
-            (it.dropped, it.bytes_left) = (it.dropped + bytes as u64, it.bytes_left - bytes);
+            it.dropped += bytes as u64;
+            it.bytes_left -= bytes;
             self.oversized = Some(it);
             if self.len() == 0 {
-                (self.start, self.buffer) = (0, Vec::new());
+                self.start = 0;
+                self.buffer = Vec::new();
             }
             if it.bytes_left > 0 || it.args_left == 0 {
                 return Ok(it.bytes_left == 0);
             }
             let Some((header, bytes)) = self.bulk_header(limits)? else { break };
-            (it.bytes_left, it.args_left) = (header + bytes + 2, it.args_left - 1);
+            it.bytes_left = header + bytes + 2;
+            it.args_left -= 1;
             self.oversized = Some(it);
         }
         Ok(false)
@@ -293,7 +297,8 @@ impl Requests {
         if end > limits.request_bytes {
             let args_left = self.expected.unwrap_or_default() - self.args.len() - 1;
             self.oversized = Some(Oversized { dropped: 0, bytes_left: end + 2, args_left });
-            (self.parsed, self.args) = (0, Vec::new());
+            self.parsed = 0;
+            self.args = Vec::new();
             return Ok(true);
         }
         if self.len() < end + 2 {

@@ -8,11 +8,14 @@ pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
         if pattern == b"*" {
             return true;
         } else if let [b'*', rest @ ..] = pattern {
-            (pattern, last_star) = (rest, Some((rest, text)));
+            pattern = rest;
+            last_star = Some((rest, text));
         } else if let Some(rest) = match_byte(pattern, *byte) {
             (pattern, text) = (rest, after);
         } else if let Some((rest, [_, retry @ ..])) = last_star {
-            (pattern, text, last_star) = (rest, retry, Some((rest, retry)));
+            pattern = rest;
+            text = retry;
+            last_star = Some((rest, retry));
         } else {
             return false;
         }

@@ -62,7 +62,8 @@ impl Keyspace {
                 }
                 old.extend(entry.relocate());
             }
-            (pass.position, pass.part) = (pass.position + 1, 0);
+            pass.position += 1;
+            pass.part = 0;
         }
         true
     }

@@ -109,7 +109,8 @@ impl Status {
             Self { state, writes_refused, ..Self::default() }
         });
         if is_elsewhere && status.state == State::Joining {
-            (status.state, status.writes_refused) = (State::Leaving, None);
+            status.state = State::Leaving;
+            status.writes_refused = None;
         }
         Self { row: row.clone(), process: process.clone(), ..status }
     }

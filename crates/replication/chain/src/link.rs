@@ -50,7 +50,8 @@ impl Link {
     }
 
     pub(crate) fn heard(&mut self, now: Time) {
-        (self.unanswered_since, self.heard_at) = (None, now);
+        self.unanswered_since = None;
+        self.heard_at = now;
     }
 
     /// Whether the successor has sent no acknowledgement for at least `duration`.
@@ -66,7 +67,9 @@ impl Link {
     /// entry.
     pub(crate) fn acknowledged(&mut self, acked: AckedPosition, resend: bool) {
         if resend || self.acked.is_none() {
-            (self.acked, self.sent, self.announced) = (Some(acked), acked.last, Default::default());
+            self.acked = Some(acked);
+            self.sent = acked.last;
+            self.announced = Default::default();
             return;
         }
         let known = self.acked.get_or_insert(acked);

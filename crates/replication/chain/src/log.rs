@@ -208,8 +208,11 @@ impl Log {
 
     /// Replaces the whole log with another replica's snapshot.
     pub(crate) fn replace(&mut self, now: Time, base: EntryId) -> Writing {
-        (self.base, self.bytes, self.durable) = (base, 0, LogIndex::ZERO);
-        (self.released_bytes, self.covered_bytes) = (0, 0);
+        self.base = base;
+        self.bytes = 0;
+        self.durable = LogIndex::ZERO;
+        self.released_bytes = 0;
+        self.covered_bytes = 0;
         self.outline = Outline::empty_after(base);
         self.entries.clear();
         // Stop tracking the pending writes, because they belong to the old log.

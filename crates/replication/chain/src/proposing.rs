@@ -104,7 +104,8 @@ impl<S: ChainService> Replica<S> {
 
     /// Resets the counts of uncommitted writes after the log was replaced.
     pub(crate) fn forget_in_flight(&mut self) {
-        (self.dirty, self.in_flight_bytes) = (Dirty::default(), 0);
+        self.dirty = Dirty::default();
+        self.in_flight_bytes = 0;
         self.executions.held.clear();
     }
 }

@@ -131,7 +131,8 @@ impl<S: ChainService> Replica<S> {
         if matches!(&self.replica_state, ReplicaState::Copying(it) if it.matches_tail)
             && self.files.is_usable()
         {
-            (self.replica_state, self.joins.failed_copies) = (ReplicaState::Following, 0);
+            self.replica_state = ReplicaState::Following;
+            self.joins.failed_copies = 0;
             self.acknowledge(true, out);
         }
     }

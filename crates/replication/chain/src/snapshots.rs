@@ -190,7 +190,8 @@ impl<S: ChainService> Replica<S> {
             SnapshotInput::Written { end } => self.piece_written(end, out),
             SnapshotInput::Finished { meta, .. } => self.finished(now, meta.last, out),
             SnapshotInput::Cancelled { .. } if self.files.is_taking() => {
-                (self.files.taking, self.files.paused_until) = (None, Some(now + SNAPSHOT_AGAIN));
+                self.files.taking = None;
+                self.files.paused_until = Some(now + SNAPSHOT_AGAIN);
                 self.machine.cancel_snapshot();
             }
             SnapshotInput::Cancelled { .. } => self.copy_failed(now),
@@ -213,7 +214,8 @@ impl<S: ChainService> Replica<S> {
         // Free the old state first, so that memory never holds two states.
         self.machine = self.machine.blank();
         self.digests.restored(now, last);
-        (self.files.loading, self.files.replay) = (Loading::Wanted, None);
+        self.files.loading = Loading::Wanted;
+        self.files.replay = None;
         self.copied(now, last, out);
         self.serve(now, ServiceInput::Restored);
     }
@@ -256,7 +258,8 @@ impl<S: ChainService> Replica<S> {
         for entry in entries.iter().take_while(|entry| entry.id.index <= through) {
             self.machine.apply(entry.id.index, proposal(entry).command(), &mut Vec::new());
             self.log.count_replayed(entry);
-            (self.applied, self.executed) = (entry.id, entry.id);
+            self.applied = entry.id;
+            self.executed = entry.id;
         }
         if self.applied == self.log.base() {
             self.files.replay = None;

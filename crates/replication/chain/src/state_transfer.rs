@@ -128,7 +128,9 @@ impl<S: ChainService> Replica<S> {
         let (mark, record) = self.log.replace(now, base);
         out.push(Output::Persist { mark, record });
         self.forget_in_flight();
-        (self.applied, self.executed, self.commit) = (base, base, base.index);
+        self.applied = base;
+        self.executed = base;
+        self.commit = base.index;
         if let Some(copying) = self.copying() {
             copying.matches_tail = copying.is_whole;
         }

@@ -29,7 +29,8 @@ impl RetryTimer {
     pub fn fire(&mut self, now: Time) -> bool {
         let is_due = self.at <= now;
         if is_due {
-            (self.at, self.delay) = (now + self.delay, self.delay_max.min(2 * self.delay));
+            self.at = now + self.delay;
+            self.delay = self.delay_max.min(2 * self.delay);
         }
         is_due
     }
@@ -84,7 +85,8 @@ impl<T> ProposalQueue<T> {
     /// Removes the oldest item if it is the one that was applied. Progress restarts the timer.
     pub fn complete(&mut self, now: Time, is_applied: impl FnOnce(&T) -> bool) -> Option<T> {
         let item = self.abandon_if(is_applied)?;
-        (self.timer.at, self.timer.delay) = (now + self.timer.delay_first, self.timer.delay_first);
+        self.timer.at = now + self.timer.delay_first;
+        self.timer.delay = self.timer.delay_first;
         Some(item)
     }
 

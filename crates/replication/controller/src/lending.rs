@@ -146,7 +146,8 @@ impl Pool {
             }
             Some(&old) => old,
         };
-        (claim.promised, claim.borrows) = (request.promised, claim.bytes > terms.share);
+        claim.promised = request.promised;
+        claim.borrows = claim.bytes > terms.share;
         claims.0.insert(service.to_owned(), claim);
     }
 

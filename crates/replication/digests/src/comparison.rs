@@ -173,8 +173,11 @@ impl Comparison {
 
     /// Must be called when the state machine has been replaced by one that ends with `at`.
     pub fn restored(&mut self, now: Time, at: EntryId) {
-        (self.executed, self.settled) = (at, EntryId::ZERO);
-        (self.own, self.confirmed, self.findings.contradiction) = (LocalDigest::None, None, None);
+        self.executed = at;
+        self.settled = EntryId::ZERO;
+        self.own = LocalDigest::None;
+        self.confirmed = None;
+        self.findings.contradiction = None;
         self.schedule.iter_mut().for_each(|schedule| schedule.soon(now));
     }
 
@@ -244,7 +247,8 @@ impl Comparison {
                 let index = group.last_index();
                 self.broadcast(DigestMessage::Take { index }, group, out);
                 if out.is_empty() {
-                    (self.settled, self.is_wanted) = (self.executed, false);
+                    self.settled = self.executed;
+                    self.is_wanted = false;
                     self.findings.differing.clear();
                 } else {
                     self.take_at(index);

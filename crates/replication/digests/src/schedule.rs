@@ -31,7 +31,8 @@ impl Schedule {
     /// up to the interval, which slows down rebuilds that do not help.
     pub(crate) fn begun(&mut self, now: Time, has_differences: bool) {
         self.gap = if has_differences { 2 * self.gap } else { SOON }.min(self.interval);
-        (self.due_at, self.earliest) = (now + self.interval, now + self.gap);
+        self.due_at = now + self.interval;
+        self.earliest = now + self.gap;
     }
 
     /// Records that the coordinator has begun a comparison. It will begin the next one unasked.

@@ -43,11 +43,13 @@ impl Detector {
     /// Records that data has arrived from the member.
     pub fn record_arrival(&mut self, now: Time) {
         if self.decay_at <= now {
-            (self.jitter, self.decay_at) = (self.jitter * 3 / 4, now + DECAY_EVERY);
+            self.jitter = self.jitter * 3 / 4;
+            self.decay_at = now + DECAY_EVERY;
         }
         self.record_delay(now.since(self.heard_at).saturating_sub(self.interval));
         let silence = self.interval * 5 / 2;
-        (self.heard_at, self.check) = (now, Some((now + silence, silence)));
+        self.heard_at = now;
+        self.check = Some((now + silence, silence));
     }
 
     /// Adds a sample to the smoothed round-trip time.

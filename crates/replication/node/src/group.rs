@@ -396,7 +396,8 @@ where
             Event::HandOver => return self.hand_over(now, environment),
             Event::Members(roster) => return self.front.members(&roster),
             Event::Drain => {
-                (self.is_draining, self.shutdown_steps) = (true, self.shutdown_steps + 1);
+                self.is_draining = true;
+                self.shutdown_steps += 1;
                 return self.front.drain();
             }
         };

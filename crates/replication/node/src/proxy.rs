@@ -143,7 +143,8 @@ impl<P: DeliveryQueue> Proxy<P> {
             checks: 0,
             check_at: now + CHECK_EVERY,
         };
-        (self.watch, self.backlog_bytes) = (Some(watch), 0);
+        self.watch = Some(watch);
+        self.backlog_bytes = 0;
     }
 
     fn check(&mut self, now: Time, environment: &mut impl Environment) {
@@ -151,7 +152,10 @@ impl<P: DeliveryQueue> Proxy<P> {
         match self.post.handled() {
             handled if handled == self.posted => return self.watch = None,
             handled if handled > watch.handled => return self.watch_from(now),
-            _ => (watch.checks, watch.check_at) = (watch.checks + 1, now + CHECK_EVERY),
+            _ => {
+                watch.checks += 1;
+                watch.check_at = now + CHECK_EVERY;
+            }
         }
         // A follower that has another leader by now ignores this.
         if watch.checks >= CHECKS_MAX && self.summary.leads && self.may_report {

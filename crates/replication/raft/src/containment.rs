@@ -197,7 +197,8 @@ impl<S: RaftService> Replica<S> {
             failures.in_a_row = 0;
         }
         let doublings = failures.in_a_row.checked_sub(1);
-        (failures.count, failures.in_a_row) = (failures.count + 1, failures.in_a_row + 1);
+        failures.count += 1;
+        failures.in_a_row += 1;
         cause.clone_into(&mut failures.cause);
         doublings.map_or(Duration::ZERO, |count| PAUSE_MAX.min(PAUSE * (1 << count.min(16))))
     }
@@ -211,7 +212,8 @@ impl<S: RaftService> Replica<S> {
         _ = catch_unwind(AssertUnwindSafe(|| drop(machine)));
         self.withheld.extend(self.long_entry.take().into_iter().flat_map(|it| it.into_requests()));
         self.forget_service();
-        (self.applied, self.reading) = (EntryId::ZERO, false);
+        self.applied = EntryId::ZERO;
+        self.reading = false;
         self.digests.restored(now, EntryId::ZERO);
         // If it is the snapshot that panics, the replica should serve until the next one is due.
         self.snapshot_progress.postpone();
@@ -260,11 +262,14 @@ impl<S: RaftService> Replica<S> {
     }
 
     fn resume(&mut self, now: Time) {
-        (self.recovery, self.failures.resumed_at) = (None, now);
-        (self.raft.lacks_state, self.raft.wanted_snapshot) = (false, None);
+        self.recovery = None;
+        self.failures.resumed_at = now;
+        self.raft.lacks_state = false;
+        self.raft.wanted_snapshot = None;
         self.snapshot_progress.postpone();
         self.parking.note_change(now);
-        (self.announced_leader, self.announced_members) = ((None, Term(0)), None);
+        self.announced_leader = (None, Term(0));
+        self.announced_members = None;
         if let Some((unix_ms, at)) = self.wall_clock {
             let unix_ms = unix_ms + now.since(at).as_millis() as i64;
             self.serve(now, ServiceInput::WallClock { unix_ms });

@@ -119,7 +119,8 @@ impl Raft {
             self.leader
         );
         self.become_follower(now, self.term(), Some(from));
-        (self.leader_heard_at, self.last_leader) = (now, Some(from));
+        self.leader_heard_at = now;
+        self.last_leader = Some(from);
         self.campaigns = 0;
         self.sleeping = false;
         self.reset_election(now);

@@ -76,7 +76,8 @@ impl Leader {
     /// Replicates the batched entries and handles expired timers.
     fn wake(&mut self, cx: &mut Context<'_>, now: Time, out: &mut Outputs) -> Leadership {
         self.advance_commit(cx);
-        (self.feed_due, self.feed_again_at) = (false, None);
+        self.feed_due = false;
+        self.feed_again_at = None;
         let check = !self.is_asleep() && self.quorum_check_at <= now;
         let beat = self.heartbeat_at <= now;
         if check && !self.check_quorum(cx, now) {
@@ -149,7 +150,8 @@ impl Leader {
             // A removed id stays removed, whichever server answers for it.
             let leaving = progress.leaving;
             *progress = Progress::new(cx.log.last().index, now, self.rounds.begin(now));
-            (progress.incarnation, progress.leaving) = (Some(incarnation), leaving);
+            progress.incarnation = Some(incarnation);
+            progress.leaving = leaving;
         }
     }
 

@@ -67,11 +67,14 @@ impl<S: RaftService> Replica<S> {
         });
         let Some(progress) = progress else { return };
         if progress == Progress::More {
-            (self.loading, self.resume_work_at) = (Loading::Reading(reading), now.next());
+            self.loading = Loading::Reading(reading);
+            self.resume_work_at = now.next();
             return;
         }
-        (self.applied, self.machine) = (meta.last, std::mem::take(machine));
-        (self.loaded, self.reading) = (meta.last.index, false);
+        self.applied = meta.last;
+        self.machine = std::mem::take(machine);
+        self.loaded = meta.last.index;
+        self.reading = false;
         let checkpoint = self.disk_state().and_then(|state| state.restored_checkpoint());
         self.checkpoints.set_newest(checkpoint);
         self.continue_from_snapshot();

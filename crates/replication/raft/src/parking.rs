@@ -54,7 +54,8 @@ pub(crate) struct Parking {
 impl Parking {
     /// Notes that this replica has failed or recovered.
     pub(crate) fn note_change(&mut self, now: Time) {
-        (self.report_at, self.gathered) = (Some(now), None);
+        self.report_at = Some(now);
+        self.gathered = None;
     }
 
     pub(crate) fn has_failed(&self, node: NodeId) -> bool {

@@ -187,7 +187,8 @@ impl Progress {
     /// `round` are ignored from now on, because they may refer to the lost entries.
     pub(crate) fn record_loss(&mut self, next: LogIndex, round: u64) {
         self.matched = self.matched.min(next.prev().unwrap_or_default());
-        (self.proven_in, self.trusted_since) = (round, round);
+        self.proven_in = round;
+        self.trusted_since = round;
     }
 
     /// Whether a rejection at `prev` proves that the follower lost acknowledged entries. It does so

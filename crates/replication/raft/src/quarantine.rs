@@ -198,7 +198,8 @@ impl Leader {
         let Some(rebuild) = &mut self.rebuild else { return };
         rebuild.heard = now;
         if chunk > rebuild.reached {
-            (rebuild.reached, rebuild.reached_at) = (chunk, Some(now));
+            rebuild.reached = chunk;
+            rebuild.reached_at = Some(now);
         }
     }
 

@@ -30,7 +30,8 @@ impl Leader {
     /// follower may still be sent the new commit index. A lagging follower gets its backlog over
     /// several steps, because sending a full window at once would delay other writes.
     fn feed(&mut self, cx: &Context<'_>, now: Time, to: NodeId, out: &mut Outputs) {
-        let (window, Limits { append_bytes, feed_bytes, .. }) = (cx.window(), cx.config.limits);
+        let window = cx.window();
+        let Limits { append_bytes, feed_bytes, .. } = cx.config.limits;
         let mut old_bytes = 0;
         loop {
             let Some(progress) = self.progress.get_mut(&to) else { return };

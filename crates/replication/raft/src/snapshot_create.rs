@@ -91,12 +91,15 @@ impl SnapshotProgress {
     /// Abandons the current snapshot after the state has been replaced.
     pub(crate) fn forget(&mut self) {
         self.stage = Stage::Idle;
-        (self.log_bytes, self.log_entries) = (0, 0);
+        self.log_bytes = 0;
+        self.log_entries = 0;
     }
 
     /// Takes no snapshot until the next one is due by the log's growth.
     pub(crate) fn postpone(&mut self) {
-        (self.log_bytes, self.log_entries, self.wanted) = (0, 0, false);
+        self.log_bytes = 0;
+        self.log_entries = 0;
+        self.wanted = false;
         self.is_abandoned = !matches!(self.stage, Stage::Idle | Stage::Finishing);
     }
 
@@ -141,8 +144,10 @@ impl<S: RaftService> Replica<S> {
             && !self.raft.is_receiving_snapshot()
             && !self.is_waiting_for_transfer(now)
         {
-            (self.snapshot_progress.wanted, self.snapshot_progress.is_abandoned) = (false, false);
-            (self.snapshot_progress.log_bytes, self.snapshot_progress.log_entries) = (0, 0);
+            self.snapshot_progress.wanted = false;
+            self.snapshot_progress.is_abandoned = false;
+            self.snapshot_progress.log_bytes = 0;
+            self.snapshot_progress.log_entries = 0;
             let membership = self.raft.memberships.at(self.applied.index).to_bytes();
             let meta = SnapshotMeta { last: self.applied, membership };
             match self.disk_state().is_some_and(|state| state.takes_checkpoints()) {

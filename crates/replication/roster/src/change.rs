@@ -284,7 +284,8 @@ impl Registry {
         let members = self.edit_roster(at, &current.members, command.change)?;
         let version = if stays { current.version } else { RosterVersion(at.0) };
         let roster = Roster { version, members };
-        (self.roster, self.last) = (Some(roster.clone()), Some((command.by, command.nonce)));
+        self.roster = Some(roster.clone());
+        self.last = Some((command.by, command.nonce));
         Ok(roster)
     }
 

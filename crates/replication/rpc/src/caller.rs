@@ -235,7 +235,8 @@ impl Member {
             lost.map(|(sequence, _)| (CallId { to: node, sequence }, Err(Failure::Restarted))),
         );
         for waiting in self.waiting.values_mut() {
-            (waiting.send_again_at, waiting.outlived) = (now, waiting.sent > 0);
+            waiting.send_again_at = now;
+            waiting.outlived = waiting.sent > 0;
         }
     }
 

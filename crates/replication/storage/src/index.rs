@@ -214,7 +214,8 @@ impl GroupIndex {
         self.term_starts.clear();
         self.memberships.clear();
         self.damaged.clear();
-        (self.anchor, self.last) = (anchor, anchor);
+        self.anchor = anchor;
+        self.last = anchor;
     }
 
     /// Removes the entries after `last`.
@@ -298,7 +299,8 @@ impl GroupIndex {
                 break;
             }
             found.push((*last, *location));
-            (end, previous) = (*last, *location);
+            end = *last;
+            previous = *location;
         }
         found
     }

@@ -161,7 +161,8 @@ fn needed<D: Disk>(
         OpenError::BadSegment { file, what }
     };
     let header = read_header(disk, identity, newest)?.map_err(|bad| refused(newest, bad))?;
-    (extent.oldest, extent.newest) = (header.oldest, newest);
+    extent.oldest = header.oldest;
+    extent.newest = newest;
     for number in numbers.iter().copied().filter(|number| *number < extent.oldest) {
         let bytes = files.iter().find(|file| file.name == segment::name(number));
         extent.unneeded.push(Spare { number, bytes: bytes.map_or(0, |file| file.bytes) });
@@ -264,7 +265,8 @@ impl<D: Disk> Walk<'_, D> {
             _ => self.report_torn(),
         }
         (self.emit)(Step::Segment(*header));
-        (self.next_batch, self.is_behind_loss) = (Some(header.first_batch), false);
+        self.next_batch = Some(header.first_batch);
+        self.is_behind_loss = false;
         self.scan_batches(header.number, segment::HEADER_BYTES)
     }
 
@@ -285,14 +287,16 @@ impl<D: Disk> Walk<'_, D> {
         };
         (self.emit)(Step::Segment(header(first_batch)));
         self.lose(number, what);
-        (self.next_batch, self.is_behind_loss) = (Some(first_batch), false);
+        self.next_batch = Some(first_batch);
+        self.is_behind_loss = false;
         self.scan_batches(number, at)
     }
 
     /// Reports that a segment, or the first part of it, has been lost. The log now has a gap, so it
     /// no longer matters whether the previous segment ended with a torn write.
     fn lose(&mut self, number: u64, what: &str) {
-        (self.suspect, self.is_behind_loss) = (None, true);
+        self.suspect = None;
+        self.is_behind_loss = true;
         (self.emit)(Step::Damage(damage(number, what, true)));
     }
 

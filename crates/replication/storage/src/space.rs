@@ -248,14 +248,16 @@ impl<D: Disk> Storage<D> {
                 match result {
                     Ok(_) => {
                         self.next_segment = NextSegment::Ready { bytes: *bytes };
-                        (self.space.lack, self.space.least) = (None, DiskSpace::Enough);
+                        self.space.lack = None;
+                        self.space.least = DiskSpace::Enough;
                         self.space.segment_backoff = Backoff::new();
                     }
                     Err(error) => self.record_lack(error.to_string()),
                 }
             }
             (_, Ok(_)) => {
-                (self.space.reserve, self.space.least) = (Reserve::There, DiskSpace::Enough);
+                self.space.reserve = Reserve::There;
+                self.space.least = DiskSpace::Enough;
                 self.space.reserve_backoff = Backoff::new();
             }
             (_, Err(_)) => {
@@ -302,7 +304,8 @@ impl<D: Disk> Storage<D> {
     pub(crate) fn report_space(&mut self, out: &mut Vec<StorageEvent>) {
         let now = (self.room(), self.space.lack.is_some());
         if now != self.space.reported {
-            (self.space.reported, self.space.least) = (now, now.0);
+            self.space.reported = now;
+            self.space.least = now.0;
             out.push(StorageEvent::DiskSpace { room: now.0, lack: self.space.lack.clone() });
         }
     }

@@ -583,7 +583,9 @@ impl<D: Disk> Storage<D> {
             let left = Footprint { written: self.written, bytes: self.segment_bytes };
             self.held.leave(self.segment, left);
         }
-        (self.segment, self.segment_bytes, self.written) = (self.segment + 1, bytes, 0);
+        self.segment += 1;
+        self.segment_bytes = bytes;
+        self.written = 0;
         self.writing = Writing::Segment { ticket };
     }
 

@@ -148,7 +148,8 @@ impl SharedLease {
             return Vec::new();
         }
         let is_new = update.as_of > self.as_of;
-        (self.as_of, self.views) = (update.as_of, update.views.clone());
+        self.as_of = update.as_of;
+        self.views = update.views.clone();
         let members = self.views.values().flat_map(|view| &view.members).map(|it| it.node);
         let since = |node| (node, self.present_since.get(&node).copied().unwrap_or(now));
         self.present_since = members.filter(|it| !update.silent.contains(it)).map(since).collect();

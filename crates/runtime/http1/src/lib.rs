@@ -254,7 +254,8 @@ impl Response {
         if size == 0 {
             self.connection.read_to_empty_line(&mut line)?;
         }
-        (self.left, self.has_more_chunks) = (size, size > 0);
+        self.left = size;
+        self.has_more_chunks = size > 0;
         Ok(())
     }
 }

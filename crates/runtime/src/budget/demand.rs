@@ -112,7 +112,8 @@ impl DemandGauge {
         let now = Instant::now();
         self.change(|state| {
             state.announced.leads &= state.is_fresh(now);
-            (state.demand.data_bytes, state.demand.leads) = (data_bytes, leads);
+            state.demand.data_bytes = data_bytes;
+            state.demand.leads = leads;
             state.reported = Some(now);
         });
     }

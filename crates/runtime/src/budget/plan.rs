@@ -194,7 +194,8 @@ impl Plan {
 
 fn overridden(config: &BudgetConfig, mut resources: Resources) -> Resources {
     if let Some(bytes) = config.memory_bytes {
-        (resources.memory_bytes, resources.memory_source) = (bytes, MemorySource::Configuration);
+        resources.memory_bytes = bytes;
+        resources.memory_source = MemorySource::Configuration;
     }
     // The kernel refuses more descriptors in any case, and would refuse them to the log too.
     let descriptors = config.descriptors.map_or(usize::MAX, |count| count as usize);

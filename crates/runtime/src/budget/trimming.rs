@@ -21,7 +21,8 @@ impl Trimming {
         self.peak = self.peak.max(used);
         if !is_falling && self.peak - used >= DECREASE_BYTES_MIN.max(self.peak / 4) {
             // A snapshot or the log's tail may hold the deleted data a little longer.
-            (self.peak, self.again_in) = (used, 15);
+            self.peak = used;
+            self.again_in = 15;
             return true;
         }
         let is_due = self.again_in == 1;

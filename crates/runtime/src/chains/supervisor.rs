@@ -506,7 +506,8 @@ impl Supervisor {
         for (member, fds) in std::mem::take(&mut state.connections) {
             link.send(&NodeMessage::Connection(member), fds);
         }
-        (state.link, state.process.pid) = (Some(link), pid);
+        state.link = Some(link);
+        state.process.pid = pid;
     }
 
     /// Returns a reason if the process must end.
@@ -602,7 +603,8 @@ impl Supervisor {
 
     fn forget_process(&self) {
         let mut state = self.state.borrow_mut();
-        (state.link, state.cpu_ms) = (None, (state.cpu_ms.0 + state.cpu_ms.1, 0));
+        state.link = None;
+        state.cpu_ms = (state.cpu_ms.0 + state.cpu_ms.1, 0);
         state.process.pid = None;
         state.backups.clear();
         drop(state);

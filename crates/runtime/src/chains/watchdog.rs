@@ -56,7 +56,8 @@ fn watch(round: &AtomicU64, stat: &File, node: &OwnedFd) {
         millis = if began == watched { millis + TICK_MS } else { TICK_MS };
         let activity = Activity::read(stat);
         let is_working = activity.is_runnable || activity.cpu_ticks > last.cpu_ticks;
-        (watched, last) = (began, activity);
+        watched = began;
+        last = activity;
         // If the node is not reading, the replica counts as dead anyway.
         _ = try_send(node, &Report::LongRound { millis, is_working }.encoded(), &[]);
     }

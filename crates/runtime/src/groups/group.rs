@@ -342,9 +342,10 @@ pub(super) fn add_details<S: RaftService, F>(
         group.service = monitor.service.to_owned();
         group.digests = replica.findings().into();
         group.outage = OutageStatus::of(replica);
-        (group.failures, group.failure) =
-            (replica.failures().count, replica.failures().cause.clone());
-        (group.reigns, group.leaders_seen) = (leaders.recent(), leaders.count);
+        group.failures = replica.failures().count;
+        group.failure = replica.failures().cause.clone();
+        group.reigns = leaders.recent();
+        group.leaders_seen = leaders.count;
     }
 }
 

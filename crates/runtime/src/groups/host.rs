@@ -405,7 +405,8 @@ impl Host {
         self.shared.storage.iter().for_each(|storage| report_log(storage, &mut status));
         self.peers.report(&mut status);
         self.node.groups().for_each(|group| group.report(&mut status));
-        (status.budgets, status.capacities) = (self.budgets.status(), self.budgets.capacities());
+        status.budgets = self.budgets.status();
+        status.capacities = self.budgets.capacities();
         status.writes = self.catalog.writes(&status.services, status.is_worker());
         for writes in &mut status.writes {
             let group = status.groups.iter().find(|group| group.service == writes.service);
@@ -422,14 +423,19 @@ fn report_log(storage: &Storage<RealDisk>, status: &mut NodeStatus) {
     let segments = gauge.files(".log");
     let snapshots = gauge.files(".snap");
     let syncs = gauge.syncs();
-    (status.syncs_us, status.syncs_sum_us) = (syncs.counts().collect(), syncs.sum_us());
-    (status.segments, status.segment_bytes) = (segments.count, segments.bytes);
-    (status.snapshots, status.snapshot_bytes) = (snapshots.count, snapshots.bytes);
+    status.syncs_us = syncs.counts().collect();
+    status.syncs_sum_us = syncs.sum_us();
+    status.segments = segments.count;
+    status.segment_bytes = segments.bytes;
+    status.snapshots = snapshots.count;
+    status.snapshot_bytes = snapshots.bytes;
     status.fdatasyncs = counters.syncs;
     status.log_busy_ms = gauge.busy_for().as_millis() as u64;
-    (status.log_entries, status.log_bytes) = (counters.entries, counters.bytes);
+    status.log_entries = counters.entries;
+    status.log_bytes = counters.bytes;
     status.room = DiskState::from(space.room);
-    (status.disk_free_bytes, status.log_room_bytes) = (space.free_bytes, space.log_bytes);
+    status.disk_free_bytes = space.free_bytes;
+    status.log_room_bytes = space.log_bytes;
 }
 
 /// Logs a change in the available disk space. Low space is logged as a warning at first, and as an

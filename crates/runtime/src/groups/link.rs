@@ -133,7 +133,8 @@ impl Inbound {
     fn add(&mut self, event: LinkEvent) {
         match event {
             LinkEvent::Connected(peer) => {
-                (self.last_number, self.have_connections_changed) = (self.last_number + 1, true);
+                self.last_number += 1;
+                self.have_connections_changed = true;
                 self.connections.insert(peer, self.last_number);
             }
             LinkEvent::Lost(peer) => {
@@ -153,7 +154,8 @@ impl Inbound {
     }
 
     fn start_over(&mut self) {
-        (self.last_number, self.have_connections_changed) = (self.last_number + 1, true);
+        self.last_number += 1;
+        self.have_connections_changed = true;
         self.connections.values_mut().for_each(|number| *number = self.last_number);
         (self.messages, self.bytes) = Default::default();
     }

@@ -183,7 +183,8 @@ impl<S: RaftService, F: Inspect<S>> GroupDriver<S, F> {
         match &mut delivery {
             // The group advances the time from `now`, so both must be read at the same moment.
             Delivery::Event(Event::Second { unix_ms: reported_ms, .. }) => {
-                (self.now, *reported_ms) = (self.uptime.read(), unix_ms().cast_signed());
+                self.now = self.uptime.read();
+                *reported_ms = unix_ms().cast_signed();
             }
             Delivery::Event(Event::Drain) => self.is_stopping = true,
             _ => {}

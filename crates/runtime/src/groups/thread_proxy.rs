@@ -190,7 +190,8 @@ impl Administered for ThreadProxy {
         self.proxy.queue().is_due |= summary.is_some();
         summary.into_iter().for_each(|summary| self.proxy.update(summary));
         if let Some(report) = report {
-            (self.report, self.is_reporting) = (*report, false);
+            self.report = *report;
+            self.is_reporting = false;
         }
         self.malformed = malformed.or(self.malformed);
     }

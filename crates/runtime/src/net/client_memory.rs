@@ -203,7 +203,8 @@ impl Reserved {
     fn absorb(&mut self, mut other: Self) {
         let bytes = other.permits.num_permits();
         other.permits.split(bytes).into_iter().for_each(|permits| self.permits.merge(permits));
-        (self.taken, other.taken) = (None, None);
+        self.taken = None;
+        other.taken = None;
         self.taken = self.pool.meter.try_take(self.permits.num_permits() as u64);
     }
 

@@ -269,7 +269,8 @@ impl Accepted {
             return;
         };
         tokio::spawn(timeout(REFUSAL_TIME, async move {
-            let (_permit, (mut stream, _)) = (permit, self.into_stream().await?);
+            let _permit = permit;
+            let (mut stream, _) = self.into_stream().await?;
             stream.write_all(&refusal).await.ok()?;
             stream.shutdown().await.ok()?;
             // Closing with unread input would reset the connection, and might discard the refusal.

@@ -238,7 +238,8 @@ mod tests {
         let clients = &mut status.services[1].1;
         clients.answers_us = vec![(5, 1), (128, 2), (160, 3), (1 << 26, 4)];
         clients.answers_sum_us = 2_500_000;
-        (status.syncs_us, status.syncs_sum_us) = (vec![(1 << 10, 7)], 7_000);
+        status.syncs_us = vec![(1 << 10, 7)];
+        status.syncs_sum_us = 7_000;
         let text = text(&status);
         for line in [
             "bucket{service=\"second\",le=\"0.000064\"} 1",

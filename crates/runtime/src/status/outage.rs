@@ -167,7 +167,8 @@ mod tests {
             (Some(Rebuilding), None, true, false, true),
         ] {
             let mut status = with_two_services();
-            (status.services[0].1.serving, status.services[1].1.serving) = (true, serving);
+            status.services[0].1.serving = true;
+            status.services[1].1.serving = serving;
             let outage = kind.map(|kind| OutageStatus { kind, ..OutageStatus::default() });
             let service = "second".to_owned();
             status.groups = vec![GroupStatus { service, outage, stalled_ms, ..Default::default() }];

@@ -161,7 +161,8 @@ mod tests {
         let before = status(60_000, vec![(8, 90)]);
         let mut now = status(2_000, vec![(8, 100)]);
         assert_eq!(Stats::between(&now, Some(&before)).requests_per_s, 0.0);
-        (now.pid, now.uptime_ms) = (8, 61_000);
+        now.pid = 8;
+        now.uptime_ms = 61_000;
         assert_eq!(Stats::between(&now, Some(&before)).requests_per_s, 0.0);
     }
 }

@@ -480,7 +480,8 @@ pub(crate) mod tests {
         assert!(tls.acceptor().is_ok());
         tls.key = certificate.with_extension("missing");
         assert!(tls.acceptor().unwrap_err().to_string().contains("server.missing"));
-        (tls.key, tls.certificate) = (key.clone(), key);
+        tls.key = key.clone();
+        tls.certificate = key;
         assert!(matches!(tls.acceptor(), Err(TlsError::Empty { .. })));
     }
 }

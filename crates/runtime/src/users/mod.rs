@@ -70,7 +70,8 @@ impl UserWatch {
 
     /// The users as far as this node knows them.
     pub fn current(&self) -> Arc<Users> {
-        let (mut parsed, records) = (lock(&self.parsed), self.records.current());
+        let mut parsed = lock(&self.parsed);
+        let records = self.records.current();
         let version = records.section_version(Section::USERS);
         if parsed.0 != version {
             *parsed = (version, Arc::new(read_users(&records)));

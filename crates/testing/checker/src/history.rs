@@ -305,7 +305,8 @@ impl<I, O> History<I, O> {
                 let Some(interval) = waiting[*index].take() else { continue };
                 let id = history.invoke(interval.client, *at, interval.input);
                 let operation = &mut history.operations[id.index()];
-                (operation.ended, operation.server) = (interval.ended, interval.server);
+                operation.ended = interval.ended;
+                operation.server = interval.server;
                 operation.position = interval.position;
                 operation.outcome = interval.outcome;
                 started[*index] = Some(id);

@@ -43,7 +43,8 @@ impl Register {
     }
 
     fn write(&mut self, version: Version, out: &mut Vec<Output<Self>>) {
-        (self.newest, self.mark) = (version, self.mark.next());
+        self.newest = version;
+        self.mark = self.mark.next();
         out.push(Output::Persist { mark: self.mark, record: version });
     }
 

@@ -385,7 +385,8 @@ impl Cluster {
     /// Cancels all pending mid-write crashes.
     pub fn cancel_crashes(&mut self) {
         for machine in self.env.machines.values_mut() {
-            (machine.doomed, machine.dies_in_write) = (false, None);
+            machine.doomed = false;
+            machine.dies_in_write = None;
         }
     }
 

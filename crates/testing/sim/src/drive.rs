@@ -130,7 +130,8 @@ impl Cluster {
         self.no_violation()?;
         let Some((at, event)) = self.env.queue.pop_until(until) else { return Ok(false) };
         if at > self.env.now {
-            (self.env.now, self.events_at_now) = (at, 0);
+            self.env.now = at;
+            self.events_at_now = 0;
         }
         self.comes_to_rest(&event);
         self.no_violation()?;

@@ -209,8 +209,10 @@ where
     pub fn crash(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(id) else { return };
         peer.disk.crash(&mut self.world.disks);
-        (peer.process, peer.generation, peer.paused, peer.wake_at) =
-            (None, peer.generation + 1, None, None);
+        peer.process = None;
+        peer.generation += 1;
+        peer.paused = None;
+        peer.wake_at = None;
     }
 
     /// If a server is down, restarts it from the state on its disk.
@@ -324,7 +326,8 @@ where
     fn step(&mut self, id: NodeId, input: Input<P>) {
         let Some(peer) = self.peers.get_mut(id) else { return };
         let Some(process) = &mut peer.process else { return };
-        (self.world.at, self.steps) = (id, self.steps + 1);
+        self.world.at = id;
+        self.steps += 1;
         process.step(peer.clock.local(self.world.now), input, &mut self.world);
         self.finish_step(id);
     }
@@ -333,7 +336,8 @@ where
         let Some(peer) = self.peers.get_mut(id) else { return };
         let mark = peer.disk.written();
         let Some(process) = &mut peer.process else { return };
-        (self.world.at, self.steps) = (id, self.steps + 1);
+        self.world.at = id;
+        self.steps += 1;
         process.persisted(peer.clock.local(self.world.now), mark, &mut self.world);
         self.finish_step(id);
     }

@@ -192,7 +192,8 @@ impl MemoryStore {
         }
         assert_eq!(found.hard_state, self.hard_state, "term and vote found");
         let mut held = std::mem::take(&mut self.entries);
-        (self.base, self.mark) = (found.base, found.mark);
+        self.base = found.base;
+        self.mark = found.mark;
         for id in ids {
             let known = held.remove(&id.index).filter(|entry| entry.id == id);
             let unknown = || Entry::new(id, EntryKind::Command, Bytes::new());

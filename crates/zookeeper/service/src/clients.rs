@@ -204,7 +204,8 @@ impl NewConnection {
         let visitor = self.user.clone();
         let client = Client { outbox: outbox.clone(), switch: switch.clone(), lingering, visitor };
         self.queue.push(GroupMessage::Connected { connection, client });
-        let (peer, port) = (peer.ip(), peer.port());
+        let port = peer.port();
+        let peer = peer.ip();
         let opened = ClientRequest::Opened { connection, peer, port, secret, certificate };
         self.queue.push(GroupMessage::Request(opened));
         if let Some(visitor) = &self.user {
@@ -324,7 +325,10 @@ impl NewConnection {
                 Ok(0) => return End::HalfClosed,
                 Ok(_) if large.is_some() => more = channel.may_hold_more(),
                 // With TLS, the read that follows frees the buffer.
-                Ok(bytes) => (more, turn) = (channel.has_tls(), turn + bytes),
+                Ok(bytes) => {
+                    more = channel.has_tls();
+                    turn += bytes;
+                }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     more = false;
                     // Free the buffer when it is empty, so that idle connections do not hold on to

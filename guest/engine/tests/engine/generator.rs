@@ -44,7 +44,8 @@ struct Generator {
 
 impl Generator {
     fn function(&mut self, index: u64) -> String {
-        (self.function, self.labels) = (index, vec!["$out".into()]);
+        self.function = index;
+        self.labels = vec!["$out".into()];
         let locals: String =
             TYPES[1..].iter().map(|(ty, ..)| format!("(local ${ty} {ty})")).collect();
         format!(
@@ -61,7 +62,9 @@ impl Generator {
     /// such code and `?` for a random condition.
     fn value(&mut self, depth: u32) -> String {
         let (ty, from, to) = TYPES[self.random.below(5) as usize];
-        let (outer, other, own) = (self.label(), self.label(), format!("$l{depth}"));
+        let outer = self.label();
+        let other = self.label();
+        let own = format!("$l{depth}");
         let callee = self.random.below(self.function.max(1));
         let choice = if depth == 0 { self.random.below(4) } else { 4 + self.random.below(14) };
         let template = match choice {

@@ -82,7 +82,8 @@ fn a_state_fits_no_other_module() {
 #[test]
 fn a_damaged_file_is_refused_or_gives_a_prefix() {
     let (_, file) = record("damaged", vec!["abc".into(); 20], Undisturbed);
-    let (turns, mut random) = (Recording::parse(&file).unwrap().turns, Random::new(1));
+    let turns = Recording::parse(&file).unwrap().turns;
+    let mut random = Random::new(1);
     for at in 0..file.len() {
         let mut changed = file.to_vec();
         changed[at] ^= 1 << random.below(8);

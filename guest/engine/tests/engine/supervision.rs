@@ -80,7 +80,8 @@ impl Hypervisor for Shared {
 
     fn captured(&mut self, state: Result<Bytes, String>) {
         let script = &mut *self.0.borrow_mut();
-        (script.is_captured, script.state) = (true, Some(state.unwrap()));
+        script.is_captured = true;
+        script.state = Some(state.unwrap());
     }
 }
 

@@ -12,7 +12,8 @@ fn random_programs_do_the_same_when_moved_at_every_pause() {
     let mut pauses = 0;
     for seed in 0..seeds {
         let text = generator::program(seed);
-        let (plain, instrumented) = (Program::compile_plain(text.as_bytes(), None), compile(&text));
+        let plain = Program::compile_plain(text.as_bytes(), None);
+        let instrumented = compile(&text);
         let expected = run(&plain.unwrap(), Undisturbed);
         for treatment in [Undisturbed, Captured, Moved] {
             assert_eq!(run(&instrumented, treatment), expected, "seed {seed}, {treatment:?}");

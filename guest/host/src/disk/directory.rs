@@ -88,8 +88,10 @@ impl Directory {
     }
 
     fn write_checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<()> {
-        let (path, aside) = (self.path.join(CHECKPOINT), self.path.join("checkpoint.new"));
-        let (file, mut at) = (File::create(&aside)?, 0);
+        let path = self.path.join(CHECKPOINT);
+        let aside = self.path.join("checkpoint.new");
+        let file = File::create(&aside)?;
+        let mut at = 0;
         for piece in format::encode_checkpoint(checkpoint)
             .iter()
             .flat_map(|it| it.chunks(STEP_BYTES as usize))
@@ -121,7 +123,8 @@ pub(super) struct Segment {
 
 impl Segment {
     pub(super) fn append(&mut self, batch: &Batch) -> io::Result<()> {
-        let (at, mut frame) = (self.used, format::frame(&batch.encoded(), self.used));
+        let at = self.used;
+        let mut frame = format::frame(&batch.encoded(), self.used);
         self.used += frame.len();
         if self.used > at.next_multiple_of(GROWTH_BYTES) {
             frame.resize(self.used.next_multiple_of(GROWTH_BYTES) - at, 0);
@@ -146,7 +149,8 @@ mod tests {
         for batch in &batches {
             directory.create_segment(batch.after).unwrap().append(batch).unwrap();
         }
-        (checkpoint.turns, checkpoint.epoch) = (19, Epoch(4));
+        checkpoint.turns = 19;
+        checkpoint.epoch = Epoch(4);
         directory.compact(&checkpoint).unwrap();
         assert_eq!(directory.epoch().unwrap(), Some(Epoch(4)));
         assert_eq!(directory.load().unwrap().batches, batches[1..]);

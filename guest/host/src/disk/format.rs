@@ -75,8 +75,8 @@ fn may_be_torn_header(file: &[u8], at: usize) -> bool {
 
 /// Returns the parts of the file, without copying the state.
 pub(crate) fn encode_checkpoint(checkpoint: &Checkpoint) -> [Bytes; 2] {
-    let (mut head, state) =
-        ([MAGIC, &frame(&checkpoint.encoded(), MAGIC.len())].concat(), &checkpoint.state);
+    let mut head = [MAGIC, &frame(&checkpoint.encoded(), MAGIC.len())].concat();
+    let state = &checkpoint.state;
     head.extend(header(state.len() as u64, xxh3_64(state), head.len()));
     [head.into(), state.clone()]
 }
@@ -105,7 +105,8 @@ fn decode_head(file: &[u8]) -> io::Result<(Checkpoint, usize)> {
 }
 
 pub(super) fn decode_segment(file: &Bytes) -> io::Result<Vec<Batch>> {
-    let (mut at, mut batches) = (0, Vec::new());
+    let mut at = 0;
+    let mut batches = Vec::new();
     while let Some(content) = read_frame(file, &mut at) {
         batches.push(Batch::from_bytes(&file.slice_ref(content)).map_err(damaged)?);
     }

@@ -30,7 +30,8 @@ impl Disk {
         path: PathBuf,
         report: impl Fn(Completion) + Clone + Send + 'static,
     ) -> io::Result<Self> {
-        let (directory, (writes, queue)) = (Arc::new(Directory::open(path)?), channel());
+        let directory = Arc::new(Directory::open(path)?);
+        let (writes, queue) = channel();
         let shared = directory.clone();
         Builder::new().name("log".into()).spawn(move || {
             write_all(&shared, queue, &report)
@@ -80,7 +81,8 @@ fn write_all(
                 report(Completion::Synced);
             }
             (Write::Compact(checkpoint), _) => {
-                let (directory, report) = (directory.clone(), report.clone());
+                let directory = directory.clone();
+                let report = report.clone();
                 Builder::new().name("checkpoint".into()).spawn(move || {
                     report(
                         directory

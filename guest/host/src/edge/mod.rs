@@ -92,9 +92,10 @@ impl Driver {
     ) -> io::Result<Self> {
         let mut edge = Edge::new(EdgeId(u64::from_be_bytes(random()?)));
         edge.set_nodes(nodes);
-        let (links, sockets) =
-            (Links::new(poller.clone()), Sockets::listen(listen, poller.clone())?);
-        let (dialler, ticker) = (Dialler::new(&poller)?, Ticker::start(&poller)?);
+        let links = Links::new(poller.clone());
+        let sockets = Sockets::listen(listen, poller.clone())?;
+        let dialler = Dialler::new(&poller)?;
+        let ticker = Ticker::start(&poller)?;
         Ok(Self { edge, place, links, sockets, dialler, poller, events: Vec::new(), ticker })
     }
 

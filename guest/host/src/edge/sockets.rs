@@ -115,8 +115,8 @@ impl Sockets {
         self.last_handshake += 1;
         let stream =
             Stream::new(stream.into(), &self.poller, Token::Handshake(self.last_handshake))?;
-        let (session, deadline) =
-            (Session::new(certificate.current()?)?, now() + HANDSHAKE_TIMEOUT);
+        let session = Session::new(certificate.current()?)?;
+        let deadline = now() + HANDSHAKE_TIMEOUT;
         self.handshakes.insert(self.last_handshake, Handshake { stream, session, ends, deadline });
         Ok(())
     }

@@ -138,7 +138,8 @@ pub(super) fn start_bind(
     [handle, _, address @ ..]: [u64; 14],
 ) -> Outcome {
     let socket = socket_in(kernel, handle, &[State::Unbound])?;
-    (socket.local, socket.state) = (socket.address(address)?.into(), State::Bound);
+    socket.local = socket.address(address)?.into();
+    socket.state = State::Bound;
     Ok(())
 }
 
@@ -183,7 +184,8 @@ pub(super) fn start_connect(
 ) -> Outcome {
     require(kernel.setup.upstream, Errno::NotCapable)?;
     let socket = socket_in(kernel, handle, &[State::Unbound, State::Bound])?;
-    (socket.remote, socket.state) = (socket.address(address)?.into(), State::Connecting);
+    socket.remote = socket.address(address)?.into();
+    socket.state = State::Connecting;
     kernel.network.dial();
     Ok(())
 }

@@ -81,7 +81,8 @@ impl Connection {
     /// A socket with an empty interest set is removed from epoll, which would otherwise keep
     /// reporting a hang-up.
     pub(super) fn update_interest(&mut self, epoll: &OwnedFd) -> io::Result<()> {
-        let (mut wanted, key) = (EventFlags::empty(), EventData::new_u64(self.id.0));
+        let mut wanted = EventFlags::empty();
+        let key = EventData::new_u64(self.id.0);
         wanted.set(EventFlags::IN, self.credit > 0 && !self.input_ended);
         wanted.set(EventFlags::OUT, !self.unsent.is_empty());
         match std::mem::replace(&mut self.interest, wanted) {

@@ -96,7 +96,8 @@ pub(crate) fn run(arguments: Arguments) -> Outcome {
 }
 
 fn compile(arguments: &Arguments) -> Result<Program, Box<dyn std::error::Error>> {
-    let (module, cache) = (local::read(&arguments.module)?, local::cache());
+    let module = local::read(&arguments.module)?;
+    let cache = local::cache();
     let program = match arguments.plain {
         true => Program::compile_plain(&module, cache.as_deref())?,
         false => Program::compile(&module, Abi::V2, cache.as_deref())?,
@@ -149,7 +150,8 @@ impl Hypervisor for Shared {
             return Next::Halt;
         }
         if solo.turns >= solo.move_every && pause.can_capture {
-            (solo.turns, solo.capture_began) = (0, Instant::now());
+            solo.turns = 0;
+            solo.capture_began = Instant::now();
             return Next::Capture;
         }
         let timer =

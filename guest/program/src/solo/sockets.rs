@@ -40,7 +40,9 @@ impl Sockets {
             EventData::new_u64(LISTENER),
             EventFlags::IN | EventFlags::ET,
         )?;
-        let (connections, buffer, events) = (BTreeMap::new(), vec![0; WINDOW_BYTES], Vec::new());
+        let connections = BTreeMap::new();
+        let buffer = vec![0; WINDOW_BYTES];
+        let events = Vec::new();
         Ok(Self {
             epoll,
             listener,

@@ -92,7 +92,8 @@ impl Primary {
     /// new epoch.
     pub(crate) fn enter_epoch(&mut self, cx: &mut Context) {
         self.sessions.clear();
-        (self.gate, self.epoch_at) = (Gate::default(), cx.now);
+        self.gate = Gate::default();
+        self.epoch_at = cx.now;
         if let Some(partner) = self.partner.take_if(|it| Some(it.member) != cx.record.backup()) {
             cx.close(partner.link);
         }
@@ -194,7 +195,8 @@ impl Primary {
             );
         }
         let entry = Entry { call: pause.call, time_ns, digest: self.digest(cx, pause), inputs };
-        (turn.call, turn.time_ns) = (entry.call, time_ns);
+        turn.call = entry.call;
+        turn.time_ns = time_ns;
         cx.begin_turn(&entry);
         self.running = Some(entry);
         Poll::Run
@@ -300,7 +302,8 @@ impl Primary {
                 cx.effects
                     .push(Effect::Warn(format!("cannot copy the guest for a backup: {reason}")));
                 cx.close(partner.link);
-                (self.partner, self.recruit_at) = (None, cx.now + RECAPTURE_INTERVAL);
+                self.partner = None;
+                self.recruit_at = cx.now + RECAPTURE_INTERVAL;
             }
         }
     }

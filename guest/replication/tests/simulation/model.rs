@@ -53,10 +53,12 @@ impl Model {
     pub(crate) fn run(&mut self, turn: &Turn, out: &mut Vec<Output>) {
         assert!(turn.time_ns >= self.time_ns, "Monotonic time: it fell to {}", turn.time_ns);
         out.extend((self.calls == 0).then_some(Output::Dial));
-        (self.time_ns, self.calls) = (turn.time_ns, self.calls + 1 + turn.events.len() as u64);
+        self.time_ns = turn.time_ns;
+        self.calls += 1 + turn.events.len() as u64;
         if self.time_ns >= self.timer_ns {
             out.push(Output::Print(format!("{}\n", self.lines).into()));
-            (self.timer_ns, self.lines) = (self.time_ns + TIMER_NS, self.lines + 1);
+            self.timer_ns = self.time_ns + TIMER_NS;
+            self.lines += 1;
         }
         turn.events.iter().for_each(|event| self.receive(event));
         self.echo(out);
@@ -92,7 +94,8 @@ impl Model {
                 continue;
             }
             let hashes = (self.hash, Random::new(self.hash ^ self.time_ns ^ id).next_u64());
-            (self.hash, self.replies) = (hashes.1, self.replies + 1);
+            self.hash = hashes.1;
+            self.replies += 1;
             let rest = peer.unread.split_off(count);
             let echo = Vec::from(std::mem::replace(&mut peer.unread, rest)).into();
             let reply = Reply { run: self.run, number: self.replies, hashes, echo }.encoded();

@@ -263,7 +263,8 @@ impl Server {
     }
 
     fn leader_changed(&mut self, leader: Option<NodeId>, term: Term, step: &mut Step<'_>) {
-        (self.leader, self.term) = (leader, term);
+        self.leader = leader;
+        self.term = term;
         self.clock.stop();
         self.propose_again(step);
         self.barriers.try_again();

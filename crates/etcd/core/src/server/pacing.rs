@@ -85,7 +85,8 @@ impl Server {
             return self.serve_read(read, &path, step);
         }
         if self.reads.for_memory.is_empty() {
-            (self.reads.moved_at, self.reads.poll_at) = (step.now, step.now + POLL);
+            self.reads.moved_at = step.now;
+            self.reads.poll_at = step.now + POLL;
         }
         if is_first_in_line {
             self.reads.for_memory.push_front((bytes, read));
@@ -158,7 +159,8 @@ fn add_read<'a>(cost: &mut Cost<'a>, read: &'a Read, store: &Store) -> Result<()
 /// Adds a list that has no pages. It is never too large, because a client needs it in order to
 /// delete what it lists.
 fn add_list(cost: &mut Cost<'_>, items: usize) -> Result<(), Refusal> {
-    (cost.work, cost.reply_bytes) = (items as u64, items as u64 * LISTED_BYTES);
+    cost.work = items as u64;
+    cost.reply_bytes = items as u64 * LISTED_BYTES;
     Ok(())
 }
 

@@ -179,7 +179,10 @@ impl<'a> Cost<'a> {
             Body::LeaseGrant(_) if store.leases().len() as u64 >= self.limits.request_keys_max => {
                 return Err(Refusal::TooManyLeases);
             }
-            Body::LeaseGrant(_) => (self.added_bytes, self.added_memory_bytes) = (64, LEASE_BYTES),
+            Body::LeaseGrant(_) => {
+                self.added_bytes = 64;
+                self.added_memory_bytes = LEASE_BYTES;
+            }
             Body::Auth(change) => self.auth_change(change)?,
             Body::Alarm(request)
                 if request.action() == AlarmAction::Activate
@@ -321,7 +324,9 @@ impl<'a> Cost<'a> {
         let mut largest = 0;
         self.scan(keys, revision, order(request), |cost, newest, id| {
             if let Some(bytes) = cost.read(request, newest, id)? {
-                (found, sum, largest) = (found + 1, sum + bytes, largest.max(bytes));
+                found += 1;
+                sum += bytes;
+                largest = largest.max(bytes);
             }
             let is_too_large = found <= limit && sum > cost.limits.reply_memory_bytes;
             Ok(!is_too_large && (found < limit || needs_all(request)))

@@ -39,7 +39,8 @@ pub(super) fn abbreviate<T>(sorted: &mut [T], of: impl Fn(&mut T) -> &mut Separa
         _ => 0,
     };
     for separator in sorted.iter_mut().map(of).filter(|it| it.shared != shared) {
-        (separator.shared, separator.head) = (shared, head(&separator.key[shared..]));
+        separator.shared = shared;
+        separator.head = head(&separator.key[shared..]);
     }
 }
 

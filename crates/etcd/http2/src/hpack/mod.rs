@@ -171,10 +171,12 @@ mod tests {
             blocks in prop::collection::vec(prop::collection::vec(("[a-c]{1,3}", "[ -~]{0,2}|[ -~]{200}", any::<bool>()), 0..6), 1..20),
             order in prop::collection::vec(any::<(prop::sample::Index, bool)>(), 1..60),
         ) {
-            let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+            let mut encoder = Encoder::new();
+            let mut decoder = Decoder::new();
             let fixed: Vec<_> = blocks.iter().map(|block| fixed(block)).collect();
             for (at, is_fixed) in order {
-                let (block, fields) = (at.get(&blocks), *at.get(&fixed));
+                let block = at.get(&blocks);
+                let fields = *at.get(&fixed);
                 let mut packed = Vec::new();
                 encoder.encode(if is_fixed { FieldList::Fixed(fields) } else { fields.into() }, &mut packed);
                 let sent: Vec<(String, String)> = block.iter().map(|(name, value, _)| (name.clone(), value.clone())).collect();

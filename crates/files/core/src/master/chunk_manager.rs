@@ -97,7 +97,8 @@ impl ChunkManager {
         self.servers.set_topology(topology);
         if self.is_passive() {
             self.servers.clear();
-            (self.sweep, self.deadline) = (Sweep::default(), None);
+            self.sweep = Sweep::default();
+            self.deadline = None;
         }
     }
 

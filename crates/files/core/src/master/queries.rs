@@ -59,7 +59,8 @@ impl Queries {
     pub(super) fn barrier(&mut self, now: Time, retry_at: Time) -> Option<RequestId> {
         (now >= self.ask_at && !self.waiting.is_empty()).then(|| {
             let id = RequestId(self.first.0.wrapping_add(self.next_barrier));
-            (self.ask_at, self.next_barrier) = (retry_at, self.next_barrier + 2);
+            self.ask_at = retry_at;
+            self.next_barrier += 2;
             id
         })
     }

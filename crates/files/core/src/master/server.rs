@@ -184,7 +184,8 @@ impl Server {
             self.pending_deletions.retain(|_, fence| *fence > heartbeat.obeyed);
             self.expected.retain(|_, fence| *fence > heartbeat.obeyed);
         }
-        (self.last, self.placed) = (Heartbeat { leases: Vec::new(), ..heartbeat }, 0);
+        self.last = Heartbeat { leases: Vec::new(), ..heartbeat };
+        self.placed = 0;
         self.used = self.working_disks().map(|disk| disk.used).fold(0, u64::saturating_add);
         self.capacity = self.working_disks().map(|disk| disk.capacity).fold(0, u64::saturating_add);
     }

@@ -77,11 +77,15 @@ impl Servers {
     }
 
     pub(super) fn set_members(&mut self, members: Vec<NodeId>) {
-        (self.members, self.refreshed, self.changed) = (members, None, true);
+        self.members = members;
+        self.refreshed = None;
+        self.changed = true;
     }
 
     pub(super) fn set_topology(&mut self, topology: Arc<Topology>) {
-        (self.topology, self.is_outdated, self.changed) = (topology, true, true);
+        self.topology = topology;
+        self.is_outdated = true;
+        self.changed = true;
     }
 
     pub(super) fn topology(&self) -> &Topology {
@@ -122,7 +126,8 @@ impl Servers {
         if self.refreshed.is_some_and(|at| now < at + pause) {
             return;
         }
-        (self.refreshed, self.is_outdated) = (Some(now), false);
+        self.refreshed = Some(now);
+        self.is_outdated = false;
         let rows: BTreeMap<NodeId, bool> = state.servers().iter().copied().collect();
         let workers = self.topology.nodes.iter().filter(|(_, info)| info.role == Role::Worker);
         let cluster: BTreeSet<NodeId> =
@@ -138,11 +143,12 @@ impl Servers {
             let status = (server.liveness_at(now, config), draining);
             if status != (server.liveness, server.draining) {
                 (server.liveness, server.draining) = status;
-                (server.changed, self.changed) = (now, true);
+                server.changed = now;
+                self.changed = true;
             }
             let role = info.map(|info| info.role);
-            (server.is_voter, server.is_worker) =
-                (role == Some(Role::Voter), role == Some(Role::Worker));
+            server.is_voter = role == Some(Role::Voter);
+            server.is_worker = role == Some(Role::Worker);
             if let Some(info) = info.filter(|_| !server.is_heard()) {
                 server.last.rack.clone_from(&info.rack);
             }
@@ -173,13 +179,18 @@ impl Servers {
         let before = status(server);
         if server.needs_new_session(&heartbeat) {
             self.last_session += 1;
-            (server.session, server.since, server.loaded) = (self.last_session, now, false);
+            server.session = self.last_session;
+            server.since = now;
+            server.loaded = false;
             self.slots.remove(&server.slot);
             self.last_slot = self.last_slot.next();
-            (server.slot, server.chunks, server.primaries_sent) = (self.last_slot, 0, 0);
+            server.slot = self.last_slot;
+            server.chunks = 0;
+            server.primaries_sent = 0;
             self.slots.insert(server.slot, from);
         }
-        (server.heard, server.liveness) = (now, Liveness::Live);
+        server.heard = now;
+        server.liveness = Liveness::Live;
         let copies: Vec<ChunkId> = server.copies().copied().collect();
         server.absorb(now, heartbeat, &mut self.locations);
         self.summary.copies.update(from, &copies, server.copies());

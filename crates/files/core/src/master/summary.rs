@@ -76,7 +76,8 @@ impl Summary {
 
         let primaries = primaries(all().filter(|server| server.is_live()).collect());
         if primaries != self.primaries {
-            (self.primaries, self.primaries_version) = (primaries, self.primaries_version + 1);
+            self.primaries = primaries;
+            self.primaries_version += 1;
         }
         self.copies.keep_only(|node| servers.get(&node).is_some_and(Server::is_live));
     }

@@ -154,7 +154,8 @@ impl Sweep {
         let ClusterState { now, config, .. } = *cluster;
         if self.first_count != FirstCount::Done && cluster.complete_reports() > self.reports {
             self.reports = cluster.complete_reports();
-            (self.first_count, self.finding) = (FirstCount::Running, Findings::default());
+            self.first_count = FirstCount::Running;
+            self.finding = Findings::default();
             self.blocks.note_change_of_all();
         }
         if !self.is_running() {

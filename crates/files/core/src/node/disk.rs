@@ -103,7 +103,8 @@ impl Disk {
             self.tests_passed += 1;
         }
         if self.tests_passed >= self.tests_needed {
-            (self.health.hangs, self.recovered) = (false, Some(cx.now));
+            self.health.hangs = false;
+            self.recovered = Some(cx.now);
         }
     }
 
@@ -120,7 +121,8 @@ impl Disk {
         self.probing &= !matches!(job.work, Work::Scan | Work::Probe { .. });
         match result.as_ref().map_err(io::Error::kind) {
             Ok(Done::Measured { capacity, free, .. }) => {
-                (self.health.capacity, self.health.free) = (*capacity, *free);
+                self.health.capacity = *capacity;
+                self.health.free = *free;
                 self.scanned |= matches!(job.work, Work::Scan);
                 let is_tested = self.scanned && !matches!(job.work, Work::Probe { test: false });
                 self.health.failed &= !is_tested || self.reads.is_abandoned();
@@ -128,7 +130,10 @@ impl Disk {
             Ok(_) => self.health.free = self.health.free.saturating_sub(job.work.bytes() as u64),
             Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => self.health.free = 0,
             Err(ErrorKind::OutOfMemory) => {}
-            Err(ErrorKind::NotConnected) => (self.health.failed, self.scanned) = (true, false),
+            Err(ErrorKind::NotConnected) => {
+                self.health.failed = true;
+                self.scanned = false;
+            }
             Err(_) => self.health.failed |= !job.is_read(),
         }
     }
@@ -150,7 +155,8 @@ impl Disk {
             let window = cx.config.heartbeat * RECURRENCE_HEARTBEATS;
             let is_relapse = self.recovered.is_some_and(|at| cx.now.since(at) < window);
             self.tests_needed = if is_relapse { TESTS_MAX.min(2 * self.tests_needed) } else { 1 };
-            (self.health.hangs, self.tests_passed) = (true, 0);
+            self.health.hangs = true;
+            self.tests_passed = 0;
         }
         let mut abandoned = Vec::new();
         for queue in [&mut self.reads, &mut self.writes] {

@@ -55,7 +55,8 @@ impl Download {
         let extent = self.rest.front_mut()?;
         let length = extent.length.min(self.piece_bytes - extent.offset % self.piece_bytes);
         let range = Extent { length, ..*extent };
-        (extent.offset, extent.length) = (range.end(), extent.length - length);
+        extent.offset = range.end();
+        extent.length -= length;
         self.rest.pop_front_if(|extent| extent.length == 0);
         Some(range)
     }

@@ -101,7 +101,9 @@ impl Reports {
         copying: Vec<ChunkId>,
     ) {
         self.take_changes(store);
-        (self.sequence, self.sent, store.has_changes) = (self.sequence + 1, Some(cx.now), false);
+        self.sequence += 1;
+        self.sent = Some(cx.now);
+        store.has_changes = false;
         let Self { boot, sequence, obeyed, .. } = *self;
         let rack = cx.config.rack.clone();
         let mut disks = store.health();

@@ -103,7 +103,8 @@ impl Scrub {
     }
 
     fn begin(&mut self, store: &Store) -> ScrubPass {
-        (self.has_begun, self.count_at) = (true, Time::ZERO);
+        self.has_begun = true;
+        self.count_at = Time::ZERO;
         let last = store.replicas.keys().next_back().copied().unwrap_or_default();
         ScrubPass { last, ..ScrubPass::default() }
     }
@@ -131,7 +132,8 @@ impl Scrub {
         range: Extent,
         Replica { disk, serial, size, .. }: Replica,
     ) {
-        (self.due, self.deferrals) = (cx.now + cx.tick(), self.deferrals + 1);
+        self.due = cx.now + cx.tick();
+        self.deferrals += 1;
         let has_waited = self.deferrals > DEFERRALS_MAX;
         if !(store.is_idle(disk) || has_waited || self.latest < self.due) {
             return;
@@ -142,11 +144,13 @@ impl Scrub {
             let rate = cx.config.scrub_rate.unwrap_or(needed.max(RATE_MIN));
             self.due = cx.now + pace(bytes as usize, rate);
             self.latest = cx.now + pace(bytes as usize, needed);
-            (self.reading, self.deferrals) = (true, 0);
+            self.reading = true;
+            self.deferrals = 0;
             store.submit(cx, disk, Work::Read { range, serial, purpose: Purpose::Scrub { size } });
         } else if has_waited {
             // The replica is being written, and that may go on for hours. The next pass reads it.
-            (pass.chunk, pass.offset) = (ChunkId(range.chunk.0.saturating_add(1)), 0);
+            pass.chunk = ChunkId(range.chunk.0.saturating_add(1));
+            pass.offset = 0;
             self.deferrals = 0;
         }
     }
@@ -160,7 +164,8 @@ impl Scrub {
         self.reading = false;
         cx.counters.scrubbed_bytes += bytes as u64;
         if let Some(pass) = &mut self.progress.pass {
-            (pass.chunk, pass.offset) = (range.chunk, range.end());
+            pass.chunk = range.chunk;
+            pass.offset = range.end();
             pass.done_bytes += cost(range.length);
             pass.left_bytes = pass.left_bytes.saturating_sub(cost(range.length));
         }
@@ -195,7 +200,8 @@ impl ScrubPass {
     }
 
     fn count_bytes(&mut self, store: &Store) {
-        (self.done_bytes, self.left_bytes) = (0, 0);
+        self.done_bytes = 0;
+        self.left_bytes = 0;
         for (chunk, replica) in store.replicas.range(..=self.last) {
             let bytes = cost(replica.intact);
             let done = match *chunk == self.chunk {

@@ -58,7 +58,8 @@ impl Chain {
             end += bytes.len() as u32;
             *first_synced = first_synced.or((end <= length).then_some(now));
             if end <= everywhere {
-                (self.acknowledged, self.progressed) = (end, now);
+                self.acknowledged = end;
+                self.progressed = now;
             }
             end > everywhere
         });
@@ -178,7 +179,8 @@ impl Stream {
     /// Handles a refused allocation, and returns whether to retry. A retry may succeed, because
     /// servers may be only briefly unavailable.
     pub(super) fn tolerates(&mut self, cx: &Context, error: Error) -> bool {
-        (self.allocating, self.retry_at) = (false, cx.now + cx.tick());
+        self.allocating = false;
+        self.retry_at = cx.now + cx.tick();
         error != Error::NoSpace && cx.now.since(self.active) < cx.config.timeout / 2
     }
 
@@ -187,12 +189,14 @@ impl Stream {
         let Some(chain) = &mut self.chain else { return Vec::new() };
         let Some(mut durable) = chain.receive(now, from, length) else { return Vec::new() };
         chain.check_durable(&durable);
-        (self.active, self.strikes) = (now, 0);
+        self.active = now;
+        self.strikes = 0;
         let mut shares = Vec::new();
         while let Some((job, left)) = self.owners.front_mut().filter(|_| durable.length > 0) {
             let length = (*left).min(durable.length as usize) as u32;
             shares.push((*job, Extent { length, ..durable }));
-            (durable.offset, durable.length) = (durable.offset + length, durable.length - length);
+            durable.offset += length;
+            durable.length -= length;
             *left -= length as usize;
             self.owners.pop_front_if(|(_, left)| *left == 0);
         }

@@ -109,7 +109,8 @@ impl Uploads {
         upload.held += bytes.len();
         upload.received += bytes.len() as u64;
         upload.body.push(bytes);
-        (upload.wants_more, upload.command) = (command.is_none(), command);
+        upload.wants_more = command.is_none();
+        upload.command = command;
         self.dispatch(cx, job);
     }
 

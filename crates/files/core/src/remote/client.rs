@@ -126,7 +126,9 @@ impl RemoteMaster {
 
     fn recall(&mut self, voter: NodeId, retry_at: Time) {
         for flight in self.flights.values_mut().filter(|flight| flight.voter == Some(voter)) {
-            (flight.voter, flight.retry_at, flight.in_doubt) = (None, retry_at, true);
+            flight.voter = None;
+            flight.retry_at = retry_at;
+            flight.in_doubt = true;
         }
     }
 
@@ -265,7 +267,8 @@ impl RemoteMaster {
         if expires <= now {
             return self.finish(id, Err(Error::NoLeader));
         }
-        (flight.voter, flight.retry_at) = (voter, now + self.config.slow_after);
+        flight.voter = voter;
+        flight.retry_at = now + self.config.slow_after;
         if voter != silent || !self.is_lossless {
             let message = Up::Ask(id, flight.question.clone());
             self.send_to_voter(voter, message);
@@ -286,17 +289,20 @@ impl RemoteMaster {
             Ok(Response::Changed(Err(Versioned(ref refusal))))
                 if refusal.kind == ErrorKind::Unfinished && flight.in_doubt =>
             {
-                (flight.voter, flight.retry_at) = (None, now);
+                flight.voter = None;
+                flight.retry_at = now;
             }
             Ok(_) => self.finish(id, result),
             Err(_) if flight.voter != Some(from) => {}
             Err(error @ (Error::NoLeader | Error::Unknown)) => {
                 flight.in_doubt |= error == Error::Unknown;
-                (flight.voter, flight.retry_at) = (None, retry_at);
+                flight.voter = None;
+                flight.retry_at = retry_at;
                 self.suspect(now, from);
             }
             Err(Error::Busy) if flight.is_unknown() => {
-                (flight.voter, flight.retry_at) = (None, retry_at)
+                flight.voter = None;
+                flight.retry_at = retry_at;
             }
             Err(_) => self.finish(id, result),
         }

@@ -19,7 +19,8 @@ const BLOCK_BYTES_MIN: u64 = 1 << 20;
 impl ResolvedPath<'_> {
     /// Returns the attributes of the new file, which has no content yet.
     pub(crate) fn check_create(&self, options: CreateOptions, length: u64) -> Result<File> {
-        let (path, CreateOptions { replication, block_size, .. }) = (self.path(), options);
+        let path = self.path();
+        let CreateOptions { replication, block_size, .. } = options;
         check_replication(replication, path)?;
         check_block_size(block_size)?;
         let is_directory = self.target().is_some_and(Inode::is_directory);
@@ -70,7 +71,8 @@ impl Namespace {
             Query { caller: edit.caller.clone(), path: edit.path.clone(), ask: QueryKind::Status };
         let (source, _) = self.find(&query)?;
         let file = open_file(&source, &edit.caller, READ, &edit.path)?;
-        let (File { replication, block_size, .. }, mode) = (file, source.permission.into());
+        let File { replication, block_size, .. } = file;
+        let mode = source.permission.into();
         let options = CreateOptions { mode, replication, block_size, ..CreateOptions::default() };
         let trail = self.trail(&edit.caller, destination)?;
         trail.check_create(options, file.length)?;

@@ -151,7 +151,8 @@ impl Namespace {
 
     fn set_content(&mut self, edit: &Edit, trail: ResolvedPath<'_>, file: File) {
         self.update(trail, |inode| {
-            (inode.kind, inode.modified_ms) = (Kind::File(file), edit.unix_ms);
+            inode.kind = Kind::File(file);
+            inode.modified_ms = edit.unix_ms;
             crate::objects::forget_digest(&mut inode.xattrs);
         });
     }

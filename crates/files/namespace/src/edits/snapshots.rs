@@ -77,7 +77,8 @@ impl Namespace {
         old: &str,
         new: &str,
     ) -> Outcome {
-        let ((id, _), path) = (trail.snapshottable()?, trail.path());
+        let (id, _) = trail.snapshottable()?;
+        let path = trail.path();
         let key = schema::snapshots(id).name(old);
         let missing = || error!(Snapshot, "The snapshot {old} does not exist for directory {path}");
         let snapshot = self.store.get(&key).ok_or_else(missing)?;

@@ -180,7 +180,8 @@ impl<'a> Search<'a> {
             && let Some(child) = self.entry(&directory, name).filter(Inode::is_directory)
         {
             stack.push(Level { directory, start, bound: format!("{name}/\0") });
-            (directory, start) = (child, start + name.len() + 1);
+            directory = child;
+            start += name.len() + 1;
         }
         stack.push(Level { directory, start, bound: bound[start..].to_owned() });
         stack

@@ -34,7 +34,8 @@ fn refilling_in_any_order_and_any_pieces_restores_everything() {
     let paths = Vec::from_iter(old.namespace.everything().map(|(path, _)| path));
     assert_eq!(paths, ["", "/d", "/d/a", "/d/b", "/d/.snapshot/s", "/d/.snapshot/s/a", "trash:/c"]);
     for seed in 0..50 {
-        let (mut new, mut random) = (Files::default(), Random::new(seed));
+        let mut new = Files::default();
+        let mut random = Random::new(seed);
         let mut below = |end: u32| random.next_u64() as u32 % end;
         new.namespace = Namespace::restore(&mut &saved(&mut old.namespace)[..]).unwrap();
         new.namespace.reset_for_new_cluster(7);
@@ -72,7 +73,8 @@ fn only_restored_chunks_can_be_refilled() {
 
 #[test]
 fn an_import_needs_all_bytes_and_replaces_nothing() {
-    let (mut files, (_, inode)) = (Files::default(), original().list("/d").remove(1));
+    let mut files = Files::default();
+    let (_, inode) = original().list("/d").remove(1);
     for (text, is_done) in [("short", false), ("the first", true), ("or second", true)] {
         let import =
             Change::Import { inode: inode.clone().into(), extents: vec![files.upload(text)] };

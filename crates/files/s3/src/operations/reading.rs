@@ -230,8 +230,8 @@ impl<E: Exchange> Call<'_, E> {
         let number = |name, default| {
             self.request.header_number::<u16>(name).map(|it| usize::from(it.unwrap_or(default)))
         };
-        let (after, most) =
-            (number("x-amz-part-number-marker", 0)?, number("x-amz-max-parts", 1_000)?.min(1_000));
+        let after = number("x-amz-part-number-marker", 0)?;
+        let most = number("x-amz-max-parts", 1_000)?.min(1_000);
         let digest = &object.digest;
         let response = document("GetObjectAttributesResponse", |xml| {
             xml.optional("ETag", wants("ETag").then_some(digest.etag));

@@ -209,7 +209,8 @@ impl Exchange for Server {
     }
 
     fn begin(&mut self, _: u64, digests: Digests) {
-        (self.start, self.digests) = (self.chunk.len(), digests);
+        self.start = self.chunk.len();
+        self.digests = digests;
     }
 
     async fn store(&mut self, bytes: Bytes) -> Result<()> {

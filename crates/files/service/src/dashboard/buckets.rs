@@ -88,7 +88,8 @@ impl Client {
         let Ok(uri) = uri.parse() else {
             return Ok(error_response(StatusCode::BAD_REQUEST, "the name is too long"));
         };
-        (*request.method_mut(), *request.uri_mut()) = (method, uri);
+        *request.method_mut() = method;
+        *request.uri_mut() = uri;
         self.files.call_s3(self.user.clone(), request).await.map_err(|_| Unavailable)
     }
 

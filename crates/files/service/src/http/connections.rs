@@ -55,7 +55,8 @@ pub(crate) enum Protocol {
 pub(crate) async fn accept(api: Rc<Api>, mut port: Port, protocol: Protocol) {
     let needs_grant = matches!(protocol, Protocol::Granted);
     let limit = if needs_grant { &api.budget.task_connections } else { &api.budget.connections };
-    (port.options.limit, port.options.user_timeout) = (Some(limit.clone()), Some(IDLE_MAX));
+    port.options.limit = Some(limit.clone());
+    port.options.user_timeout = Some(IDLE_MAX);
     port.options.send_buffer_bytes = api.budget.limits.send_buffer_bytes;
     let mut closing = api.data_path.shared.closing.subscribe();
     tokio::select! {
@@ -94,7 +95,8 @@ impl Connection {
         self.peer.is_loopback = accepted.peer.ip().to_canonical().is_loopback();
         let Some((stream, _slot)) = accepted.into_stream().await else { return };
         let Ok(address) = stream.socket().local_addr() else { return };
-        (self.address, self.peer.has_tls) = (address.to_string(), matches!(stream, Stream::Tls(_)));
+        self.address = address.to_string();
+        self.peer.has_tls = matches!(stream, Stream::Tls(_));
         self.peer.certificate_name = stream.peer_certificate().and_then(common_name);
         if self.api.access.users.is_some() {
             self.peer.certificate = stream.peer_certificate().map(|der| der.to_vec());

@@ -99,7 +99,8 @@ pub(super) async fn fsck(api: &Api, query: Query) -> HandlerResult<Response> {
             missing += u64::from(intact.is_empty() && *wanted > 0);
         }
         for file in &files {
-            (count, bytes) = (count + 1, bytes.saturating_add(file.length));
+            count += 1;
+            bytes = bytes.saturating_add(file.length);
             for chunk in &file.chunks {
                 let Replicas { intact, wanted, .. } = &located[chunk];
                 if intact.len() < *wanted && problems.len() < PROBLEMS_MAX {

@@ -119,7 +119,8 @@ impl RequestBody {
     }
 
     fn fail(&mut self, cause: Broken) -> Broken {
-        (self.rest, self.is_broken) = (None, true);
+        self.rest = None;
+        self.is_broken = true;
         cause
     }
 

@@ -136,7 +136,8 @@ impl Call<'_> {
     }
 
     fn edit(self, change: Change) -> Result<Edit> {
-        let (id, Context { caller, unix_ms, .. }) = (self.id()?, self.context);
+        let id = self.id()?;
+        let Context { caller, unix_ms, .. } = self.context;
         Ok(Edit { id, unix_ms, caller, path: self.path, change })
     }
 

@@ -91,7 +91,10 @@ impl Job {
         match finished {
             Kind::Map | Kind::Reduce => self.commit_if_done(),
             Kind::Commit => self.state = JobState::Succeeded,
-            Kind::Cleanup if is_published => (self.state, self.cause) = (JobState::Succeeded, None),
+            Kind::Cleanup if is_published => {
+                self.state = JobState::Succeeded;
+                self.cause = None;
+            }
             Kind::Cleanup => self.finish_aborting(),
         }
     }
@@ -135,7 +138,10 @@ impl Job {
     fn give_up(&mut self, id: AttemptId) {
         match id.kind {
             Kind::Cleanup => self.finish_aborting(),
-            _ => (self.state, self.cause) = (JobState::Aborting, Some(id)),
+            _ => {
+                self.state = JobState::Aborting;
+                self.cause = Some(id);
+            }
         }
     }
 

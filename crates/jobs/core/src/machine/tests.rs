@@ -99,7 +99,8 @@ fn losing_a_worker_discards_its_map_output_but_keeps_its_finished_reduces() {
 #[test]
 fn a_record_is_skipped_after_two_failures_up_to_the_limit() {
     let mut spec = spec("a", 1, 0);
-    (spec.policy.map.skips_max, spec.policy.map.failures_max) = (2, 1);
+    spec.policy.map.skips_max = 2;
+    spec.policy.map.failures_max = 1;
     let mut jobs = Jobs::with(spec);
     let steps: [(_, &[u64]); 7] = [
         (None, &[]),

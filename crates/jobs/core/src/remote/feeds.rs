@@ -129,7 +129,8 @@ impl Feeds {
             let bytes = feed.add_outputs(jobs, &mut self.changes, bytes, &mut update);
             if bytes > 0 || feed.outline.as_ref() != Some(&update.outline) {
                 feed.outline = Some(update.outline.clone());
-                (feed.is_in_flight, feed.is_behind) = (true, bytes >= UPDATE_BYTES);
+                feed.is_in_flight = true;
+                feed.is_behind = bytes >= UPDATE_BYTES;
                 updates.push((node, update));
             }
         }
@@ -202,7 +203,8 @@ impl UpdateStream {
             for map in changes[*cursor..].iter().take(room) {
                 let output = jobs.output(job.id, *map).map(|(id, node)| (id.number, node));
                 update.outputs.entry(job.id).or_default().push((*map, output));
-                (*cursor, bytes) = (*cursor + 1, bytes + ITEM_BYTES);
+                *cursor += 1;
+                bytes += ITEM_BYTES;
             }
         }
         bytes

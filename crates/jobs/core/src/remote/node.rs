@@ -96,7 +96,9 @@ impl RemoteWorker {
     fn follow(&mut self, voter: NodeId, update: Update) {
         match update.first_of_term {
             Some(term) if term >= self.term => {
-                (self.term, self.leader, self.excerpt) = (term, Some(voter), Excerpt::default());
+                self.term = term;
+                self.leader = Some(voter);
+                self.excerpt = Excerpt::default();
                 self.worker.report_again();
             }
             None if self.leader == Some(voter) => {}

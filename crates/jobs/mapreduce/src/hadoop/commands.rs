@@ -144,7 +144,10 @@ fn split(text: &str) -> Result<Vec<String>> {
         match (c, quote) {
             ('\\', _) => word.get_or_insert_default().push(rest.next_if(is_escapable).unwrap_or(c)),
             (' ' | '\t' | '\n', None) => words.extend(word.take()),
-            ('\'' | '"', None) => (quote, word) = (Some(c), Some(word.unwrap_or_default())),
+            ('\'' | '"', None) => {
+                quote = Some(c);
+                word = Some(word.unwrap_or_default());
+            }
             _ if quote == Some(c) => quote = None,
             _ => word.get_or_insert_default().push(c),
         }

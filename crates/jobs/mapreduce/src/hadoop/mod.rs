@@ -35,7 +35,8 @@ impl Streaming {
     /// Parses the arguments after `hadoop jar JAR`.
     pub fn parse(arguments: &[String]) -> Result<Self> {
         let Translation { streaming, mut options, .. } = Translation::parse(arguments)?;
-        (options.map_memory_bytes, options.reduce_memory_bytes) = (None, None);
+        options.map_memory_bytes = None;
+        options.reduce_memory_bytes = None;
         if options != Options::default() {
             return Err(Error::Invalid("these settings need `hadoop::Translation`".into()));
         }

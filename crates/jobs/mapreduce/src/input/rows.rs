@@ -53,8 +53,8 @@ impl Rows {
     }
 
     fn set_delimiter(&mut self, delimiter: u8) {
-        (self.parser, self.delimiter) =
-            (Some(ReaderBuilder::new().delimiter(delimiter).build()), delimiter);
+        self.parser = Some(ReaderBuilder::new().delimiter(delimiter).build());
+        self.delimiter = delimiter;
     }
 
     pub(super) fn width(&self) -> usize {
@@ -113,7 +113,8 @@ impl Rows {
                     &mut self.bytes[length..],
                     &mut self.ends[self.width..],
                 );
-                (length, self.width) = (length + written, self.width + ended);
+                length += written;
+                self.width += ended;
                 match result {
                     ReadRecordResult::Record => return Ok(true),
                     ReadRecordResult::InputEmpty => is_open = true,

@@ -13,7 +13,8 @@ fn table(mut request: Request, change: impl Fn(&mut Csv)) -> (Request, Options) 
     let mut csv = Csv::default();
     let mut options = Options::default();
     change(&mut csv);
-    (request.splitting.bytes_max, options.csv) = (Some(7), Some(csv));
+    request.splitting.bytes_max = Some(7);
+    options.csv = Some(csv);
     (request, options)
 }
 

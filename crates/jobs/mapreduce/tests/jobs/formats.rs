@@ -133,7 +133,8 @@ fn another_encoding_is_converted_or_reported() {
     let job = |label: &str| {
         let mut request = standard::sort();
         let mut options = Options::default();
-        (request.splitting.bytes_max, options.encoding) = (Some(3), Some(label.into()));
+        request.splitting.bytes_max = Some(3);
+        options.encoding = Some(label.into());
         (request, options)
     };
     for (label, bytes) in [("UTF-16", &wide[..]), ("latin-1", b"caf\xe9\nth\xe9")] {

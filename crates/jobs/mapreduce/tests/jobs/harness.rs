@@ -77,7 +77,8 @@ impl Folder {
         let Work { mut request, options } = work;
         let place =
             |name: &str| format!("file:{}", self.path(name.trim_start_matches("file:")).display());
-        (request.inputs, request.job.output.path) = (vec![place("in")], place("out"));
+        request.inputs = vec![place("in")];
+        request.job.output.path = place("out");
         request.job.files.iter_mut().for_each(|file| file.path = place(&file.path));
         plan::prepare_with(request, options, "tester", QUIET, &|| is_upgraded)
     }

@@ -26,7 +26,8 @@ fn equal_keys_keep_the_order_of_the_input() {
         let mut lines: Vec<_> =
             (0..3000).map(|at| format!("{}\t{at}\n", key(&mut random))).collect();
         let mut request = Request { reduces: Some(reduces), ..standard::sort() };
-        (request.splitting.maps, request.job.sort_bytes) = (Some(maps), sort_bytes);
+        request.splitting.maps = Some(maps);
+        request.job.sort_bytes = sort_bytes;
         request.job.key_separator = Some("\t".into());
         let ran = Folder::with_input(lines.concat()).run(request);
         lines.sort_by(|a, b| a.split('\t').next().cmp(&b.split('\t').next()));

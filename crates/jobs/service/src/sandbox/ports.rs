@@ -58,7 +58,8 @@ impl ClosedPorts {
             return spawn_with(allow(port..=port)?.as_ref(), spawn);
         }
         if ports != self.ports {
-            (self.rules, self.ports) = (allow(1..=u16::MAX)?, ports);
+            self.rules = allow(1..=u16::MAX)?;
+            self.ports = ports;
         }
         spawn_with(self.rules.as_ref(), spawn)
     }

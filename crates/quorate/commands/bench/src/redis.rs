@@ -247,7 +247,8 @@ impl Client {
                     self.error.is_none(),
                     work.pipeline.into(),
                 );
-                (self.replies, error) = (0, self.error.take().or(error));
+                self.replies = 0;
+                error = self.error.take().or(error);
             }
         }
         Ok(error)

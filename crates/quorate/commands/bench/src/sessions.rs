@@ -292,7 +292,8 @@ impl Session {
             // Reserve no read buffer, because there are thousands of idle sessions.
             let mut connection = Connection::new(self.servers.dial(self.server).await?, 0);
             let response = connection.greet(&request).await?;
-            (self.id, self.password) = (response.session, response.password.to_vec());
+            self.id = response.session;
+            self.password = response.password.to_vec();
             Ok(connection)
         });
         joined.await?

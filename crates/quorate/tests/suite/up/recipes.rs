@@ -399,7 +399,8 @@ impl Fenced {
     fn write(&mut self, token: Zxid, content: &'static str) -> bool {
         let good = token >= self.highest;
         if good {
-            (self.highest, self.content) = (token, content);
+            self.highest = token;
+            self.content = content;
         }
         good
     }

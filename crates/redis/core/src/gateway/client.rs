@@ -156,7 +156,8 @@ impl Client {
         }
         // The replica has promised nothing yet, and has less memory than the gateway.
         let room = (allowance / 4).clamp(ALLOWANCE_MIN, UNSENT_BYTES_MAX);
-        (self.outputs, self.room_until) = (0, self.sent_until + room as u64);
+        self.outputs = 0;
+        self.room_until = self.sent_until + room as u64;
         (self.owes_receipt, self.awaits_writable, self.has_sent_end) = Default::default();
         let open = Open {
             peer: self.peer,
@@ -208,11 +209,13 @@ impl Client {
             self.input.shrink_to(KEPT_BYTES);
         }
         if answered > std::mem::replace(&mut self.checkpoint, checkpoint).answered {
-            (self.losses, self.asked_at) = (0, now);
+            self.losses = 0;
+            self.asked_at = now;
         }
         state.into_iter().for_each(|state| self.state = state);
         subscriptions.into_iter().for_each(|(name, is_added)| self.subscribe(name, is_added));
-        (self.outputs, self.room_until) = (self.outputs + 1, output.room_until);
+        self.outputs += 1;
+        self.room_until = output.room_until;
         self.owes_receipt |= output.needs_receipt;
         self.is_closing |= output.is_last;
         if !bytes.is_empty() {

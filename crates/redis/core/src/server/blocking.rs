@@ -194,7 +194,8 @@ impl Server {
         if let Some((waiter, connection)) =
             self.waiters.all.get_mut(&id).zip(self.connections.get_mut(&id))
         {
-            (waiter.is_trying, connection.active_at) = (true, self.now);
+            waiter.is_trying = true;
+            connection.active_at = self.now;
             let batch = self.pipeline.add(connection, Pending::Blocking(next));
             batch.push_command(waiter.command, &borrow(&waiter.args));
         }

@@ -306,7 +306,8 @@ impl Turn<'_> {
             if self.connection.unconfirmed > 0 {
                 self.connection.wait = Wait::Results;
             } else {
-                (self.connection.wait, self.connection.sent_bytes) = (Wait::Writable, 0);
+                self.connection.wait = Wait::Writable;
+                self.connection.sent_bytes = 0;
                 self.respond(Response::AwaitWritable(id));
             }
         }

@@ -167,7 +167,8 @@ impl Turn<'_> {
         self.end_transaction();
         self.drop_subscriptions();
         self.stop_tracking();
-        (self.connection.replies, self.connection.leaves_keys_untouched) = (Replies::On, false);
+        self.connection.replies = Replies::On;
+        self.connection.leaves_keys_untouched = false;
         self.server.waiters.remove(self.connection.id);
         self.server.monitors.remove(&self.connection.id);
         self.server.held_writers.remove(&self.connection.id);

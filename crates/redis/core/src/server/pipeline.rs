@@ -119,7 +119,9 @@ impl OpenBatch {
             buffer.shrink_to(2 * BATCH_BYTES);
         }
         self.pending.clear();
-        (self.touches_any, self.read_bytes, self.origin) = (false, 0, None);
+        self.touches_any = false;
+        self.read_bytes = 0;
+        self.origin = None;
         self.listeners = 0;
     }
 }
@@ -148,7 +150,8 @@ impl Pipeline {
         self.session = session.map(|id| (id, self.applied));
         self.open.clear();
         self.sealed.clear();
-        (self.sealed_bytes, self.listeners) = (0, 0);
+        self.sealed_bytes = 0;
+        self.listeners = 0;
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -274,7 +277,8 @@ impl Pipeline {
     /// Schedules an immediate retry after the chain is reconfigured. The retry interval is short,
     /// because the head drops proposals until it has learned of the change.
     pub(super) fn repeat_now(&mut self) {
-        (self.sealed.timer.at, self.sealed.timer.delay) = (Time::ZERO, REPEAT_SOON);
+        self.sealed.timer.at = Time::ZERO;
+        self.sealed.timer.delay = REPEAT_SOON;
     }
 
     /// Removes the batch that was applied, unless it belongs to an earlier session.

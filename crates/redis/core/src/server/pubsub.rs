@@ -94,7 +94,8 @@ pub(super) fn write_if_subscribed(
     sharded: bool,
     store: &Store,
 ) {
-    let ((channel, _), all) = (message, &connection.subscriptions);
+    let (channel, _) = message;
+    let all = &connection.subscriptions;
     let kind = if sharded { Subscription::Shard } else { Subscription::Channel };
     let exact = all[kind as usize].get(channel).map(|name| (kind, name.clone()));
     let patterns = all[Subscription::Pattern as usize].iter();

@@ -266,8 +266,8 @@ impl Turn<'_> {
         if self.server.monitors.is_empty() || command.is_admin() {
             return;
         }
-        let (now_ms, Connection { db, peer, .. }) =
-            (self.server.unix_ms(self.server.now), &self.connection);
+        let now_ms = self.server.unix_ms(self.server.now);
+        let Connection { db, peer, .. } = &self.connection;
         let mut line =
             format!("{}.{:03}000 [{db} {}]", now_ms / 1_000, now_ms % 1_000, peer.remote);
         for arg in redact(args) {

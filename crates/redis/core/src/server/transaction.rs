@@ -155,7 +155,8 @@ impl Turn<'_> {
         }
         // Later commands must wait for the result, because the transaction may select a different
         // database.
-        (self.connection.is_watching, self.connection.wait) = (false, Wait::Results);
+        self.connection.is_watching = false;
+        self.connection.wait = Wait::Results;
         Ok(())
     }
 

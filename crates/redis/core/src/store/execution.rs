@@ -296,7 +296,9 @@ impl Execution {
     }
 
     fn set_origin(&mut self, origin: Origin<'_>) {
-        (self.client, self.db, self.reply.protocol) = (origin.client, origin.db, origin.protocol);
+        self.client = origin.client;
+        self.db = origin.db;
+        self.reply.protocol = origin.protocol;
         origin.user.clone_into(&mut self.user);
     }
 

@@ -159,7 +159,8 @@ impl Receipts {
 
     fn resume(&mut self, claim: Claim, owner: NodeId, out: &mut Vec<u8>) -> Option<Ending> {
         let record = self.records.get_mut(&claim.ticket).filter(|it| it.attempt < claim.attempt)?;
-        (record.owner, record.attempt) = (owner, claim.attempt);
+        record.owner = owner;
+        record.attempt = claim.attempt;
         if let Some(at_ms) = record.left_at_ms.take() {
             self.left.remove(&(at_ms, claim.ticket));
         }

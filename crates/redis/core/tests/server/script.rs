@@ -96,7 +96,8 @@ impl Cluster {
         for node in NODES {
             let mut config = Config::new(node);
             config.addresses.client = format!("{node}:6379");
-            (config.script_slice, config.script_pause) = (10, Duration::from_millis(1));
+            config.script_slice = 10;
+            config.script_pause = Duration::from_millis(1);
             configure(&mut config);
             cluster.nodes.insert(node, (Server::new(config, node.0), Store::default()));
             cluster.step(node, ServiceInput::Requested(vec![Request::Upgrade]));

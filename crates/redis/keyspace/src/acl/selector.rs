@@ -108,7 +108,8 @@ impl Selector {
         }
         match self.keys.iter_mut().find(|known| known.glob == added.glob) {
             Some(known) => {
-                (known.read, known.write) = (known.read | added.read, known.write | added.write)
+                known.read |= added.read;
+                known.write |= added.write;
             }
             None => self.keys.push(added),
         }

@@ -105,7 +105,8 @@ impl User {
             (_, []) => {}
             (word @ ("on" | "off"), _) => self.enabled = word == "on",
             (word @ ("nopass" | "resetpass"), _) => {
-                (self.accepts_any_password, self.passwords) = (word == "nopass", vec![])
+                self.accepts_any_password = word == "nopass";
+                self.passwords = vec![];
             }
             ("sanitize-payload", _) => self.sanitizing = Some("sanitize-payload"),
             ("skip-sanitize-payload", _) => self.sanitizing = Some("skip-sanitize-payload"),

@@ -67,7 +67,9 @@ fn gsub(call: &Call) -> Result<(Value, i64)> {
         && let Some(whole) = pattern.find(&text, from)?
     {
         out.extend_from_slice(&text[copied..whole.start]);
-        (copied, from, count) = (whole.end, whole.end.max(whole.start + 1), count + 1);
+        copied = whole.end;
+        from = whole.end.max(whole.start + 1);
+        count += 1;
         expand(call, &template, &text, whole, &pattern.captures, &mut out)?;
         call.run.check_buffer(out.len())?;
     }

@@ -57,7 +57,8 @@ impl Garbage {
         if let Some((value, left)) = pile.values.last_mut() {
             let has_more = value.shed();
             let freed = if has_more { PART_BYTES.min(*left) } else { *left };
-            (*left, pile.bytes) = (*left - freed, pile.bytes.saturating_sub(freed));
+            *left -= freed;
+            pile.bytes = pile.bytes.saturating_sub(freed);
             pile.values.pop_if(|_| !has_more);
         } else if let Some(chunk) = pile.chunks.pop() {
             for entry in Rc::into_inner(chunk).unwrap_or_default() {

@@ -76,7 +76,8 @@ impl List {
             let length = self.nodes[at].len();
             let size = self.nodes[at].size();
             if length <= excess {
-                (self.length, self.bytes) = (self.length - length, self.bytes - size);
+                self.length -= length;
+                self.bytes -= size;
                 self.nodes.remove(at);
             } else {
                 let items = if end == End::Left { 0..excess } else { length - excess..length };
@@ -147,7 +148,8 @@ impl List {
         let other_items = self.length - node.len();
         let other_bytes = self.bytes - node.size();
         change(node);
-        (self.length, self.bytes) = (other_items + node.len(), other_bytes + node.size());
+        self.length = other_items + node.len();
+        self.bytes = other_bytes + node.size();
         if node.len() == 0 {
             self.nodes.remove(at);
         }

@@ -174,7 +174,8 @@ impl<D: Disk> LogStore<D> {
             return;
         }
         if is_due {
-            (self.write_at, self.held_bytes) = (None, 0);
+            self.write_at = None;
+            self.held_bytes = 0;
             for (mark, record) in self.held.drain(..) {
                 self.writing = Some(mark);
                 self.storage.persist(self.group, mark, record);

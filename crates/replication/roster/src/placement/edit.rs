@@ -146,7 +146,8 @@ impl Table {
     }
 
     pub(crate) fn set_promotion(&mut self, at: LogIndex, promotion: Option<Promotion>) {
-        (self.promotion, self.version) = (promotion, at);
+        self.promotion = promotion;
+        self.version = at;
     }
 
     /// Ends the promotion once its candidate is not a learner, for whatever reason.
@@ -162,13 +163,15 @@ impl Table {
         if row.registration != new {
             row.registration = new;
             row.may_work |= may_work;
-            (row.changed, self.version) = (at, at);
+            row.changed = at;
+            self.version = at;
         }
     }
 
     pub(crate) fn row(&mut self, at: LogIndex, node: NodeId) -> Result<&mut NodeRow, &'static str> {
         let row = self.nodes.get_mut(&node).ok_or(UNKNOWN_NODE)?;
-        (row.changed, self.version) = (at, at);
+        row.changed = at;
+        self.version = at;
         Ok(row)
     }
 

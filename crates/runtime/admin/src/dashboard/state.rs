@@ -72,7 +72,8 @@ impl ClusterState {
             "workers": gathered.workers, "health": health,
         });
         let step = step(&self.state, &state).unwrap_or_else(|| json!({}));
-        (self.state, self.at_ms) = (state, at_ms);
+        self.state = state;
+        self.at_ms = at_ms;
         json!({ "at": at_ms, "step": step, "points": points })
     }
 }

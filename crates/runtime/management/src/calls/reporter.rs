@@ -415,7 +415,8 @@ mod tests {
         let clients =
             json!({ "serving": false, "connections": 0, "answers_us": [[8, 1]], "zxid": "0x1" });
         status.as_object_mut().unwrap().extend(clients.as_object().unwrap().clone());
-        (status["first"], status["second"]) = (clients, json!({ "state": "off" }));
+        status["first"] = clients;
+        status["second"] = json!({ "state": "off" });
         let shown = used(status, CATALOG);
         assert!(
             USED.iter().all(|key| !shown[*key].is_null()

@@ -24,7 +24,8 @@ impl Enrolment {
     /// Creates a token for the user with the number `inviter`. Only this answer holds its text.
     pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<Value, EnrolError> {
         let inviter = inviter.filter(|_| self.roles.node.level.get() >= SAFEGUARDS);
-        let ((_, authority), now_s) = (self.authority()?, unix_s());
+        let (_, authority) = self.authority()?;
+        let now_s = unix_s();
         let addresses = self.admin_addresses().into_iter().take(ADDRESSES_MAX).collect();
         let token = Token::generate(authority.fingerprint(), addresses)?;
         let plan = |records: &Records| {
@@ -36,7 +37,8 @@ impl Enrolment {
 
     /// Lists the tokens that can still be used.
     pub fn invitations(&self) -> Result<Value, EnrolError> {
-        let ((records, _), now_s) = (self.authority()?, unix_s());
+        let (records, _) = self.authority()?;
+        let now_s = unix_s();
         let describe = |(id, it): (&str, Invitation)| json!({ "id": id, "role": it.role, "uses": it.uses, "expires_unix_s": it.expires_unix_s });
         Ok(Invitation::valid(&records, now_s).map(describe).collect())
     }

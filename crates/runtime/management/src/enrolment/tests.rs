@@ -52,8 +52,8 @@ fn a_token_vouches_only_for_its_own_cluster() {
     let mut other = new_cluster();
     let printed = own.invite("a:1".into(), ONCE).unwrap();
     let shared = "s".repeat(32);
-    let (shared, guess) =
-        (Token::shared(&shared).unwrap(), Token::shared(&"g".repeat(32)).unwrap());
+    let shared = Token::shared(&shared).unwrap();
+    let guess = Token::shared(&"g".repeat(32)).unwrap();
     own.accept(&shared, ONCE).unwrap();
     other.accept(&guess, ONCE).unwrap();
     let offer = |cluster: &Founding, token: &Token| {

@@ -163,7 +163,8 @@ impl Values {
         if value == INITIAL || written.writer.is_some() {
             return None;
         }
-        (written.writer, written.before) = (Some(writer), before);
+        written.writer = Some(writer);
+        written.before = before;
         Some(())
     }
 

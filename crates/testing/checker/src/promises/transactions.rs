@@ -300,7 +300,8 @@ impl<'h> Dependencies<'h> {
                     )));
                 }
                 if list.len() > known.len() {
-                    (*by, *known) = (node, list.to_vec());
+                    *by = node;
+                    *known = list.to_vec();
                 }
             }
         }

@@ -113,7 +113,8 @@ impl Workload for Clients {
                 return Ok(());
             }
             (Answer::Completed(CallResult::Opened(id)), _) => {
-                (self.clients[client].id, self.clients[client].number) = (Some(id), 0);
+                self.clients[client].id = Some(id);
+                self.clients[client].number = 0;
                 None
             }
             (Answer::Completed(CallResult::Done(did)), ask) => {

@@ -26,7 +26,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs the scenario with one seed. Failures are not shrunk.
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut profile = FaultProfile::of_seed(seed);
-    (profile.digest_interval, profile.is_upgraded) = (Some(INTERVAL), true);
+    profile.digest_interval = Some(INTERVAL);
+    profile.is_upgraded = true;
     let mut script = Script {
         run: Run::new(seed, profile),
         random: Random::new(seed).derive("divergence"),

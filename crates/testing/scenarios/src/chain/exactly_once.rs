@@ -121,7 +121,8 @@ where
         self.by_call.insert(at, id);
         if number > client.number {
             let result = self.inner.apply(at, command, events);
-            (client.number, client.result) = (number, Some(result));
+            client.number = number;
+            client.result = Some(result);
         }
         let result = client.result.clone().filter(|_| number == client.number);
         result.map_or(CallResult::Forgotten, CallResult::Done)

@@ -32,8 +32,8 @@ const WATCHDOG_TICK: Duration = Duration::from_millis(100);
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut random = Random::new(seed).derive("script");
     let mut profile = FaultProfile::quiet(random.between(2, 4), LEASE);
-    (profile.chains, profile.drift_ppm) =
-        (random.between(1, 3) as usize, random.below(50_000) as u32);
+    profile.chains = random.between(1, 3) as usize;
+    profile.drift_ppm = random.below(50_000) as u32;
     super::run_script(NAME, seed, profile, options, |fixture| {
         let epoch = neighbour_epoch(fixture);
         for _ in 0..EVENTS {

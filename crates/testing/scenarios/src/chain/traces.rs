@@ -56,11 +56,15 @@ pub(super) fn state<W: Workload>(node: NodeId, server: &Server<W>) -> NodeState 
                 return NodeState { role: NodeRole::Other("Stopped"), ..state };
             };
             let status = replica.status();
-            (state.role, state.term) = (NodeRole::Other(role(&status)), status.epoch.as_term());
+            state.role = NodeRole::Other(role(&status));
+            state.term = status.epoch.as_term();
             state.leader = replica.view().serving().next().map(|head| head.node);
-            (state.base, state.last) = (status.snapshot.unwrap_or_default(), status.last);
-            (state.commit, state.applied) = (status.applied.index, status.applied.index);
-            (state.durable, state.digest) = (replica.durable(), replica.machine().digest());
+            state.base = status.snapshot.unwrap_or_default();
+            state.last = status.last;
+            state.commit = status.applied.index;
+            state.applied = status.applied.index;
+            state.durable = replica.durable();
+            state.digest = replica.machine().digest();
         }
     }
     state

@@ -486,7 +486,8 @@ fn full_and_failed_disks_refuse_a_write_and_keep_the_old_content() {
         case.put("/a", 10_000);
         for node in [1, 2] {
             let volume = &mut case.site.host(NodeId(node)).volumes[0];
-            (volume.is_full, volume.fuse) = (is_full, fuse);
+            volume.is_full = is_full;
+            volume.fuse = fuse;
         }
         assert_eq!(case.write(1, "/a", create(true), 500_000), Ending::Failed(error));
         assert!(case.has("/a", 10_000));

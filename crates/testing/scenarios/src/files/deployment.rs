@@ -339,7 +339,8 @@ impl Deployment {
         if topology.knowledge != Knowledge::OldBuilds {
             driver.input(Input::ReportHangs);
         }
-        (host.generation, host.driver) = (generation, Some(driver));
+        host.generation = generation;
+        host.driver = Some(driver);
         if host.is_worker {
             self.dial_voters(node);
         } else {

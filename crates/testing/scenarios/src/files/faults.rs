@@ -188,7 +188,8 @@ impl Faults {
 
     pub(super) fn stop(&mut self, site: &mut Deployment) {
         self.chances.clear();
-        (site.message_fault_ppm, site.link_fault_ppm) = (0, 0);
+        site.message_fault_ppm = 0;
+        site.link_fault_ppm = 0;
         site.ids().into_iter().for_each(|node| repair(site, node));
     }
 }
@@ -206,7 +207,10 @@ fn repair(site: &mut Deployment, node: NodeId) {
     let host = site.host(node);
     host.is_isolated = false;
     for volume in &mut host.volumes {
-        (volume.is_full, volume.fuse, volume.descriptors) = (false, None, None);
-        (volume.is_unmounted, volume.hang) = (false, None);
+        volume.is_full = false;
+        volume.fuse = None;
+        volume.descriptors = None;
+        volume.is_unmounted = false;
+        volume.hang = None;
     }
 }

@@ -52,7 +52,8 @@ impl Host {
     /// Stops each running job at a random point. Most crashes also lose the page cache.
     pub(super) fn crash(&mut self, random: &mut Random) {
         self.scrub = self.driver.as_ref().map_or(self.scrub, |it| it.node().scrub_progress());
-        (self.driver, self.round_at) = (None, None);
+        self.driver = None;
+        self.round_at = None;
         for job in std::mem::take(&mut self.jobs).into_values() {
             let volume = &mut self.volumes[job.disk()];
             let fuse = volume.fuse;
@@ -90,8 +91,9 @@ impl Host {
                 let read = Input::Read(Transfer(range.chunk.0), vec![*range], u32::MAX);
                 !step_alone(&mut node, volume, read)
             });
-            (volume.fuse, volume.descriptors, volume.is_unmounted) =
-                (fuse, descriptors, is_unmounted);
+            volume.fuse = fuse;
+            volume.descriptors = descriptors;
+            volume.is_unmounted = is_unmounted;
         }
         ranges
     }

@@ -214,7 +214,8 @@ impl Run {
         let worker = self.site.hosts.iter().rfind(|(_, host)| host.is_worker);
         let victim = worker.map_or(victim, |(worker, _)| *worker);
         self.clients.gateways.retain(|node| *node != victim);
-        (self.clients.is_strict, self.clients.start_ppm) = (true, 500_000);
+        self.clients.is_strict = true;
+        self.clients.start_ppm = 500_000;
         for voter in self.site.world.ids() {
             self.run_until(self.now() + Duration::from_millis(100))?;
             self.site.links_of(voter).into_iter().for_each(|link| self.site.break_link(link));

@@ -139,7 +139,10 @@ impl Hosts {
             Action::Stop(id) => match host.processes.get_mut(&id) {
                 // Do nothing if the process will finish before the signal arrives.
                 Some(process) if process.ends <= soon => {}
-                Some(process) => (process.ends, process.is_stopped) = (soon, true),
+                Some(process) => {
+                    process.ends = soon;
+                    process.is_stopped = true;
+                }
                 None => {
                     host.fetches.retain(|fetch| fetch.reduce != id);
                     host.inputs.remove(&id);

@@ -232,7 +232,8 @@ fn slow_worker(harness: &mut Harness) -> Outcome {
     harness.hosts.slow = Some(NodeId(5));
     let with = harness.job(program.clone())?;
     harness.expect_cost("a slow worker costs little", &with, base_ms, |cost| cost <= 25.0)?;
-    (program.policy.map.backups, program.policy.reduce.backups) = (false, false);
+    program.policy.map.backups = false;
+    program.policy.reduce.backups = false;
     let without = harness.job(program)?;
     harness
         .expect_cost("backups make the difference", &without, with.elapsed_ms, |cost| cost >= 30.0)

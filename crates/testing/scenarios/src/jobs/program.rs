@@ -42,7 +42,8 @@ impl Program {
 
     /// Makes tasks crash and hang, and allows enough attempts for the job to succeed anyway.
     pub(super) fn unreliable(mut self, ppm: u32) -> Self {
-        (self.policy.map.failures_max, self.policy.reduce.failures_max) = (100, 100);
+        self.policy.map.failures_max = 100;
+        self.policy.reduce.failures_max = 100;
         Self { crash_ppm: ppm, hang_ppm: ppm, ..self }
     }
 

@@ -63,7 +63,9 @@ fn draw_program(random: &mut Random) -> Program {
         program.bad_records =
             (0..3).map(|_| (random.below(maps) as u32, random.below(RECORDS))).collect();
         program.policy.map.skips_max = 3 - sometimes(random, 3);
-        (program.policy.map.failures_max, program.crash_ppm, program.hang_ppm) = (4, 0, 0);
+        program.policy.map.failures_max = 4;
+        program.crash_ppm = 0;
+        program.hang_ppm = 0;
     }
     program
 }

@@ -95,7 +95,8 @@ impl WorkerFaults {
     }
 
     fn inject(&mut self, harness: &mut Harness, node: NodeId, fault: Fault) {
-        let (now, Harness { workers, hosts, .. }) = (harness.world.now(), &mut *harness);
+        let now = harness.world.now();
+        let Harness { workers, hosts, .. } = &mut *harness;
         match fault {
             Fault::Crash { is_noticed } => workers.crash(now, hosts, node, is_noticed),
             Fault::Restart => workers.restart(node),

@@ -85,7 +85,8 @@ pub(super) fn idle(harness: &mut Harness) -> Outcome {
 /// task may fail only once.
 pub(super) fn hundred_kills(harness: &mut Harness) -> Outcome {
     let mut program = Program::new(600, 240, (1_000, 3_000));
-    (program.policy.map.failures_max, program.policy.reduce.failures_max) = (1, 1);
+    program.policy.map.failures_max = 1;
+    program.policy.reduce.failures_max = 1;
     harness.begin(program);
     let mut workers = harness.workers.ids();
     for kill in 0..100 {

@@ -222,7 +222,8 @@ impl Lab {
         let mut clients = Clients::new(row.clients, &world.ids(), random.derive("clerks"), 0);
         clients.delay_us = 500;
         if row.faults.unreliable {
-            (clients.delay_us, clients.loss_ppm) = (26_000, 100_000);
+            clients.delay_us = 26_000;
+            clients.loss_ppm = 100_000;
         }
         Self {
             row,

@@ -139,7 +139,8 @@ impl Reader {
         if !world.request(node, opened)? {
             return Ok(());
         }
-        (self.stream, self.unread) = (Some((stream, node)), 0);
+        self.stream = Some((stream, node));
+        self.unread = 0;
         let create = pb::WatchCreateRequest {
             key: self.key.clone().into(),
             range_end: self.range_end.clone().into(),

@@ -191,7 +191,8 @@ impl Run {
     /// Stops the faults and waits for full recovery.
     pub(crate) fn heal_and_recover(&mut self) -> Result<(), Failure> {
         self.world.stop_faults();
-        (self.clients.loss_ppm, self.clients.doubled_ppm) = (0, 0);
+        self.clients.loss_ppm = 0;
+        self.clients.doubled_ppm = 0;
         self.watchers.leaves_ppm = 0;
         self.readers.leaves_ppm = 0;
         self.owners.renews_ppm = 0;

@@ -89,7 +89,8 @@ impl Watchers {
             return Ok(());
         }
         let watcher = &mut self.all[index];
-        (watcher.stream, watcher.unread) = (Some((stream, node)), 0);
+        watcher.stream = Some((stream, node));
+        watcher.unread = 0;
         let create = pb::WatchCreateRequest {
             key: vec![0].into(),
             range_end: vec![0].into(),
@@ -182,7 +183,8 @@ impl Watchers {
                 format!("watcher {index} is told of {revision}, and not of {}", watcher.next);
             return Err(wrong("no gap", what));
         }
-        (watcher.next, watcher.overtaken) = (revision + 1, false);
+        watcher.next = revision + 1;
+        watcher.overtaken = false;
         match self.event_log.get(&revision) {
             Some(known) if *known != actions => {
                 let what = format!(

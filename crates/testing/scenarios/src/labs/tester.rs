@@ -321,7 +321,8 @@ impl One {
         let now = lab.world.now();
         let (count, value) = lab.committed(index)?;
         if count >= self.servers && value == Some(self.command.value) {
-            (self.agreed, self.at) = (Some(index), None);
+            self.agreed = Some(index);
+            self.at = None;
         } else if now >= until {
             check(self.retry, || self.what())?;
             self.started = None;

@@ -109,7 +109,8 @@ fn one_entry_a_message(options: &mut WorldOptions) {
     options.limits.window_messages = 1;
     options.network.requests.delay_max = Duration::from_millis(20);
     let replies = &mut options.network.replies;
-    (replies.delay_min, replies.delay_max) = (Duration::from_millis(5), Duration::from_millis(5));
+    replies.delay_min = Duration::from_millis(5);
+    replies.delay_max = Duration::from_millis(5);
 }
 
 /// Makes servers take snapshots early and send them in pieces of one command each.

@@ -202,7 +202,8 @@ impl Client {
 
     /// Sends the session handshake on a new connection.
     pub(super) fn connected(&mut self, now: Time, server: NodeId) {
-        (self.phase, self.server) = (Phase::Greeting, server);
+        self.phase = Phase::Greeting;
+        self.server = server;
         self.heard = now;
         let request = ConnectRequest {
             last_zxid_seen: self.last_zxid,
@@ -428,7 +429,8 @@ impl Client {
             });
         }
         if self.session == 0 {
-            (self.session, self.password) = (response.session, response.password);
+            self.session = response.session;
+            self.password = response.password;
         } else {
             self.set_watches();
         }
@@ -441,7 +443,8 @@ impl Client {
     /// ZK-13: handles session expiry, which removes the session's watches and ephemeral znodes.
     fn session_over(&mut self, history: &mut History) {
         history.expired += 1;
-        (self.session, self.password) = (0, [0; 16]);
+        self.session = 0;
+        self.password = [0; 16];
         self.gone.append(&mut self.ephemerals);
         for (path, watch) in std::mem::take(&mut self.watches) {
             history.watch_ended(self.id, &path, watch);

@@ -173,7 +173,8 @@ fn random_full_disks_and_crashes_lose_no_acknowledged_write() {
         let known: BTreeSet<u64> = found.iter().copied().collect();
         assert!(acknowledged.is_subset(&known), "seed {seed}: what was acknowledged is gone");
         assert!(turned_away.is_disjoint(&known), "seed {seed}: what was refused happened");
-        (refusals, writes) = (refusals + turned_away.len(), writes + acknowledged.len());
+        refusals += turned_away.len();
+        writes += acknowledged.len();
     }
     assert!(refusals > 300 && writes > 300, "{refusals} refused, {writes} written");
 }

@@ -287,7 +287,9 @@ impl History {
         let members: Vec<_> = members.map(|entry| (entry.id.index, entry.data.clone())).collect();
         assert_eq!(found.memberships, members, "group {group}, {}", found.mark);
         self.snapshot = found.snapshot.as_ref().map_or(EntryId::ZERO, |(meta, _)| meta.last);
-        (self.mark, self.vouched, self.now) = (found.mark, found.mark, expected);
+        self.mark = found.mark;
+        self.vouched = found.mark;
+        self.now = expected;
         self.after.retain(|mark, _| *mark <= found.mark);
     }
 }

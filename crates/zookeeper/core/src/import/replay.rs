@@ -142,7 +142,8 @@ impl ImportedTree {
         let version = input.int()?;
         if let Some(znode) = self.znodes.get_mut(path) {
             znode.data = data.map(<[u8]>::to_vec);
-            (znode.stat.version, znode.stat.mzxid) = (version, header.zxid);
+            znode.stat.version = version;
+            znode.stat.mzxid = header.zxid;
             znode.stat.mtime = header.time;
         }
         Ok(())

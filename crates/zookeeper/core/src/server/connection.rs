@@ -351,7 +351,8 @@ impl Connection {
         }
         for waiting in &mut self.waiting {
             if let Waiting::Write(write) = waiting {
-                (write.proposed, write.again) = (now, true);
+                write.proposed = now;
+                write.again = true;
             }
         }
     }
@@ -364,7 +365,8 @@ impl Connection {
 
     /// Resets the retry state, for example after a leader change.
     pub(super) fn forget_retries(&mut self) {
-        (self.retries, self.proposing) = (0, Proposing::Streaming);
+        self.retries = 0;
+        self.proposing = Proposing::Streaming;
     }
 
     /// Removes the write at the front of the queue if it has this id.

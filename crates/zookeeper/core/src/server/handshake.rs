@@ -124,8 +124,10 @@ impl Server {
         let unix_ms = self.unix_ms;
         self.with(connection, |c| {
             c.stage = Stage::Attached { session, attachment };
-            (c.timeout_ms, c.next_sequence) = (timeout_ms, 1);
-            (c.heard, c.statistics.established_unix_ms) = (steady, unix_ms);
+            c.timeout_ms = timeout_ms;
+            c.next_sequence = 1;
+            c.heard = steady;
+            c.statistics.established_unix_ms = unix_ms;
             c.forget_retries();
         });
         let response = ConnectResponse {

@@ -40,7 +40,8 @@ impl Formatter for Layout {
     }
 
     fn begin_object<W: Write + ?Sized>(&mut self, out: &mut W) -> io::Result<()> {
-        (self.depth, self.filled) = (self.depth + 1, false);
+        self.depth += 1;
+        self.filled = false;
         out.write_all(b"{")
     }
 

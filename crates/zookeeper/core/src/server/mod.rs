@@ -553,7 +553,8 @@ impl Server {
     /// Updates this server's role in the ensemble. If the server is not a member, it disconnects
     /// all clients.
     fn set_members(&mut self, voters: &[NodeId], learners: &[NodeId], step: &mut Step) {
-        (self.voters, self.observers) = (voters.len(), learners.len());
+        self.voters = voters.len();
+        self.observers = learners.len();
         let node = self.config.node;
         self.part = if voters.contains(&node) {
             Part::Voter
@@ -747,7 +748,8 @@ impl Server {
             ClientRequest::Tune(tuning) => self.tune(step.now, *tuning),
             ClientRequest::Serving => self.quorum.start_serving(),
             ClientRequest::Ensemble { config } => {
-                (self.config.ensemble, self.publish_at) = (config, step.now);
+                self.config.ensemble = config;
+                self.publish_at = step.now;
                 if self.leads() {
                     self.publish(step);
                 }

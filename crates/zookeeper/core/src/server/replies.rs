@@ -51,7 +51,9 @@ pub(super) struct Replies {
 impl Replies {
     pub(super) fn advance(&mut self, now: Time) {
         if now != self.round {
-            (self.round, self.ns, self.events) = (now, 0, 0);
+            self.round = now;
+            self.ns = 0;
+            self.events = 0;
         }
     }
 
@@ -73,7 +75,8 @@ impl Replies {
 }
 
 fn ask_when_out(connection: ConnectionId, known: &mut Connection, now: Time, step: &mut Step) {
-    (known.asked_about, known.asked_at) = (Some(known.unread_bytes), now);
+    known.asked_about = Some(known.unread_bytes);
+    known.asked_at = now;
     step.reply(ClientReply::NotifyWhenSent { connection });
 }
 

@@ -86,8 +86,10 @@ impl Tree {
         let kind = Kind::of(mode, SessionId(0));
         let stat = &znode.stat;
         let mut node = Node::new(path, znode.data.as_deref(), acl, kind, stat.czxid, stat.ctime);
-        (node.mzxid, node.mtime) = (stat.mzxid, stat.mtime);
-        (node.version, node.aversion) = (stat.version, stat.aversion);
+        node.mzxid = stat.mzxid;
+        node.mtime = stat.mtime;
+        node.version = stat.version;
+        node.aversion = stat.aversion;
         node.set_past(stat.pzxid, znode.created);
         self.add(node);
     }

@@ -184,7 +184,9 @@ impl Tree {
                 }
                 self.change_session(*session, |s| {
                     s.attachment = Attachment(s.attachment.0 + 1);
-                    (s.next_sequence, s.server, s.timeout_ms) = (1, *server, *timeout_ms);
+                    s.next_sequence = 1;
+                    s.server = *server;
+                    s.timeout_ms = *timeout_ms;
                     s.nonces.insert(*server, *nonce);
                 });
                 let attachment = self.sessions[session].attachment;

@@ -214,7 +214,8 @@ impl Node {
     pub(crate) fn set_past(&mut self, pzxid: Zxid, created: u64) {
         if (pzxid, created) != (self.pzxid(), self.created()) {
             let family = self.family_mut();
-            (family.pzxid, family.created) = (pzxid, created);
+            family.pzxid = pzxid;
+            family.created = created;
         }
     }
 
@@ -402,7 +403,8 @@ impl Nodes {
             self.node_mut(first).previous_sibling = slot;
         }
         let node = self.node_mut(slot);
-        (node.parent, node.next_sibling) = (parent, first);
+        node.parent = parent;
+        node.next_sibling = first;
         self.count_above(parent, |descendants| descendants + 1);
     }
 

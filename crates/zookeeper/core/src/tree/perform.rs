@@ -37,7 +37,8 @@ impl Tree {
                 let stat = self.change(path, |node| {
                     node.set_data(data);
                     node.version = next_version(node.version);
-                    (node.mzxid, node.mtime) = (at.zxid, at.unix_ms);
+                    node.mzxid = at.zxid;
+                    node.mtime = at.unix_ms;
                 });
                 let bytes = i64::from(stat.data_length) - i64::from(before);
                 self.count_quota(path, Usage { count: 0, bytes });

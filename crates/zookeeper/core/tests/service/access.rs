@@ -19,7 +19,8 @@ fn own() -> Vec<AclEntry> {
 
 /// Connects two clients: an authenticated owner and a client without access.
 fn owner_and_stranger(bench: &mut Bench) -> (Client, Client) {
-    let ((owner, _), (stranger, _)) = (bench.client(0), bench.client(0));
+    let (owner, _) = bench.client(0);
+    let (stranger, _) = bench.client(0);
     bench.auth(owner, "owner:pw");
     (owner, stranger)
 }
@@ -350,7 +351,8 @@ fn a_revocation_keeps_every_kind_of_watch_on_the_other_subtree() {
         (4, "", vec!["-8 ok", "event 3 /a", "event 1 /a/new"]),
     ] {
         let mut bench = Bench::new(1);
-        let ((writer, _), (_, session)) = (bench.client(0), bench.client(0));
+        let (writer, _) = bench.client(0);
+        let (_, session) = bench.client(0);
         create_open(&mut bench, writer, 1, "/a", CreateMode::Persistent);
         create_open(&mut bench, writer, 2, "/b", CreateMode::Persistent);
         let (user, _) = reconnect_with_a(&mut bench, &session);

@@ -535,7 +535,8 @@ impl Bench {
             let mut reader = JuteReader::new(&packet);
             let header = ReplyHeader::decode(&mut reader).expect("every reply has a header");
             heard.push(if header.xid == -1 {
-                let (kind, _) = (reader.int().expect("kind"), reader.int().expect("state"));
+                let kind = reader.int().expect("kind");
+                reader.int().expect("state");
                 Received::Event(kind, reader.str().expect("path").to_string())
             } else {
                 Received::Reply(header.xid, header.error, packet.slice(16..))

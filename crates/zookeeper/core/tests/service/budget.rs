@@ -248,7 +248,8 @@ fn events_that_fan_out_stay_within_the_memory_for_replies() {
 #[test]
 fn watches_share_a_limit_but_every_client_may_set_a_few() {
     let mut bench = Bench::configured(1, |config| {
-        (config.watch_bytes_max, config.limits.watch_bytes) = (1 << 20, 20_000);
+        config.watch_bytes_max = 1 << 20;
+        config.limits.watch_bytes = 20_000;
     });
     let [(greedy, _), (modest, _)] = [0, 0].map(|server| bench.client(server));
     (0..100).for_each(|n| bench.read(greedy, n, opcode::EXISTS, &format!("/{n}"), true));

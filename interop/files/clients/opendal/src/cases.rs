@@ -84,7 +84,8 @@ async fn create_tree(files: &Operator) -> Result<()> {
 
 async fn write_and_read_back(files: Operator) -> Result<()> {
     for length in [0, 1, 4096, MIB - 1, MIB, 5 * MIB + 1] {
-        let (path, bytes) = (format!("new/parents/{length}"), content(1, length));
+        let path = format!("new/parents/{length}");
+        let bytes = content(1, length);
         files.write(&path, bytes.clone()).await?;
         assert_content(&files, &path, &bytes).await?;
     }
@@ -239,7 +240,8 @@ async fn list_one_level(files: Operator) -> Result<()> {
     assert_eq!(list(&files, "/", false).await?, ["/", "top/", "topmost"]);
 
     for entry in files.list("top/").await?.iter().filter(|entry| entry.metadata().is_file()) {
-        let (listed, stat) = (entry.metadata(), files.stat(entry.path()).await?);
+        let listed = entry.metadata();
+        let stat = files.stat(entry.path()).await?;
         assert_eq!(listed.content_length(), entry.path().len() as u64);
         assert_eq!(listed.last_modified(), stat.last_modified());
     }
@@ -265,7 +267,8 @@ async fn list_several_pages(files: Operator) -> Result<()> {
     let mut expected: Vec<_> = (0..2100).map(|i| format!("many/{i:04} &+é/")).collect();
     let mut tasks = tokio::task::JoinSet::new();
     for paths in expected.chunks(100) {
-        let (files, paths) = (files.clone(), paths.to_vec());
+        let files = files.clone();
+        let paths = paths.to_vec();
         tasks.spawn(async move {
             for path in paths {
                 files.create_dir(&path).await?;
@@ -304,7 +307,8 @@ async fn unusual_names(files: Operator) -> Result<()> {
     let names =
         ["a b", "a+b", "a%20b", "100%", "q?x=1&y#z", "[*]{;,}", "'\"\\", "é日本🦀", &longest];
     for name in names {
-        let (directory, path) = (format!("{name}/"), format!("{name}/{name}"));
+        let directory = format!("{name}/");
+        let path = format!("{name}/{name}");
         files.create_dir(&directory).await?;
         let mut writer = files.writer(&path).await?;
         writer.write("one ").await?;

@@ -40,7 +40,8 @@ async fn znodes(hosts: String) -> Checked {
 }
 
 async fn kinds(hosts: String) -> Checked {
-    let (client, other) = (connect(&hosts).await?, connect(&hosts).await?);
+    let client = connect(&hosts).await?;
+    let other = connect(&hosts).await?;
     let path = room(&client).await?;
     let options = zk::CreateMode::EphemeralSequential.with_acls(zk::Acls::anyone_all());
     let (stat, sequence) = client.create(&format!("{path}/s-"), b"", &options).await?;
@@ -79,7 +80,8 @@ async fn transactions(hosts: String) -> Checked {
 }
 
 async fn watches(hosts: String) -> Checked {
-    let (client, other) = (connect(&hosts).await?, connect(&hosts).await?);
+    let client = connect(&hosts).await?;
+    let other = connect(&hosts).await?;
     let path = room(&client).await?;
     let mut all = client.watch(&path, zk::AddWatchMode::PersistentRecursive).await?;
     let (_, once) = client.check_and_watch_stat(&format!("{path}/a")).await?;
@@ -93,7 +95,8 @@ async fn watches(hosts: String) -> Checked {
 }
 
 async fn lists(hosts: String) -> Checked {
-    let (client, other) = (connect(&hosts).await?, connect(&hosts).await?);
+    let client = connect(&hosts).await?;
+    let other = connect(&hosts).await?;
     let path = room(&client).await? + "/secret";
     client.auth("digest", b"bob:pw").await?;
     let options = zk::CreateMode::Persistent.with_acls(zk::Acls::creator_all());
@@ -105,7 +108,8 @@ async fn lists(hosts: String) -> Checked {
 }
 
 async fn locks(hosts: String) -> Checked {
-    let (client, other) = (connect(&hosts).await?, connect(&hosts).await?);
+    let client = connect(&hosts).await?;
+    let other = connect(&hosts).await?;
     let path = room(&client).await?;
     let options = || zk::LockOptions::new(zk::Acls::anyone_all());
     let lock = client.lock(zk::LockPrefix::new_curator(&path, "lock-")?, b"", options()).await?;
@@ -113,7 +117,8 @@ async fn locks(hosts: String) -> Checked {
         let path = path.clone();
         async move {
             let prefix = zk::LockPrefix::new_curator(&path, "lock-")?;
-            let lock = other.lock(prefix, b"", zk::LockOptions::new(zk::Acls::anyone_all())).await?;
+            let lock =
+                other.lock(prefix, b"", zk::LockOptions::new(zk::Acls::anyone_all())).await?;
             lock.create(&format!("{path}/under-lock"), b"", &persistent()).await.map(drop)
         }
     });
@@ -127,7 +132,8 @@ async fn locks(hosts: String) -> Checked {
 async fn pipeline(hosts: String) -> Checked {
     let client = connect(&hosts).await?;
     let path = room(&client).await?;
-    let sets: Vec<_> = (0..2_000).map(|version| client.set_data(&path, b"x", Some(version))).collect();
+    let sets: Vec<_> =
+        (0..2_000).map(|version| client.set_data(&path, b"x", Some(version))).collect();
     for (version, set) in sets.into_iter().enumerate() {
         assert_eq!(set.await?.version as usize, version + 1);
     }

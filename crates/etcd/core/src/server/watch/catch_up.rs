@@ -156,7 +156,8 @@ fn slice(watch: &Watch, mvcc: &Mvcc, budget: usize, memory_max: u64, events_max:
         if slice.memory_bytes > memory_max || slice.events.len() - earlier.0 > events_max {
             if earlier.0 > 0 {
                 slice.events.truncate(earlier.0);
-                (slice.next, slice.memory_bytes) = (at.revision, earlier.1);
+                slice.next = at.revision;
+                slice.memory_bytes = earlier.1;
             } else if slice.memory_bytes > memory_max {
                 slice.refusal = Some(Refusal::RevisionTooLarge);
             } else {

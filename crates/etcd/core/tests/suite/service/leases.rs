@@ -149,7 +149,8 @@ fn listing_the_keys_of_a_lease_waits_for_a_read_barrier() {
     let leader = NodeId(2);
     let id = grant(&mut fixture, 10);
     fixture.elect(Some(leader), 2);
-    (fixture.barriers, fixture.lost) = (Some(Vec::new()), Some(Vec::new()));
+    fixture.barriers = Some(Vec::new());
+    fixture.lost = Some(Vec::new());
     fixture.ask(Context::default(), Request::Put(pb::PutRequest { lease: id, ..put("a", "1") }));
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
     let call = fixture.ask(Context::default(), Request::LeaseTimeToLive(request));

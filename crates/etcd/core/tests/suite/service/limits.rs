@@ -128,7 +128,8 @@ fn the_leaders_limits_replace_the_proposers() {
 #[test]
 fn limits_are_logged_only_once_all_members_know_them() {
     let mut fixture = Fixture::with(|config| {
-        (config.logs_limits, config.limits.request_keys_max) = (false, 100);
+        config.logs_limits = false;
+        config.limits.request_keys_max = 100;
         config.limits.allows_any_deletion = false;
     });
     fill(&mut fixture, 200, 1);
@@ -303,7 +304,8 @@ fn the_size_of_a_slice_changes_no_result() {
 fn a_watch_gets_its_part_of_a_large_deletion_or_is_told_that_it_is_too_large() {
     for starts_late in [false, true] {
         let mut fixture = Fixture::with(|config| {
-            (config.limits.request_keys_max, config.event_memory_bytes) = (2_000, 100_000);
+            config.limits.request_keys_max = 2_000;
+            config.event_memory_bytes = 100_000;
         });
         fill(&mut fixture, 3_000, 1);
         let start_revision = fixture.store.revision().0 + 1;
@@ -521,7 +523,8 @@ fn a_large_fan_out_stays_within_its_memory_and_loses_no_event() {
 #[test]
 fn a_watch_ends_at_a_revision_whose_events_are_too_large() {
     let mut fixture = Fixture::with(|config| {
-        (config.event_memory_bytes, config.limits.reply_memory_bytes) = (50_000, 100_000);
+        config.event_memory_bytes = 50_000;
+        config.limits.reply_memory_bytes = 100_000;
     });
     fill(&mut fixture, 10, 10_000);
     fixture.call(delete("k", "l", false)).expect("its reply is small");

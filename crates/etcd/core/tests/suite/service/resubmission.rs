@@ -117,7 +117,8 @@ fn every_kind_of_write_gets_the_reply_that_it_would_get_without_a_fault() {
 fn a_write_that_is_merely_slow_is_not_repeated() {
     let mut fixture = Fixture::new();
     fixture.put("k", "old");
-    (fixture.lost, fixture.loses_probes) = (Some(Vec::new()), true);
+    fixture.lost = Some(Vec::new());
+    fixture.loses_probes = true;
     let call = fixture.ask(Context::default(), Request::Put(put("k", &"v".repeat(10_000))));
     fixture.pass(Duration::from_secs(5));
     let queued = fixture.lost.take().expect("it was set");
@@ -153,7 +154,8 @@ fn a_write_that_has_timed_out_cannot_follow_a_later_write() {
 #[test]
 fn proposals_from_before_a_restart_disturb_nothing() {
     let mut fixture = Fixture::new();
-    (fixture.lost, fixture.loses_probes) = (Some(Vec::new()), true);
+    fixture.lost = Some(Vec::new());
+    fixture.loses_probes = true;
     fixture.ask(Context::default(), Request::Put(put("old", "1")));
     let old = fixture.lost.replace(Vec::new()).expect("it was set");
     fixture.restart(2);
@@ -212,7 +214,8 @@ fn the_refusal_of_a_second_copy_is_not_reported_as_a_failure() {
 fn the_formats_wait_for_all_members_and_never_change() {
     let mut fixture =
         Fixture::with(|config| (config.resubmits, config.logs_limits) = (false, false));
-    (fixture.lost, fixture.loses_probes) = (Some(Vec::new()), true);
+    fixture.lost = Some(Vec::new());
+    fixture.loses_probes = true;
     fixture.ask(Context::default(), delete("k"));
     fixture.pass(Duration::from_secs(1));
     let before = fixture.lost.take().expect("it was set");

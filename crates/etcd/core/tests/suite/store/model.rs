@@ -169,7 +169,9 @@ proptest! {
     /// KV-1: equal stores have the same hash at each revision, regardless of uncollected garbage.
     #[test]
     fn equal_stores_have_equal_hashes(steps in steps(), part in any::<u8>()) {
-        let (mut a, mut b, mut c) = (Player::default(), Player::default(), Player::default());
+        let mut a = Player::default();
+        let mut b = Player::default();
+        let mut c = Player::default();
         let mut model = Model { all: vec![Naive::new(); 2], compacted: -1 };
         for step in &steps {
             if let Some(body) = body(step, &model) {

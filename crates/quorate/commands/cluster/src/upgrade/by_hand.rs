@@ -144,7 +144,8 @@ impl Watch {
                     if cause != last_cause {
                         print_message(&format!("  waiting: {cause}"));
                     }
-                    (healthy_polls, last_cause) = (0, cause);
+                    healthy_polls = 0;
+                    last_cause = cause;
                 }
             }
             std::thread::sleep(POLL);

@@ -35,7 +35,10 @@ fn put_right<S: Default>(
 ) -> Vec<Row<S>> {
     for row in &mut rows {
         match row.id.and_then(|id| cluster.workers.remove(&id)) {
-            Some(worker) => (row.is_worker, row.rack) = (true, worker.rack),
+            Some(worker) => {
+                row.is_worker = true;
+                row.rack = worker.rack;
+            }
             // A running worker that is not listed may be new. If it was removed, its status says so.
             None if row.is_worker => {}
             None => row.removed = row.id.is_some_and(|id| !cluster.members.contains_key(&id)),

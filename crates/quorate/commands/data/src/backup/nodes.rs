@@ -152,7 +152,8 @@ impl Nodes {
     }
 
     fn choose(&self) -> (usize, Address) {
-        let (all, now) = (lock(&self.all), Instant::now());
+        let all = lock(&self.all);
+        let now = Instant::now();
         let first = self.turn.fetch_add(self.stride, Ordering::Relaxed);
         let in_turn = (first..first + all.len()).map(|at| at % all.len());
         let at = in_turn.min_by_key(|at| all[*at].1.max(now)).expect("a node has answered");

@@ -98,7 +98,8 @@ fn mirror(
     if sync.delete && !top.is_directory {
         return Err(invalid(&top.path, "Is not a directory, so --delete has no meaning"));
     }
-    let (&Syncing { delete, dry_run, .. }, started) = (sync, Instant::now());
+    let &Syncing { delete, dry_run, .. } = sync;
+    let started = Instant::now();
     let threads = sync.flags.parallel;
     let preserve = sync.flags.preserve;
     let options = Options {
@@ -144,7 +145,8 @@ fn report(session: &Session, progress: Progress, started: Instant, changes: &[(&
     }
     let mut json = json!({"files": files, "bytes": moved, "skipped_bytes": skipped, "seconds": seconds, "problems": problems});
     if !changes.is_empty() {
-        (json["copied"], json["deleted"]) = (json!(copied), json!(deleted));
+        json["copied"] = json!(copied);
+        json["deleted"] = json!(deleted);
     }
     session.print(&json, if files == 0 && !problems.is_empty() { "" } else { &text });
 }

@@ -158,7 +158,8 @@ fn read_lines(from: &mut dyn Read, take: &mut dyn FnMut(&[u8]) -> Result<()>) ->
             take(&buffer[..complete])?;
             buffer.copy_within(complete..filled, 0);
         }
-        (held, length) = (filled - complete, length + count as u64);
+        held = filled - complete;
+        length += count as u64;
         if count == 0 {
             return Ok(length);
         }

@@ -178,12 +178,12 @@ impl Coordinator {
                     Ok((421, text)) => cause = format!("{node}: {}", explanation(421, &text)),
                     Ok((code @ 400..500, text)) => return Err(refusal(what, code, &text)),
                     Ok((code, text)) => {
-                        (is_reached, cause) =
-                            (true, format!("{node}: {}", explanation(code, &text)))
+                        is_reached = true;
+                        cause = format!("{node}: {}", explanation(code, &text));
                     }
                     Err(error) => {
-                        (is_reached, cause) =
-                            (is_reached || may_have_arrived(&error), format!("{node}: {error}"))
+                        is_reached = is_reached || may_have_arrived(&error);
+                        cause = format!("{node}: {error}");
                     }
                 }
                 if admin::is_parked(&cause) {

@@ -110,7 +110,8 @@ impl Campaign {
     fn try_seed(&self, nth: u64, one: &Scenario<'_>) -> Outcome {
         let mut options = RunOptions { shrink_runs: 0, ..self.options };
         if nth > 0 {
-            (options.trace, options.history) = (false, false);
+            options.trace = false;
+            options.history = false;
         }
         one(self.seeds.first + nth, &options)
     }
@@ -151,7 +152,8 @@ impl Campaign {
         }
         self.print(&mut report);
         if total.failures == 0 {
-            (total.trace, total.history) = (report.trace, report.history);
+            total.trace = report.trace;
+            total.history = report.history;
             total.failed = Some(report.seed);
         }
         total.failures += 1;
@@ -223,7 +225,8 @@ impl Total {
     /// Adds the results of other seeds.
     pub(super) fn merge(&mut self, other: Self) {
         if self.failures == 0 && (other.failures > 0 || self.trace.is_empty()) {
-            (self.trace, self.failed) = (other.trace, other.failed);
+            self.trace = other.trace;
+            self.failed = other.failed;
         }
         self.seeds += other.seeds;
         self.events += other.events;

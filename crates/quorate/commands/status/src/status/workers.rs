@@ -38,7 +38,8 @@ fn summary(workers: &[&Row]) -> Option<String> {
     let mut racks = BTreeMap::<&str, (usize, usize)>::new();
     for worker in workers {
         let (serving, all) = racks.entry(&worker.rack).or_default();
-        (*serving, *all) = (*serving + usize::from(serves(worker)), *all + 1);
+        *serving += usize::from(serves(worker));
+        *all += 1;
     }
     let serving = racks.values().map(|(serving, _)| *serving).reduce(|a, b| a + b)?;
     let mut text = format!("Workers: {serving} of {} serve", workers.len());

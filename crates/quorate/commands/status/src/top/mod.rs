@@ -75,7 +75,8 @@ fn with_clients(row: Row) -> Sample {
         answer.filter(|(good, _)| *good).and_then(|(_, body)| serde_json::from_str(&body).ok());
     let Clients { clients, clients_total } = clients.unwrap_or_default();
     let clients = clients.into_iter().map(|client| (client.address(), client)).collect();
-    let (node, Row { status, closed, is_worker, .. }) = (row.name(), row);
+    let node = row.name();
+    let Row { status, closed, is_worker, .. } = row;
     Sample { node, status, closed, is_worker, clients, clients_total }
 }
 

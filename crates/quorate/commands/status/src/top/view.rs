@@ -246,7 +246,8 @@ mod tests {
             ..NodeStatus::default()
         };
         let clients = &mut status.services.zookeeper.clients;
-        (clients.answers_us, clients.connections) = (vec![(320, 1_100 * seconds)], 2);
+        clients.answers_us = vec![(320, 1_100 * seconds)];
+        clients.connections = 2;
         let etcd = ClientCounts {
             service: "etcd".to_string(),
             user: Some("ann".to_string()),

@@ -73,7 +73,8 @@ impl Backlog {
     pub(super) fn take_turnover(&mut self) -> bool {
         let has_turned = self.added_bytes > BYTES_MAX / 8;
         if has_turned {
-            (self.turned_at, self.added_bytes) = (self.applied, 0);
+            self.turned_at = self.applied;
+            self.added_bytes = 0;
         }
         has_turned
     }

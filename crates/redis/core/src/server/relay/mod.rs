@@ -126,7 +126,8 @@ impl Turn<'_> {
             && !relay.unanswered.is_empty()
         {
             relay.unanswered.clear();
-            (relay.is_executing, relay.transaction_from) = (false, relay.request_end);
+            relay.is_executing = false;
+            relay.transaction_from = relay.request_end;
             relay.need_receipt();
         }
     }

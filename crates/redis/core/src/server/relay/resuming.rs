@@ -104,7 +104,8 @@ impl Turn<'_> {
             return connection.close();
         }
         if let Some(user) = state.user {
-            (connection.access, connection.user) = (Access::Authenticated, user);
+            connection.access = Access::Authenticated;
+            connection.user = user;
         }
         connection.db = state.db.into();
         connection.reply.protocol = if state.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };

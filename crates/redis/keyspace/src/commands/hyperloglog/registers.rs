@@ -42,7 +42,8 @@ fn sigma(x: f64) -> f64 {
     let mut power = x;
     let mut weight = 0.5;
     converge(x, || {
-        (power, weight) = (power * power, weight * 2.0);
+        power *= power;
+        weight *= 2.0;
         power * weight
     })
 }
@@ -52,7 +53,8 @@ fn tau(x: f64) -> f64 {
     let mut root = x;
     let mut weight = 1.0;
     let sum = converge(1.0 - x, || {
-        (root, weight) = (root.sqrt(), weight / 2.0);
+        root = root.sqrt();
+        weight /= 2.0;
         -(1.0 - root) * (1.0 - root) * weight
     });
     sum / 3.0

@@ -69,7 +69,8 @@ pub(super) fn raise(bytes: &[u8], mut index: usize, value: u8) -> Option<(Range<
             break (run, place.end);
         }
         index -= run.len;
-        (previous, start) = (run, place.start);
+        previous = run;
+        start = place.start;
     };
     if run.value >= value {
         return None;

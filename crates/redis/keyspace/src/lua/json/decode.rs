@@ -83,7 +83,8 @@ impl Decoder<'_> {
         while !closed {
             let key = if close == b']' { Value::Number(index) } else { self.key()? };
             table.raw_set(key, self.value(depth)?)?;
-            (index, closed) = (index + 1.0, self.separator(close)? == close);
+            index += 1.0;
+            closed = self.separator(close)? == close;
         }
         Ok(table)
     }

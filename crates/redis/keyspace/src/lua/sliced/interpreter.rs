@@ -203,7 +203,8 @@ impl<'a> Interpreter<'a> {
 
     fn add_script(&mut self, script: &Script) -> Result<Function> {
         if self.scripts_bytes > self.slices.limits().heap_bytes / 8 {
-            (self.scripts, self.scripts_bytes) = (self.lua.create_table()?, 0);
+            self.scripts = self.lua.create_table()?;
+            self.scripts_bytes = 0;
         }
         let chunk = self.compile(script, "@user_script")?;
         self.scripts.raw_set(script.sha.as_str(), &chunk)?;

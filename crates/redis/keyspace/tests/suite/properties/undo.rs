@@ -61,7 +61,8 @@ fn run_and_undo(session: &mut Session, piece: &[Words], random: &mut Random) {
         call(session, words, random);
     }
     session.keyspace.undo();
-    (session.caller, session.events) = (caller, Vec::new());
+    session.caller = caller;
+    session.events = Vec::new();
     let lines = || piece.iter().map(|words| join(words)).collect::<Vec<_>>();
     assert_eq!(state(session), before, "{:#?}", lines());
 }

@@ -141,7 +141,8 @@ fn take_number(resp: &mut &[u8]) -> i64 {
 #[test]
 fn a_snapshot_taken_during_writes_replays_identically() {
     for_workloads(3, |mut original, workload, random| {
-        (original.logs_reads, original.is_legacy) = (true, true);
+        original.logs_reads = true;
+        original.is_legacy = true;
         let (before, after) = workload.split_at(below(random, workload.len()));
         before.iter().for_each(|words| drop(apply(&mut original, words, random)));
         let digest = original.keyspace.digest();

@@ -10,7 +10,8 @@ impl Fixture {
     /// Starts a chain whose replicas keep few entries in memory, and compact their logs often.
     fn compacting(durability: Durability) -> Self {
         let mut profile = FaultProfile::quiet(3, LEASE);
-        (profile.durability, profile.snapshot_log_bytes) = (durability, 20_000);
+        profile.durability = durability;
+        profile.snapshot_log_bytes = 20_000;
         Self::start(1, profile)
     }
 

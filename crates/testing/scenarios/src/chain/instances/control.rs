@@ -251,7 +251,8 @@ impl World {
             self.command(node, chain, Command::Assign(followed.placer.assignment().cloned()));
         }
         if is_asked && followed.has_process && followed.stepped_down_in != step_down {
-            (followed.stepped_down_in, followed.is_stepping_down) = (step_down, true);
+            followed.stepped_down_in = step_down;
+            followed.is_stepping_down = true;
             self.command(node, chain, Command::Stop);
         }
         self.supervise(node, chain, followed);
@@ -300,7 +301,9 @@ impl World {
         match it.supervisor.next_action(now, needs) {
             SupervisorAction::Start if !is_broken => {
                 it.supervisor.started(now);
-                (it.has_process, it.has_served, it.writes_min) = (true, false, None);
+                it.has_process = true;
+                it.has_served = false;
+                it.writes_min = None;
                 self.volume(node, chain).has_retired = false;
                 self.command(node, chain, Command::Start);
             }

@@ -105,7 +105,8 @@ fn converge(world: &mut World) -> Result<(), Failure> {
         let fault = misplacement(world);
         let state = Some((world.instances().clone(), world.views.clone()));
         if fault.is_some() || seen != state {
-            (seen, since) = (state, now);
+            seen = state;
+            since = now;
         } else if now.since(since) >= REST {
             return Ok(());
         }

@@ -63,7 +63,9 @@ impl World {
     pub(super) fn new(seed: u64, is_traced: bool) -> Self {
         let mut random = Random::new(seed).derive("instances");
         let mut profile = FaultProfile::of_seed(seed);
-        (profile.nodes, profile.workers, profile.clients) = (NODES, NODES - 3, 2);
+        profile.nodes = NODES;
+        profile.workers = NODES - 3;
+        profile.clients = 2;
         let setting = Setting { names: NAMES, is_upgraded: true, ..profile.setting() };
         let mut volume = |_| Volume::new(Random::new(random.next_u64()));
         let volumes: BTreeMap<_, Vec<_>> =

@@ -77,7 +77,9 @@ impl Direction {
 
     /// Loses the bytes on their way, and tells the receiver.
     fn reset(&mut self) {
-        (self.bytes, self.stalled_until, self.is_closed) = (BytesMut::new(), Time::ZERO, true);
+        self.bytes = BytesMut::new();
+        self.stalled_until = Time::ZERO;
+        self.is_closed = true;
     }
 }
 
@@ -181,7 +183,10 @@ impl Gateways {
         };
         match (self.links.values_mut().find(|it| (it.gateway, it.id) == (gateway, id)), response) {
             (Some(link), Response::Send(_, bytes)) => link.up.push(&bytes),
-            (Some(link), _) => (link.up.is_closed, link.down.has_ended) = (true, true),
+            (Some(link), _) => {
+                link.up.is_closed = true;
+                link.down.has_ended = true;
+            }
             (None, response) => traffic.to_clients.push(response),
         }
     }

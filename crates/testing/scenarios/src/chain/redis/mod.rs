@@ -307,7 +307,8 @@ impl<const RELAYS: bool> Workload for Clients<RELAYS> {
     }
 
     fn stop(&mut self) {
-        (self.is_stopping, self.gateways.fault_ppm) = (true, 0);
+        self.is_stopping = true;
+        self.gateways.fault_ppm = 0;
     }
 
     fn are_idle(&self) -> bool {

@@ -29,7 +29,8 @@ impl Side for Files {
         if entry.is_directory {
             let summary = self.summary(&entry.path)?;
             let control = &mut attributes.control;
-            (control.name_quota, control.space_quota) = (summary.name_quota, summary.space_quota);
+            control.name_quota = summary.name_quota;
+            control.space_quota = summary.space_quota;
         }
         Ok(attributes)
     }

@@ -79,7 +79,8 @@ fn status(path: &str, found: &Metadata) -> Status {
     };
     let mut status = Status::default();
     (status.path, status.is_directory) = (path.to_owned(), found.is_dir());
-    (status.id, status.permission) = (found.ino(), found.mode() as u16 & 0o1777);
+    status.id = found.ino();
+    status.permission = found.mode() as u16 & 0o1777;
     status.length = if found.is_dir() { 0 } else { found.len() };
     status.modified_ms = unix_ms(found.mtime(), found.mtime_nsec());
     status.accessed_ms = unix_ms(found.atime(), found.atime_nsec());

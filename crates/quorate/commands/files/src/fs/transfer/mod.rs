@@ -222,7 +222,8 @@ impl<'a> Transfer<'a> {
     }
 
     fn make_directory(&self, item: &Item) -> Result<()> {
-        let (side, Options { preserve, dry_run, .. }) = (self.destination(), self.options);
+        let side = self.destination();
+        let Options { preserve, dry_run, .. } = self.options;
         match self.occupant(item)? {
             Some(found) if preserve && !dry_run && found.permission & 0o700 != 0o700 => side.apply(
                 &item.to,

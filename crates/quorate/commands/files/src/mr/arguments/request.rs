@@ -49,7 +49,8 @@ impl Run {
         options.csv = (self.format == InputFormat::Csv).then_some(csv);
         options.encoding.clone_from(&self.encoding);
         options.pipefail = self.pipefail;
-        (options.map_memory_bytes, options.reduce_memory_bytes) = (self.memory, self.memory);
+        options.map_memory_bytes = self.memory;
+        options.reduce_memory_bytes = self.memory;
         options
     }
 
