@@ -35,19 +35,19 @@ pub struct ViewService {
     queue: RequestQueue<ViewServerInput>,
     lease: Rc<RefCell<SharedLease>>,
     replicas: Rc<RefCell<Vec<Listener>>>,
-    latest: Rc<RefCell<Latest>>,
+    latest: Rc<RefCell<LatestViews>>,
 }
 
 /// The newest views that this node has seen.
 #[derive(Default)]
-struct Latest {
+struct LatestViews {
     as_of: LogIndex,
     views: BTreeMap<String, View>,
     /// Whether this node's replica of the group had caught up and knew a leader, a second ago.
     is_current: bool,
 }
 
-impl Latest {
+impl LatestViews {
     fn take(&mut self, as_of: LogIndex, views: &BTreeMap<String, View>) {
         if as_of > self.as_of {
             self.as_of = as_of;

@@ -14,7 +14,7 @@ use crate::lease::Leases;
 use crate::{Change, LeaseRequest, LeaseTerms, Message, ViewUpdate};
 
 /// How long to wait before repeating a proposal to mark a view as settled.
-const AGAIN: Duration = Duration::from_millis(300);
+const REPROPOSE_AFTER: Duration = Duration::from_millis(300);
 
 /// A request from a system on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -269,7 +269,7 @@ impl LeaderState {
         for ((name, node), leaving) in &mut self.leaving {
             let has_left = leaving.end <= now || self.leases.has_seen(*node, leaving.since);
             if has_left && leaving.propose_at <= now {
-                leaving.propose_at = now + AGAIN;
+                leaving.propose_at = now + REPROPOSE_AFTER;
                 left.entry(name.clone()).or_default().insert(*node, leaving.since);
             }
         }

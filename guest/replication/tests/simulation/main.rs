@@ -11,7 +11,7 @@ mod world;
 use quorate_contracts::{NodeId, Random, WireFormat};
 use quorate_guests::Action;
 use quorate_replication::{LinkEvent, LinkId, Message};
-use world::{NODES, PLACES, REGISTRY, World};
+use world::{ENDPOINTS, NODES, REGISTRY, World};
 
 /// Runs a scenario for each seed. A failure's message starts with the violated property, which `.ci/mutants` reads.
 fn for_seeds(usual: u64, scenario: fn(u64)) {
@@ -29,7 +29,7 @@ fn inject_fault(world: &mut World) {
     let random = &mut world.network.random;
     let ms = random.below(2_500);
     let coin = random.below(2) == 0;
-    let [node, place] = [3, PLACES].map(|count| NodeId(1 + random.below(count)));
+    let [node, place] = [3, ENDPOINTS].map(|count| NodeId(1 + random.below(count)));
     let until = world.network.now_ms + ms;
     match random.below(9) {
         // A move briefly leaves the guest without a backup, so the guest cannot survive a crash
@@ -182,7 +182,7 @@ fn absent_edge() {
         world.protected();
         world.run(500);
         world.may_restart = true;
-        world.isolate(NodeId(PLACES), 63_000);
+        world.isolate(NodeId(ENDPOINTS), 63_000);
         world.run(65_000);
         world.finish();
         assert_eq!(

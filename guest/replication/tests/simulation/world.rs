@@ -17,7 +17,7 @@ pub(crate) const REGISTRY: NodeId = NodeId(4);
 const EDGES: [(NodeId, Peer); 2] =
     [(NodeId(5), Peer::Member(NodeId(5))), (NodeId(6), Peer::Remote)];
 /// The number of network endpoints: the nodes, the registry and the edges.
-pub(crate) const PLACES: u64 = 6;
+pub(crate) const ENDPOINTS: u64 = 6;
 const NAME: &str = "model";
 
 pub(crate) struct World {
@@ -124,7 +124,7 @@ impl World {
     }
 
     pub(crate) fn isolate(&mut self, place: NodeId, ms: u64) {
-        (1..=PLACES).for_each(|other| self.cut(place, NodeId(other), ms));
+        (1..=ENDPOINTS).for_each(|other| self.cut(place, NodeId(other), ms));
     }
 
     pub(crate) fn run(&mut self, ms: u64) {

@@ -101,7 +101,7 @@ struct Session {
 }
 
 /// The results of the failover.
-struct Storm {
+struct FailoverResults {
     opened_in: Duration,
     /// The number of sessions that lost their connection to a server.
     struck: usize,
@@ -136,7 +136,7 @@ impl Sessions {
         })
     }
 
-    async fn measure(&self, nodes: &[NodeEntry]) -> Result<Storm, Failure> {
+    async fn measure(&self, nodes: &[NodeEntry]) -> Result<FailoverResults, Failure> {
         let addresses = self.servers(nodes)?;
         let tls = quorate_cli::admin::tls(self.tls)?;
         let servers = Rc::new(Endpoints { addresses, tls });
@@ -183,7 +183,7 @@ impl Sessions {
             .max();
         let storm = {
             let census = census.borrow();
-            Storm {
+            FailoverResults {
                 opened_in,
                 struck: census.lost,
                 over_in,
@@ -221,7 +221,7 @@ impl Sessions {
         Ok(())
     }
 
-    fn report(&self, storm: &Storm) {
+    fn report(&self, storm: &FailoverResults) {
         if self.json {
             let report = json!({
                 "sessions": self.sessions,

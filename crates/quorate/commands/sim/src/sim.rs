@@ -42,13 +42,13 @@ pub enum Sim {
     /// Test Raft under crashes, partitions, message loss, slow disks and clock faults
     Raft(Members),
     /// Test membership changes across multiple Raft groups under faults
-    Roster(Storm),
+    Roster(ScenarioOptions),
     /// Test the replacement of dead voters by workers under faults
-    Replacement(Storm),
+    Replacement(ScenarioOptions),
     /// Test the controller: joins, roles, restarts, upgrades and rotations overlap under faults
-    Management(Storm),
+    Management(ScenarioOptions),
     /// Test a rolling upgrade that adds a Raft group
-    Upgrade(Storm),
+    Upgrade(ScenarioOptions),
     /// Test ZooKeeper's consistency guarantees under faults
     Zk(Recorded),
     /// Test that ZooKeeper's "ready" znode pattern gives readers a consistent configuration under
@@ -58,24 +58,24 @@ pub enum Sim {
     /// gap-free watches
     Kv(Recorded),
     /// Test etcd's locks and elections under faults, checking mutual exclusion, fairness and cleanup
-    KvLocks(Storm),
+    KvLocks(ScenarioOptions),
     /// Test the chain configuration service under faults, checking that no node acts on an expired
     /// view
-    Views(Storm),
+    Views(ScenarioOptions),
     /// Test cluster time under wrong and jumping wall clocks, checking that no file expires early
-    Clocks(Storm),
+    Clocks(ScenarioOptions),
     /// Test the file system under faults for consistency, durable replicas and eventual repair
-    Files(Storm),
+    Files(ScenarioOptions),
     /// Test the file system on workers, whose links to the voters also fail
-    FilesWorkers(Storm),
+    FilesWorkers(ScenarioOptions),
     /// Test that conditional writes, copies and listings of S3 objects are linearizable under faults
-    S3(Storm),
+    S3(ScenarioOptions),
     /// Test the repair of a lost rack in a large cluster, and measure its control traffic
     FilesScale(scale::Scale),
     /// Test the store of pages against a model, with a crash after every disk operation
-    Pages(Storm),
+    Pages(ScenarioOptions),
     /// Test masters with different caches, whose pages are damaged or find no room
-    Namespace(Storm),
+    Namespace(ScenarioOptions),
     /// Test chain replication under faults for linearizability, exactly-once writes and eventual
     /// repair
     Chain(Recorded),
@@ -87,27 +87,27 @@ pub enum Sim {
     /// Test that nodes restart the replicas of a chain whose processes die, hang or do not start
     ChainSupervision(Recorded),
     /// Test what a chain promises in each durability mode, after graceful shutdowns and in backups
-    ChainDurability(Storm),
+    ChainDurability(ScenarioOptions),
     /// Test that a Raft group notices and rebuilds replicas whose state changes silently
-    Divergence(Storm),
+    Divergence(ScenarioOptions),
     /// Test that a Raft group panics, stalls and is parked without harm to its neighbours
-    Isolation(Storm),
+    Isolation(ScenarioOptions),
     /// Test that a chain notices and rebuilds replicas whose state changes silently
-    ChainDivergence(Storm),
+    ChainDivergence(ScenarioOptions),
     /// Test chains that share their nodes' leases, while one replica stalls, ends or is busy
-    ChainSharedLease(Storm),
+    ChainSharedLease(ScenarioOptions),
     /// Test named instances, whose chains are placed, moved and deleted on shared nodes under faults
-    ChainInstances(Storm),
+    ChainInstances(ScenarioOptions),
     /// Test Redis under faults with pipelines, transactions, retries, blocking pops and Pub/Sub
     Redis(Recorded),
     /// Test Redis clients at gateways, whose connections move between replicas under faults
     RedisGateway(Recorded),
     /// Test the membership, coordination and key-value services on a shared log under faults
-    Together(Storm),
+    Together(ScenarioOptions),
     /// Test that MapReduce jobs produce correct output and counters under faults
-    Jobs(Storm),
+    Jobs(ScenarioOptions),
     /// Test the same with workers that hold no Raft state, and whose links and racks fail
-    JobsWorkers(Storm),
+    JobsWorkers(ScenarioOptions),
     /// Run the tests from MIT 6.824 lab 1 (MapReduce) and the experiments from the MapReduce paper
     JobsLab(Catalogue),
     /// Run the public tests from the MIT 6.824 Raft labs (2A to 2D) with their original limits
@@ -166,7 +166,7 @@ impl SeedArgs {
 
 /// Options for a run that injects faults and then lets the cluster recover
 #[derive(Args)]
-pub(crate) struct Storm {
+pub(crate) struct ScenarioOptions {
     #[command(flatten)]
     seeds: SeedArgs,
 
@@ -261,7 +261,7 @@ impl Sim {
 #[derive(Args)]
 pub(crate) struct Recorded {
     #[command(flatten)]
-    storm: Storm,
+    storm: ScenarioOptions,
 
     /// Save the client history for `quorate check` (see docs/testing/histories.md). Uses the first failing
     /// seed, or the first seed if all pass
@@ -286,7 +286,7 @@ impl Recorded {
     }
 }
 
-impl Storm {
+impl ScenarioOptions {
     fn run(
         &self,
         name: &str,

@@ -36,10 +36,10 @@ pub fn run_on_workers(seed: u64, options: &RunOptions) -> Result<Summary, Box<Re
 
 fn run_named(name: &str, seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let profile = FaultProfile::draw(&mut Random::new(seed).derive("weather")).without_ledger();
-    script::run(Script::draw(name.to_string(), seed, profile), options, Storm::new)
+    script::run(Script::draw(name.to_string(), seed, profile), options, RandomFaults::new)
 }
 
-struct Storm {
+struct RandomFaults {
     script: Script,
     harness: Harness,
     worker_faults: WorkerFaults,
@@ -70,7 +70,7 @@ fn draw_program(random: &mut Random) -> Program {
     program
 }
 
-impl Storm {
+impl RandomFaults {
     fn new(script: Script, keep: Keep) -> Self {
         let mut random = Random::new(script.seed).derive("programs");
         let slots = (0..script.profile.nodes).map(|at| random.between((at == 0).into(), 3) as u32);
@@ -96,7 +96,7 @@ impl Storm {
     }
 }
 
-impl Scripted for Storm {
+impl Scripted for RandomFaults {
     fn run(&mut self) -> Result<(), Failure> {
         let is_fault =
             |it: &Planned| !matches!(it.action, Action::Members { .. } | Action::Shrink { .. });

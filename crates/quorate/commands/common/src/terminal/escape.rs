@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn output_keeps_its_lines_and_only_our_colours() {
-        for tone in [Tone::Strong, Tone::Faint, Tone::Good, Tone::Odd, Tone::Bad] {
+        for tone in [Tone::Strong, Tone::Faint, Tone::Good, Tone::Warning, Tone::Bad] {
             let painted = tone.paint("a\tb\n", true);
             assert_eq!(harmless(&painted, true), painted);
             assert!(!harmless(&painted, false).contains('\x1b'));

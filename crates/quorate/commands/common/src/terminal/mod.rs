@@ -28,7 +28,7 @@ pub enum Tone {
     /// Healthy.
     Good,
     /// A warning.
-    Odd,
+    Warning,
     /// An error.
     Bad,
 }
@@ -42,7 +42,7 @@ impl Tone {
             Self::Strong => "1",
             Self::Faint => "2",
             Self::Good => "32",
-            Self::Odd => "33",
+            Self::Warning => "33",
             Self::Bad => "1;31",
         };
         format!("\x1b[{code}m{text}\x1b[0m")

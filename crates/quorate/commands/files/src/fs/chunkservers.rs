@@ -40,7 +40,7 @@ fn racks(servers: &[Chunkserver]) -> String {
     for (name, servers) in racks {
         let sum =
             |figure: fn(&Chunkserver) -> u64| servers.iter().copied().map(figure).sum::<u64>();
-        let tone = if live(&servers) == servers.len() { Tone::Good } else { Tone::Odd };
+        let tone = if live(&servers) == servers.len() { Tone::Good } else { Tone::Warning };
         table.row([
             name.into(),
             Cell::new(format!("{} of {}", live(&servers), servers.len()), tone),
@@ -64,7 +64,7 @@ fn list<'a>(servers: impl IntoIterator<Item = &'a Chunkserver>) -> String {
         let tone = match server.state.as_str() {
             "live" => Tone::Good,
             "dead" => Tone::Bad,
-            _ => Tone::Odd,
+            _ => Tone::Warning,
         };
         table.row([
             format!("n{}", server.node).into(),

@@ -28,7 +28,7 @@ pub(super) fn health(session: &Session, all: bool) -> Result<Done> {
     let files = counted(health.files, "file");
     let chunks = counted(health.chunks, "chunk");
     let verdict = match health.loading {
-        true => Tone::Odd.paint("unknown until every chunkserver has reported", colours()),
+        true => Tone::Warning.paint("unknown until every chunkserver has reported", colours()),
         false => verdict(health.under_replicated, health.missing),
     };
     lines.push(format!("{files} in {chunks}: {verdict}"));
@@ -47,7 +47,7 @@ pub(super) fn verdict(under_replicated: u64, missing: u64) -> String {
     let lacking = format!("{under_replicated} under-replicated");
     match (under_replicated, missing) {
         (0, 0) => Tone::Good.paint("fully replicated", colours()),
-        (_, 0) => Tone::Odd.paint(&lacking, colours()),
+        (_, 0) => Tone::Warning.paint(&lacking, colours()),
         _ => {
             Tone::Bad.paint(&format!("{missing} without a reachable replica, {lacking}"), colours())
         }

@@ -31,7 +31,7 @@ pub(super) fn table(rows: &[Row], all: bool, colours: bool) -> Option<String> {
     let shown = if all { meters.len() } else { meters.len().min(ROWS_MAX) };
     for (meter, node) in &meters[..shown] {
         let amount = |it| if meter.unit == MeterUnit::Bytes { bytes(it) } else { it.to_string() };
-        let tone = if meter.is_near_limit() { Tone::Odd } else { Tone::Plain };
+        let tone = if meter.is_near_limit() { Tone::Warning } else { Tone::Plain };
         table.row([
             meter.service.as_str().into(),
             meter.name.as_str().into(),

@@ -26,7 +26,7 @@ pub(super) fn text(health: &Health, shows_all: bool, colours: bool) -> String {
 fn tone(severity: Severity) -> Tone {
     match severity {
         Severity::Error => Tone::Bad,
-        Severity::Warning => Tone::Odd,
+        Severity::Warning => Tone::Warning,
         Severity::Advice => Tone::Faint,
     }
 }

@@ -30,7 +30,7 @@ fn tone(state: &str) -> Tone {
         "protected" => Tone::Good,
         "ended" => Tone::Faint,
         "down" | "restarting" => Tone::Bad,
-        _ => Tone::Odd,
+        _ => Tone::Warning,
     }
 }
 

@@ -7,7 +7,7 @@ use crate::Row;
 
 /// A member is highlighted if it lags by more than this many entries. Even a busy cluster has fewer
 /// entries in flight.
-const LAG_ODD: u64 = 10_000;
+const LAG_WARNING: u64 = 10_000;
 
 /// The table of groups, with one row per member.
 pub(super) fn table(rows: &[Row]) -> Table<8> {
@@ -45,11 +45,11 @@ pub(super) fn table(rows: &[Row]) -> Table<8> {
 fn of_member(name: &str, row: &Row, group: &GroupStatus, newest: u64) -> [Cell; 8] {
     let role = match group.role {
         RaftRole::Leader => Tone::Good,
-        RaftRole::Candidate => Tone::Odd,
+        RaftRole::Candidate => Tone::Warning,
         _ => Tone::Plain,
     };
     let lag = newest.saturating_sub(group.applied);
-    let lag_tone = if lag > LAG_ODD { Tone::Odd } else { Tone::Plain };
+    let lag_tone = if lag > LAG_WARNING { Tone::Warning } else { Tone::Plain };
     [
         name.into(),
         row.name().into(),

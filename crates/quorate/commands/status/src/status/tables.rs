@@ -95,7 +95,7 @@ pub(super) fn host(status: &NodeStatus) -> &str {
 
 /// Returns the state to display for a node that did not report its status.
 pub(crate) fn without_status(closed: bool) -> Cell {
-    if closed { Cell::new("closed", Tone::Odd) } else { Cell::new("down", Tone::Bad) }
+    if closed { Cell::new("closed", Tone::Warning) } else { Cell::new("down", Tone::Bad) }
 }
 
 pub(super) fn state(row: &Row, status: &NodeStatus) -> Cell {
@@ -105,7 +105,7 @@ pub(super) fn state(row: &Row, status: &NodeStatus) -> Cell {
         Some(format!("{} {state}", group.name))
     });
     let word = match (impairment(status), outage) {
-        _ if row.removed => return Cell::new("removed", Tone::Odd),
+        _ if row.removed => return Cell::new("removed", Tone::Warning),
         (Some(Impairment::DiskHangs), _) => "disk hangs",
         (Some(Impairment::DiskFull), _) => "disk full",
         (Some(Impairment::Damaged), _) => "damaged",
@@ -113,7 +113,7 @@ pub(super) fn state(row: &Row, status: &NodeStatus) -> Cell {
         (Some(_), _) => "not serving",
         _ if status.leaderless().next().is_some() => "no leader",
         _ if status.refused_writes().next().is_some() => "writes fail",
-        _ if status.draining => return Cell::new("draining", Tone::Odd),
+        _ if status.draining => return Cell::new("draining", Tone::Warning),
         _ => return Cell::new("serves", Tone::Good),
     };
     Cell::new(word, Tone::Bad)
