@@ -2,7 +2,7 @@
 //! [`SharedLease`](crate::SharedLease).
 //!
 //! The replica must adopt each update before the holder renews the lease. This is required because
-//! an [`LeaseRequest`] tells the leader that the replica has adopted the updated views.
+//! a [`LeaseRequest`] tells the leader that the replica has adopted the updated views.
 //! Run the holder on the thread that serves requests, so that the lease is not renewed if that
 //! thread stalls.
 

@@ -1,6 +1,6 @@
 //! Lets many replicas share their node's lease, each with its own liveness.
 //!
-//! The leader knows only nodes. It takes an [`LeaseRequest`](crate::Ask) as the word of the whole node, and a
+//! The leader knows only nodes. A [`LeaseRequest`] counts for the whole node, and a
 //! node is silent only if none of its replicas asks. Each replica therefore has its own
 //! [`Holder`](crate::Holder), and all their requests pass through one [`SharedLease`], which runs
 //! where no replica can stall it. A replica gets the grants of its own requests and the leader's

@@ -27,7 +27,7 @@ use crate::value::Value;
 ///     fn initial(&self) -> u64 { 0 }
 ///     fn step(&self, count: &u64, add: &u64, result: Option<&u64>) -> Step<u64> {
 ///         let new = count + add;
-///         if told.is_none_or(|told| *told == new) { Step::Moves(new) } else { Step::Impossible }
+///         if result.is_none_or(|result| *result == new) { Step::Moves(new) } else { Step::Impossible }
 ///     }
 ///     fn describe(&self, add: &u64, result: Option<&u64>) -> String { format!("+{add} -> {result:?}") }
 ///     fn describe_state(&self, count: &u64) -> String { count.to_string() }

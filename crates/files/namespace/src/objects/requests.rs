@@ -325,7 +325,7 @@ wire_format!(Ordered: struct Bucket { name, owner, created_ms, settings });
 pub struct Opened {
     /// The object.
     pub object: Object,
-    /// The file's path, at which [`QueryKind::Read`](crate::Ask::Read) finds further extents.
+    /// The file's path, at which [`QueryKind::Read`](crate::QueryKind::Read) finds further extents.
     pub path: String,
     /// The bytes.
     pub slice: Slice,

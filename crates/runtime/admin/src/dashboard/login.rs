@@ -167,8 +167,8 @@ fn new_secret() -> Result<String, Refusal> {
     secret.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, "the system gives no random numbers"))
 }
 
-/// Stores what `entry` makes of the request's credential under a new secret. Returns the secret and
-/// the user's name.
+/// Calls `entry` with the request's credential, and stores the result under a new secret. Returns
+/// the secret and the user's name.
 fn remember<T>(
     table: &Mutex<Sessions<T>>,
     request: &Request,

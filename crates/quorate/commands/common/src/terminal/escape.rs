@@ -1,8 +1,8 @@
 //! Keeps users' text from acting on the terminal.
 //!
 //! [`printable`] is for one value, such as a file name. [`harmless`] is for finished output, and
-//! `print_message`, `print_result` and the live views apply it to all that they print. Escapes have JSON's form, so
-//! JSON output keeps its meaning.
+//! `print_message`, `print_result` and the live views apply it to all that they print. Escapes
+//! have JSON's form, so JSON output keeps its meaning.
 
 use std::borrow::Cow;
 use std::fmt::Write;

@@ -62,7 +62,7 @@ struct LongRound {
     is_working: bool,
 }
 
-/// What a tick of a supervisor means for the rest of its node.
+/// The result of a supervisor's tick, which its node must act on.
 pub(super) enum Outcome {
     Nothing,
     /// The other nodes must be told that the replica is busy.
