@@ -91,7 +91,8 @@ mod tests {
             ("+X", "drwxr-xr-x"),
         ] {
             let mut status = Status::default();
-            (status.permission, status.is_directory) = (0o644, expected.starts_with('d'));
+            status.permission = 0o644;
+            status.is_directory = expected.starts_with('d');
             status.permission = mode.parse::<Mode>().unwrap().applied_to(&status);
             assert_eq!(letters(&status), expected, "{mode}");
         }

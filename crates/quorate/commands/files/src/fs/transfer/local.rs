@@ -78,7 +78,8 @@ fn status(path: &str, found: &Metadata) -> Status {
         seconds.saturating_mul(1_000).saturating_add(nanos / 1_000_000).max(0) as u64
     };
     let mut status = Status::default();
-    (status.path, status.is_directory) = (path.to_owned(), found.is_dir());
+    status.path = path.to_owned();
+    status.is_directory = found.is_dir();
     status.id = found.ino();
     status.permission = found.mode() as u16 & 0o1777;
     status.length = if found.is_dir() { 0 } else { found.len() };

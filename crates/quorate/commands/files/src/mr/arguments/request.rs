@@ -42,7 +42,8 @@ impl Run {
 
     pub(in crate::mr) fn options(&self) -> Options {
         let mut csv = Csv::default();
-        (csv.delimiter, csv.has_no_header) = (self.delimiter, self.no_header);
+        csv.delimiter = self.delimiter;
+        csv.has_no_header = self.no_header;
         csv.skipped_lines = self.skip_lines.unwrap_or(0);
         csv.columns = self.columns.iter().chain(self.column()).cloned().collect();
         let mut options = Options::default();
