@@ -186,7 +186,7 @@ impl Scripted for Run {
             self.run_until(at)?;
             // Skip Raft membership changes, because the `roster` scenario covers them.
             if !matches!(action, Action::Members { .. } | Action::Shrink { .. }) {
-                action.harm(&mut self.world, &self.script.profile)?;
+                action.inject_fault(&mut self.world, &self.script.profile)?;
             }
         }
         self.run_until(Time::ZERO + STORM)?;

@@ -3,6 +3,7 @@
 //! They cover the command itself: its files, its errors and its child processes. The tests in
 //! `interop/` cover what real clients see when nodes fail.
 
+mod added_group;
 mod cluster;
 mod compatibility;
 mod formats;
@@ -19,7 +20,6 @@ mod recipes;
 mod redis;
 mod served;
 mod tls;
-mod younger_group;
 mod zoo_cfg;
 
 use cluster::{Cluster, Directory, ended, until};

@@ -77,7 +77,7 @@ impl Broadcaster {
             let next = tokio::time::Instant::now() + INTERVAL;
             let seen = lock(&self.cluster).seen();
             let (gathered, health) =
-                tokio::join!(admin.gather(ClusterQuery::News(seen)), admin.health());
+                tokio::join!(admin.gather(ClusterQuery::Updates(seen)), admin.health());
             if let Ok(gathered) = gathered {
                 let health = serde_json::json!(health.ok().as_deref());
                 let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered, &health));

@@ -54,7 +54,7 @@ pub(crate) enum MemberRequest {
     /// Transfers a group's leadership.
     Lead { group: GroupId, to: NodeId },
     /// Returns new dashboard data as JSON.
-    News(Cursor),
+    Updates(Cursor),
     /// Returns the connected clients as JSON.
     Clients,
     /// Returns an empty reply.
@@ -111,7 +111,7 @@ pub(crate) enum CallInput {
 wire_format!(enum MemberRequest {
     1 => Status,
     2 => Lead { group, to },
-    3 => News(cursor),
+    3 => Updates(cursor),
     4 => Clients,
     5 => Ping,
     6 => Watches(watched),
@@ -147,7 +147,7 @@ impl MemberRequest {
                 Ok(text) => Outcome::Done(text.into()),
                 Err(text) => Outcome::Failed(text),
             },
-            Self::News(seen) => in_json(reporter.dashboard_update(seen).await),
+            Self::Updates(seen) => in_json(reporter.dashboard_update(seen).await),
             Self::Clients => in_json(reporter.clients().await),
             Self::Relay(to, request) => match Self::from_bytes(&request) {
                 Ok(request) => reporter.client().pass_on(to, request).await,

@@ -90,7 +90,7 @@ pub struct Cursor {
 /// A query to all members.
 pub enum ClusterQuery {
     /// Each member's status, and the data points that the caller has not received yet.
-    News(BTreeMap<NodeId, Cursor>),
+    Updates(BTreeMap<NodeId, Cursor>),
     /// Each member's clients.
     Clients,
     /// The clients that are watching this item on each member.
@@ -100,7 +100,9 @@ pub enum ClusterQuery {
 impl ClusterQuery {
     fn of(&self, member: NodeId) -> MemberRequest {
         match self {
-            Self::News(seen) => MemberRequest::News(seen.get(&member).copied().unwrap_or_default()),
+            Self::Updates(seen) => {
+                MemberRequest::Updates(seen.get(&member).copied().unwrap_or_default())
+            }
             Self::Clients => MemberRequest::Clients,
             Self::Watches(watched) => MemberRequest::Watches(watched.clone()),
         }
@@ -114,7 +116,7 @@ pub struct ClusterAnswers {
     pub members: BTreeMap<NodeId, MemberListed>,
     /// Each member's response, or `None` if the member did not respond.
     pub answers: BTreeMap<NodeId, Option<Value>>,
-    /// The workers' recent status, in answer to [`ClusterQuery::News`].
+    /// The workers' recent status, in answer to [`ClusterQuery::Updates`].
     pub workers: BTreeMap<NodeId, WorkerListed>,
 }
 
@@ -264,7 +266,7 @@ impl Reporter {
         let asked: Vec<_> = others.map(ask).collect();
         let mut answers = BTreeMap::new();
         let workers = match wanted {
-            ClusterQuery::News(_) => self.recent_workers().await,
+            ClusterQuery::Updates(_) => self.recent_workers().await,
             _ => BTreeMap::new(),
         };
         if !workers.contains_key(own)
@@ -301,7 +303,7 @@ impl Reporter {
     /// Requests a member's status as a fallback, in case it runs an older build that does not
     /// support the query.
     async fn ask_older(&self, member: NodeId, wanted: &ClusterQuery) -> Option<Value> {
-        let ClusterQuery::News(_) = wanted else { return None };
+        let ClusterQuery::Updates(_) = wanted else { return None };
         let answer = self.0.client.ask(member, MemberRequest::Status, STATUS_TIMEOUT).await.ok()?;
         let status: Value = serde_json::from_slice(&answer.ok()?).ok()?;
         Some(

@@ -114,7 +114,7 @@ impl Script {
                 self.run.command(node, Command::Client(Request::Corrupt(self.random.next_u64())));
             }
             self.tick()?;
-            self.run.harm();
+            self.run.inject_faults();
         }
         self.run.heal_and_recover()?;
         self.converge()?;

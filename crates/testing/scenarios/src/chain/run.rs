@@ -139,7 +139,7 @@ impl<W: Workload> Run<W> {
     pub(super) fn run(&mut self, checker_steps: u64) -> Result<(), Failure> {
         while self.peers.now() < Time::ZERO + STORM {
             self.tick()?;
-            self.harm();
+            self.inject_faults();
             self.fail_views_leader()?;
             self.disturb_placement()?;
         }

@@ -258,7 +258,7 @@ impl Scripted for Run {
                 Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. }
             );
             if !harms_disk && !matches!(action, Members { .. } | Shrink { .. }) {
-                action.harm(&mut self.world, &self.script.profile)?;
+                action.inject_fault(&mut self.world, &self.script.profile)?;
             }
         }
         self.run_until(Time::ZERO + STORM)?;

@@ -138,7 +138,7 @@ impl Run {
         failed.map_or(Ok(()), |it| Err(Failure::safety("no master fails", it.cause.clone())))
     }
 
-    fn harm(&mut self, action: &Action) -> Result<(), Failure> {
+    fn inject_fault(&mut self, action: &Action) -> Result<(), Failure> {
         if let Action::Stop { node, duration } = *action {
             let end = self.now() + duration;
             let host = self.site.host(node);
@@ -146,7 +146,7 @@ impl Run {
         }
         // Skip Raft membership changes, which the `roster` scenario tests.
         if !matches!(action, Action::Members { .. } | Action::Shrink { .. }) {
-            action.harm(&mut self.site.world, &self.script.profile)?;
+            action.inject_fault(&mut self.site.world, &self.script.profile)?;
         }
         self.site.follow_masters();
         Ok(())
@@ -231,7 +231,7 @@ impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
         for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
-            self.harm(&action)?;
+            self.inject_fault(&action)?;
         }
         self.run_until(Time::ZERO + STORM)?;
         self.recover()?;

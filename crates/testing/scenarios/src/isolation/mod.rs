@@ -203,7 +203,7 @@ impl Scripted for Run {
                 Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. }
             );
             if !harms_disk && !matches!(action, Members { .. } | Shrink { .. }) {
-                action.harm(&mut self.cluster, &self.script.profile)?;
+                action.inject_fault(&mut self.cluster, &self.script.profile)?;
             }
         }
         self.storm_until(Time::ZERO + STORM)?;

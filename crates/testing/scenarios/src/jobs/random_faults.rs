@@ -102,7 +102,7 @@ impl Scripted for RandomFaults {
             |it: &Planned| !matches!(it.action, Action::Members { .. } | Action::Shrink { .. });
         for planned in self.script.plan.drain(..).filter(is_fault) {
             self.worker_faults.run_until(&mut self.harness, planned.at)?;
-            planned.action.harm(&mut self.harness.world, &self.script.profile)?;
+            planned.action.inject_fault(&mut self.harness.world, &self.script.profile)?;
         }
         self.worker_faults.run_until(&mut self.harness, Time::ZERO + STORM)?;
         self.worker_faults.stop(&mut self.harness);

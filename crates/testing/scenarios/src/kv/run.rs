@@ -124,7 +124,7 @@ impl Run {
         if let Action::Crash { node, noticed } = action {
             self.lost(*node, *noticed);
         }
-        Ok(action.harm(&mut self.world, &self.script.profile)?)
+        Ok(action.inject_fault(&mut self.world, &self.script.profile)?)
     }
 
     /// Notifies the clients of a crash, unless the server was already down.

@@ -167,7 +167,7 @@ impl Run {
             | Action::Rot { .. }
             | Action::LoseSnapshot { .. }
             | Action::LoseSegment { .. } => {}
-            _ => self.site.cluster.harm(action, &self.script.profile)?,
+            _ => self.site.cluster.inject_fault(action, &self.script.profile)?,
         }
         Ok(())
     }

@@ -234,7 +234,7 @@ impl Scripted for Run {
                 // With the victim, a majority could be damaged. The `files` scenarios have these faults.
                 Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. } => {}
                 Members { .. } | Shrink { .. } => {}
-                _ => action.harm(&mut self.world, &self.script.profile)?,
+                _ => action.inject_fault(&mut self.world, &self.script.profile)?,
             }
         }
         self.storm_until(Time::ZERO + STORM)?;

@@ -245,8 +245,8 @@ impl Run {
         let Saved { manifest, model } = &self.saved[0];
         let options = Options { cache_bytes: 4 * self.options.page_bytes, ..self.options };
         let copy = || VolumeCopy { volume: self.volume.lock().image(), options, manifest, model };
-        for harm in [VolumeCopy::rot, VolumeCopy::lose_writes] {
-            let attempts = (0..1_000).map(|_| harm(&copy(), &mut self.random));
+        for inject_fault in [VolumeCopy::rot, VolumeCopy::lose_writes] {
+            let attempts = (0..1_000).map(|_| inject_fault(&copy(), &mut self.random));
             let noticed: Result<Vec<_>, _> =
                 attempts.filter(|it| *it != Ok(false)).take(4).collect();
             require(!noticed?.is_empty(), "damage is noticed", "no read has failed")?;

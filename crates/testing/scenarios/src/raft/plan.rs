@@ -70,7 +70,7 @@ pub(crate) enum Action {
 
 impl Action {
     /// Injects a fault. The scenario must perform client reads and writes itself.
-    pub(crate) fn harm(
+    pub(crate) fn inject_fault(
         &self,
         world: &mut Cluster,
         profile: &FaultProfile,
@@ -178,12 +178,12 @@ fn damage_disk(
     world: &mut Cluster,
     profile: &FaultProfile,
     node: NodeId,
-    harm: impl FnOnce(&mut Cluster) -> bool,
+    inject_fault: impl FnOnce(&mut Cluster) -> bool,
 ) {
     let may = !profile.members_change() || world.can_elect_without(node);
     world.crash(node, false);
     if may {
-        harm(world);
+        inject_fault(world);
     }
 }
 

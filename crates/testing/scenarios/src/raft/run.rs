@@ -64,7 +64,7 @@ impl Run {
         match action {
             Action::Write { node, value } => self.write(*node, *value),
             Action::Read { node, read } => self.read(*node, *read),
-            harm => Ok(harm.harm(&mut self.world, &self.script.profile)?),
+            harm => Ok(harm.inject_fault(&mut self.world, &self.script.profile)?),
         }
     }
 

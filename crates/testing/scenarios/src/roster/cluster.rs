@@ -205,8 +205,8 @@ impl Cluster {
 
     /// Injects a fault. If the fault targets the leader, it is applied to the system group's
     /// leader.
-    pub(crate) fn harm(&mut self, action: &Action, profile: &FaultProfile) -> Checked {
-        action.harm(&mut self.servers, profile)
+    pub(crate) fn inject_fault(&mut self, action: &Action, profile: &FaultProfile) -> Checked {
+        action.inject_fault(&mut self.servers, profile)
     }
 
     /// Whether a server has left every group, whatever the outcome of any pending membership

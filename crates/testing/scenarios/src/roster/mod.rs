@@ -157,7 +157,7 @@ impl Run {
             | Action::Rot { .. }
             | Action::LoseSnapshot { .. }
             | Action::LoseSegment { .. } => Ok(()),
-            harm => Ok(self.cluster.harm(harm, &self.script.profile)?),
+            harm => Ok(self.cluster.inject_fault(harm, &self.script.profile)?),
         }
     }
 

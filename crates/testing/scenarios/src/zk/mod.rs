@@ -169,7 +169,7 @@ impl Run {
     }
 
     pub(crate) fn perform(&mut self, action: &Action) -> Result<(), Failure> {
-        action.harm(&mut self.world, &self.script.profile)?;
+        action.inject_fault(&mut self.world, &self.script.profile)?;
         self.connections.notice_deaths(&self.world);
         self.ephemerals_have_owners()
     }

@@ -181,12 +181,12 @@ impl World {
             self.views.clone_from(keeper.views());
         }
         if self.has_faults {
-            self.harm();
+            self.inject_faults();
         }
         self.control()
     }
 
-    fn harm(&mut self) {
+    fn inject_faults(&mut self) {
         let FaultProfile {
             crash_ppm,
             restart_ppm,

@@ -127,7 +127,7 @@ impl Gateways {
 
     pub(super) fn tick(&mut self, now: Time, is_running: impl Fn(NodeId) -> bool) -> Traffic {
         let mut traffic = Traffic::default();
-        self.harm(now);
+        self.inject_faults(now);
         for link in self.links.values_mut().filter(|link| !link.is_dead) {
             let request = link.down.deliver(now, link.id, &mut self.random);
             self.all.entry(link.gateway).and_modify(|(_, input)| input.extend(request));
@@ -146,7 +146,7 @@ impl Gateways {
         traffic
     }
 
-    fn harm(&mut self, now: Time) {
+    fn inject_faults(&mut self, now: Time) {
         for link in self.links.values_mut() {
             if !self.random.chance_ppm(self.fault_ppm) {
                 continue;

@@ -29,7 +29,7 @@ impl<W: Workload> Run<W> {
         self.group.as_mut().filter(|_| !self.setting.is_worker(node)).into_iter()
     }
 
-    pub(in crate::chain) fn harm(&mut self) {
+    pub(in crate::chain) fn inject_faults(&mut self) {
         let profile = self.profile;
         let node = self.any_node();
         let server = self.any_server();

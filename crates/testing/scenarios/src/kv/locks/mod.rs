@@ -209,7 +209,7 @@ impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
         for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
-            action.harm(&mut self.world, &self.script.profile)?;
+            action.inject_fault(&mut self.world, &self.script.profile)?;
         }
         self.run_until(Time::ZERO + STORM)?;
         self.heal_and_recover()
