@@ -48,6 +48,8 @@ const LEDGERS: u64 = 2;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// The timeout after which an incomplete change is rolled back.
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// The value of the write that proves progress after the faults.
+const LAST: u64 = 1 << 40;
 
 /// Runs the scenario with one seed. If the run fails and `options` enables shrinking, the failure
 /// is reduced to a smaller test case. Shrinking removes actions and fault types, but keeps message
@@ -124,8 +126,13 @@ impl Run {
             }
         }
         for (ledger, reply) in self.cluster.take_ledger_replies() {
-            if let LedgerReply::Written { value, .. } = reply {
-                self.written[ledger].insert(value);
+            match reply {
+                LedgerReply::Written { value, .. } => _ = self.written[ledger].insert(value),
+                // The clerk can still be full of writes that wait for their next retry.
+                LedgerReply::WriteRefused { value: LAST } => {
+                    self.cluster.ask(ledger, self.first_member(), LedgerRequest::Write(LAST))?;
+                }
+                _ => {}
             }
         }
         self.compare_lists()
@@ -282,8 +289,11 @@ impl Run {
         Err(Failure::liveness("every group has the members of the list", what))
     }
 
+    fn first_member(&self) -> NodeId {
+        self.cluster.newest().members.keys().next().copied().unwrap_or(NodeId(1))
+    }
+
     fn finish(&mut self, end: Time) -> Result<(), Failure> {
-        const LAST: u64 = 1 << 40;
         let newest = self.cluster.newest();
         if newest.version < self.acknowledged {
             let known = newest.version.0;
@@ -291,7 +301,7 @@ impl Run {
             let what = format!("list {version} was acknowledged, and the newest one is {known}");
             return Err(Failure::safety("nothing acknowledged is lost", what));
         }
-        let member = newest.members.keys().next().copied().unwrap_or(NodeId(1));
+        let member = self.first_member();
         self.write(member, LAST)?;
         while !self.written.iter().all(|written| written.contains(&LAST)) {
             if self.cluster.now() >= end {
