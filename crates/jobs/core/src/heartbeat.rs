@@ -80,7 +80,7 @@ impl Workers {
         now.since(at) < self.timeout / 2
     }
 
-    pub(crate) fn heard_at(&self, node: NodeId) -> Time {
+    pub(crate) fn last_heartbeat(&self, node: NodeId) -> Time {
         self.heard.get(&node).map_or(Time::ZERO, |(at, _)| *at)
     }
 

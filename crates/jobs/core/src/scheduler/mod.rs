@@ -58,7 +58,8 @@ impl Scheduler {
         topology: &Topology,
         nodes: usize,
     ) -> Vec<Command> {
-        let is_silent = |node| now.since(workers.heard_at(node).max(self.since)) >= workers.timeout;
+        let is_silent =
+            |node| now.since(workers.last_heartbeat(node).max(self.since)) >= workers.timeout;
         let lost = jobs.workers().into_iter().filter(|worker| is_silent(worker.node));
         let lost: Vec<_> = lost.take(LOSSES_MAX).map(Command::LoseWorker).collect();
         if !lost.is_empty() || (now < self.since + GATHER && workers.live(now).count() < nodes) {
