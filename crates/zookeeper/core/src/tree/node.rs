@@ -99,6 +99,8 @@ pub(crate) struct Node {
     /// change.
     text: Box<[u8]>,
     path_length: u32,
+    /// Set by `Nodes::insert`, so that the index can grow without reading every path again.
+    path_hash: PathHash,
     /// The packed `Kind`.
     kind: i64,
     pub(crate) acl: AclId,
@@ -129,6 +131,7 @@ impl Node {
         Self {
             text: text(path.as_bytes(), data),
             path_length: path.len() as u32,
+            path_hash: PathHash(0),
             kind: kind.number(),
             acl,
             czxid: zxid,
@@ -281,7 +284,7 @@ const PIECE_SLOTS: usize = 1 << 10;
 /// What defragmentation counts for looking at a slot.
 const SLOT_VISIT_BYTES: u64 = 32;
 /// The number of index shards. Each shard resizes independently.
-const INDEX_PARTS: u64 = 1 << 8;
+const INDEX_PARTS: usize = 1 << 8;
 
 /// All znodes.
 #[derive(Clone, Debug)]
@@ -305,16 +308,26 @@ impl Default for Nodes {
             pieces: Vec::new(),
             released_pieces: 0,
             free: Vec::new(),
-            by_path: vec![HashTable::new(); INDEX_PARTS as usize],
+            by_path: vec![HashTable::new(); INDEX_PARTS],
             hasher: DefaultHashBuilder::default(),
         }
     }
 }
 
-/// Selects the shard for a hash. This uses the middle bits of the hash, because the hash tables
-/// themselves use the highest and lowest bits.
-fn part(hash: u64) -> usize {
-    (hash >> 40 & (INDEX_PARTS - 1)) as usize
+/// The hash of a path. It has 32 bits, which fit into the padding of a `Node`.
+#[derive(Clone, Copy, Debug)]
+struct PathHash(u32);
+
+impl PathHash {
+    /// The hash for a shard's table, which uses the seven highest bits and the lowest ones.
+    fn wide(self) -> u64 {
+        u64::from(self.0) << 32 | u64::from(self.0)
+    }
+
+    /// Selects the shard by the bits below the seven highest.
+    fn part(self) -> usize {
+        (self.0 >> 17) as usize % INDEX_PARTS
+    }
 }
 
 fn place(slot: Slot) -> (usize, usize) {
@@ -332,11 +345,16 @@ impl Nodes {
         (self.pieces.len().saturating_sub(1) * PIECE_SLOTS + last) as u32
     }
 
+    fn hash(&self, path: &[u8]) -> PathHash {
+        let hash = self.hasher.hash_one(path);
+        PathHash((hash >> 32 ^ hash) as u32)
+    }
+
     pub(crate) fn find(&self, path: &str) -> Option<Slot> {
         let is_it =
             |slot: &Slot| self.at(*slot).is_some_and(|node| node.path_bytes() == path.as_bytes());
-        let hash = self.hasher.hash_one(path.as_bytes());
-        self.by_path[part(hash)].find(hash, is_it).copied()
+        let hash = self.hash(path.as_bytes());
+        self.by_path[hash.part()].find(hash.wide(), is_it).copied()
     }
 
     pub(crate) fn at(&self, slot: Slot) -> Option<&Node> {
@@ -367,9 +385,10 @@ impl Nodes {
     }
 
     /// Adds a node and links it to its parent, if it has one.
-    pub(crate) fn insert(&mut self, parent: Option<Slot>, node: Node) -> Slot {
+    pub(crate) fn insert(&mut self, parent: Option<Slot>, mut node: Node) -> Slot {
         let slot = self.next_slot();
-        let hash = self.hasher.hash_one(node.path_bytes());
+        let hash = self.hash(node.path_bytes());
+        node.path_hash = hash;
         if self.free.pop().is_some() {
             let piece = &mut self.pieces[place(slot).0];
             if piece.is_empty() {
@@ -384,10 +403,10 @@ impl Nodes {
             }
             self.pieces[piece].push(Some(node));
         }
-        let Self { pieces, by_path, hasher, .. } = self;
-        by_path[part(hash)].insert_unique(hash, slot, |slot| {
+        let Self { pieces, by_path, .. } = self;
+        by_path[hash.part()].insert_unique(hash.wide(), slot, |slot| {
             let (piece, offset) = place(*slot);
-            pieces[piece][offset].as_ref().map_or(0, |node| hasher.hash_one(node.path_bytes()))
+            pieces[piece][offset].as_ref().map_or(0, |node| node.path_hash.wide())
         });
         if let Some(parent) = parent {
             self.link(slot, parent);
@@ -422,8 +441,8 @@ impl Nodes {
     pub(crate) fn remove(&mut self, slot: Slot) -> Node {
         let node = self.slot_mut(slot).take().expect("a node is removed once");
         assert_eq!(node.children(), 0, "{} has children", node.path());
-        let hash = self.hasher.hash_one(node.path_bytes());
-        if let Ok(entry) = self.by_path[part(hash)].find_entry(hash, |known| *known == slot) {
+        let hash = node.path_hash;
+        if let Ok(entry) = self.by_path[hash.part()].find_entry(hash.wide(), |it| *it == slot) {
             entry.remove();
         }
         self.free.push(slot);

@@ -136,8 +136,10 @@ impl Restoring {
 
     /// Adds a znode together with any of its descendants that were read before it.
     fn add_with_waiting(&mut self, tree: &mut Tree, node: Node, parent: Option<Slot>) {
-        let mut ready = vec![(node, parent)];
-        while let Some((node, parent)) = ready.pop() {
+        // Most znodes have none, and then nothing is allocated.
+        let mut first = Some((node, parent));
+        let mut ready = Vec::new();
+        while let Some((node, parent)) = first.take().or_else(|| ready.pop()) {
             let children = self.waiting.remove(node.path());
             let slot = tree.add_below(parent, node);
             ready.extend(children.into_iter().flatten().map(|child| (child, Some(slot))));
