@@ -49,7 +49,6 @@ def cli(host, *lines):
 
 def fill(host, znodes):
     """A tree with everything that an import must carry over; while it grows, the server takes snapshots."""
-    # The session must outlast the first comparison, because its end changes the parent of its ephemeral znode.
     client = connect(host, timeout=20.0)
     client.add_auth("digest", "bob:secret")
     client.create("/plain", b"data")
@@ -140,6 +139,7 @@ class Run:
         self.source.start()
         client = fill(self.source.host, self.znodes)
         self.seen = client.last_zxid
+        session = client.client_id
         written = files(self.source.data)
         snapshots = [n for n in written if n.startswith("snapshot.")]
         assert len(snapshots) > 2, "the server took no snapshots while it was filled: %s" % written
@@ -152,10 +152,14 @@ class Run:
         founded = int(report["founded"]["zxid"], 16)
         assert founded > int(report["last_zxid"], 16) >= self.seen, report
         self.source.start()
+        # The session must outlast the comparison, because its end changes the parent of its ephemeral znode.
+        owner = connect(self.source.host, timeout=20.0, client_id=session)
+        assert owner.client_id == session
         with self.cluster("from-files") as cluster:
             note = self.same(self.source.host, cluster.hosts[0])
             self.usable(cluster, founded)
-        # Once the ephemeral of the client that died is gone, nothing changes by itself any more.
+        close(owner)
+        # Once its ephemeral is gone, nothing changes by itself any more.
         reader = connect(self.source.host)
         wait_until("the end of the old session", lambda: reader.get_children("/with-ephemerals") == ["stays"], 60)
         close(reader)
