@@ -91,7 +91,9 @@ class Link:
         with self.request("GET", url, None, {}) as reply:
             assert reply.status == 200, reply.status
             for offset in self.paced(len(expected)):
-                assert reply.read(self.step) == expected[offset : offset + self.step], "wrong or missing bytes"
+                received = reply.read(self.step)
+                assert expected.startswith(received, offset), "wrong bytes"
+                assert len(received) == min(self.step, len(expected) - offset), "the reply was cut off"
 
     def signed(self, operation: str, key: str, **more: object) -> str:
         return str(self.s3.generate_presigned_url(operation, {"Bucket": BUCKET, "Key": key, **more}))
