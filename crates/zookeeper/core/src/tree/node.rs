@@ -319,14 +319,15 @@ impl Default for Nodes {
 struct PathHash(u32);
 
 impl PathHash {
-    /// The hash for a shard's table, which uses the seven highest bits and the lowest ones.
+    /// The hash for a shard's table. The bits are mixed, because some are equal in a whole shard.
     fn wide(self) -> u64 {
-        u64::from(self.0) << 32 | u64::from(self.0)
+        let mixed = u64::from(self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed >> 32 ^ mixed
     }
 
-    /// Selects the shard by the bits below the seven highest.
+    /// Selects the shard.
     fn part(self) -> usize {
-        (self.0 >> 17) as usize % INDEX_PARTS
+        self.0 as usize % INDEX_PARTS
     }
 }
 
