@@ -61,7 +61,7 @@ pub(crate) enum Work {
     },
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
     Serve { to: NodeId, id: u64 },
     Scrub { size: u32 },

@@ -56,6 +56,10 @@ impl Disk {
         self.is_readable() && self.reads.has_free_slot()
     }
 
+    pub(super) fn waiting_reads(&self) -> impl Iterator<Item = &Work> {
+        self.reads.waiting()
+    }
+
     /// Whether a new read would probably hang.
     pub(super) fn do_reads_hang(&self, cx: &Context) -> bool {
         is_stuck(&self.reads, cx)

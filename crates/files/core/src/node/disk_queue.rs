@@ -35,6 +35,11 @@ impl DiskQueue {
         self.running.len() < RUNNING_MAX
     }
 
+    /// The jobs that have not started.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &Work> {
+        self.waiting.iter().map(|job| &job.work)
+    }
+
     /// Whether an abandoned job is still running. It may change its files at any time.
     pub(super) fn is_abandoned(&self) -> bool {
         self.running.iter().any(|running| running.job.is_none())

@@ -16,6 +16,8 @@ use crate::link::Call;
 use crate::message::Head;
 
 const CACHED_MAX: usize = 4096;
+/// How long a fetch waits in the queues of busy servers, as a multiple of the timeout.
+const QUEUED_TIMEOUTS_MAX: u32 = 3;
 
 /// The servers that a fetch may ask.
 #[derive(Clone)]
@@ -47,6 +49,8 @@ struct Fetch {
     began: Time,
     /// Whether a server has declined for lack of resources, so that a later attempt may succeed.
     was_declined: bool,
+    /// Whether one of the servers in `tried` is working, but has not answered yet.
+    is_queued: bool,
 }
 
 #[derive(Default)]
@@ -55,6 +59,8 @@ pub(super) struct Fetches {
     /// The cached locations of each chunk. An entry is `None` while a lookup at the master is
     /// pending.
     locations: BTreeMap<ChunkId, Option<Vec<NodeId>>>,
+    /// When each server last sent bytes. This tells a busy server from a dead one.
+    served_at: BTreeMap<NodeId, Time>,
     pub(super) ended: Vec<(u64, Result<Bytes, Error>)>,
 }
 
@@ -83,6 +89,7 @@ impl Fetches {
             step: Step::Locating,
             began: cx.now,
             was_declined: false,
+            is_queued: false,
         };
         let fetch = self.running.entry(key).or_insert(fetch);
         if is_local && !matches!(fetch.sources, Sources::Only(_)) {
@@ -116,9 +123,15 @@ impl Fetches {
         self.locations.remove(&chunk);
         fetch.tried.clear();
         fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
-        if cx.now.since(fetch.began) >= cx.config.timeout / 2 {
+        let was_queued = std::mem::take(&mut fetch.is_queued);
+        let limit = match was_queued {
+            true => cx.config.timeout * QUEUED_TIMEOUTS_MAX,
+            false => cx.config.timeout / 2,
+        };
+        if cx.now.since(fetch.began) >= limit {
             let error = match fetch.sources {
                 _ if fetch.was_declined => Error::Shortage,
+                _ if was_queued => Error::Busy,
                 Sources::Only(_) => Error::Interrupted,
                 _ => Error::Unreadable(chunk),
             };
@@ -145,6 +158,9 @@ impl Fetches {
     /// Handles a reply. The bytes are accepted even if the request to that server has already timed
     /// out.
     pub(super) fn fetched(&mut self, cx: &mut Context, from: NodeId, id: u64, bytes: Bytes) {
+        if !bytes.is_empty() {
+            self.served_at.insert(from, cx.now);
+        }
         let Some(fetch) = self.running.get(&id) else {
             self.running.entry(!id).and_modify(|fetch| fetch.was_declined = true);
             return;
@@ -184,8 +200,13 @@ impl Fetches {
         let now = cx.now;
         let is_due =
             |it: &Fetch| matches!(it.step, Step::Asking(_, at) | Step::Pausing(at) if at <= now);
-        for fetch in self.running.values().filter(|fetch| is_due(fetch)) {
-            fetch.tried.last().into_iter().for_each(|slow| cx.blame(*slow));
+        for fetch in self.running.values_mut().filter(|fetch| is_due(fetch)) {
+            let Some(&slow) = fetch.tried.last() else { continue };
+            cx.blame(slow);
+            let is_recent = |at: &Time| now.since(*at) < cx.config.timeout / 2;
+            let serves_others = self.served_at.get(&slow).is_some_and(is_recent);
+            // This node is alive, and declines if its disk hangs.
+            fetch.is_queued |= serves_others || (slow == cx.node && !fetch.was_declined);
         }
         self.advance_all(cx, is_due);
     }

@@ -208,7 +208,17 @@ impl Store {
         }
         let length = range.length.min(size - range.offset).min(PIECE_BYTES_MAX);
         let purpose = Purpose::Serve { to, id };
-        self.submit(cx, disk, Work::Read { range: Extent { length, ..range }, serial, purpose });
+        let range = Extent { length, ..range };
+        // A reader repeats a slow request. Reading twice would make a long queue longer.
+        let is_same = |work: &Work| match work {
+            Work::Read { range: queued, purpose: reader, .. } => {
+                *reader == purpose && *queued == range
+            }
+            _ => false,
+        };
+        if !self.disks[disk].waiting_reads().any(is_same) {
+            self.submit(cx, disk, Work::Read { range, serial, purpose });
+        }
     }
 
     /// Records the damage that a read has found, if any (GFS-3).

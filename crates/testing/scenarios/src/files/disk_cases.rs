@@ -1,9 +1,9 @@
-//! Tests disks that hang or are unmounted.
+//! Tests disks that are overloaded, hang or are unmounted.
 
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_files::{Config, DiskHealth, Error};
+use quorate_files::{Config, DiskHealth, Error, HEADER_BYTES, file_name};
 use quorate_namespace::ChunkId;
 
 use super::cases::{Case, DONE, N1};
@@ -29,6 +29,21 @@ impl Case {
     /// A disk as the masters see it.
     fn disk(&self, node: u64, disk: usize) -> DiskHealth {
         self.health().servers[node as usize - 1].disks[disk]
+    }
+
+    /// Starts many reads of `/a` at once, while each disk serves only ten a second.
+    fn read_from_busy_disks(&mut self, readers: usize) -> Vec<Ending> {
+        let ids = (1_000..).take(readers);
+        let mut readers: Vec<_> = ids.map(|id| Operation::new(id, N1)).collect();
+        readers.iter().for_each(|reader| reader.read(&mut self.site, "/a"));
+        let mut endings = Vec::new();
+        for _ in 0..100 {
+            let until = self.site.world.now() + Duration::from_millis(QUICK_MS + 1);
+            self.site.hosts.values_mut().for_each(|host| host.disks_stalled_until = until);
+            endings.extend(self.drive(&mut readers, QUICK_MS));
+        }
+        assert_eq!(endings.len(), readers.len());
+        endings
     }
 
     fn writes_quickly(&mut self, node: u64, length: usize) -> bool {
@@ -74,6 +89,43 @@ fn reads_at_every_node_avoid_a_hanging_disk() {
         case.wait(300);
     }
     assert_eq!(case.total(|it| it.damaged_replicas + it.copied_bytes), 0);
+}
+
+/// GFS-3
+#[test]
+fn reads_wait_in_a_long_queue_without_multiplying() {
+    for nodes in [1, 3] {
+        let mut case = Case::with(&vec![1; nodes], &with_long_timeouts());
+        case.put("/a", 10_000);
+        for ending in case.read_from_busy_disks(100) {
+            assert!(ending == Ending::Read(noise(10_000).into()), "{nodes} nodes: {ending:?}");
+        }
+        // A request that is repeated while its read is running is read again.
+        assert!(case.total(|it| it.read_bytes) <= nodes as u64 * 2 * 100 * 10_000);
+    }
+}
+
+/// GFS-3: a backup leaves out the files whose chunks are reported as lost.
+#[test]
+fn a_read_that_waits_too_long_reports_load_and_not_a_lost_chunk() {
+    let mut case = Case::with(&[1], &with_long_timeouts());
+    case.put("/a", 10_000);
+    let mut failures = case.read_from_busy_disks(250);
+    failures.retain(|ending| *ending != Ending::Read(noise(10_000).into()));
+    failures.dedup();
+    assert_eq!(failures, [Ending::Failed(Error::Busy)]);
+}
+
+/// GFS-3
+#[test]
+fn a_silent_server_does_not_hide_a_lost_chunk() {
+    let mut case = Case::with(&[1; 3], &with_long_timeouts());
+    case.put("/a", 10_000);
+    case.wait(1_000);
+    case.volume(1, 0).rot(&file_name(ChunkId(1)), HEADER_BYTES);
+    case.volume(2, 0).rot(&file_name(ChunkId(1)), HEADER_BYTES);
+    case.site.host(NodeId(3)).paused_until = case.site.world.now() + Duration::from_secs(600);
+    assert_eq!(case.get("/a"), Ending::Failed(Error::Unreadable(ChunkId(1))));
 }
 
 #[test]
