@@ -1,7 +1,8 @@
 //! Builds a history from events by matching each completion to its invocation.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::ReadError;
 use crate::history::{ClientId, History, Nanos, OpId, Position};
@@ -35,8 +36,8 @@ pub(super) struct Answered<'a> {
 pub(super) struct Events {
     pub(super) history: History<Invocation, Value>,
     lines: Vec<u32>,
-    open: BTreeMap<Thread, OpId>,
-    words: BTreeMap<String, Arc<str>>,
+    open: FxHashMap<Thread, OpId>,
+    words: FxHashSet<Arc<str>>,
     events: u64,
     any_time: bool,
 }
@@ -55,7 +56,7 @@ impl Events {
             return known.clone();
         }
         let new: Arc<str> = word.into();
-        self.words.insert(word.to_owned(), new.clone());
+        self.words.insert(new.clone());
         new
     }
 

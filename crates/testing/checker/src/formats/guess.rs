@@ -1,5 +1,7 @@
 //! Infers a history's model when none is specified.
 
+use rustc_hash::FxHashSet;
+
 use crate::history::History;
 use crate::models::Invocation;
 use crate::value::Value;
@@ -23,9 +25,12 @@ pub enum Guess {
 
 /// Infers the model from the operation names. An empty history defaults to a register.
 pub fn guess_model(history: &History<Invocation, Value>) -> Guess {
-    let has = |names: &[&str]| {
-        history.operations().iter().any(|operation| names.contains(&&*operation.input.f))
-    };
+    // `collect` would reserve room for every operation.
+    let mut used = FxHashSet::default();
+    for operation in history.operations() {
+        used.insert(&*operation.input.f);
+    }
+    let has = |names: &[&str]| names.iter().any(|name| used.contains(name));
     if has(&["txn"]) {
         Guess::Txn
     } else if has(&["enqueue", "dequeue"]) {
@@ -47,10 +52,12 @@ fn missing(history: &History<Invocation, Value>) -> Value {
     let empty = Value::from("");
     let operations = history.operations();
     let writes = |name: &str| matches!(name, "write" | "put" | "set");
+    if !operations.iter().any(|o| o.outcome.output() == Some(&empty)) {
+        return Value::Nil;
+    }
     let written = operations.iter().any(|o| writes(&o.input.f) && o.input.value == empty);
-    let seen = operations.iter().any(|o| o.outcome.output() == Some(&empty));
     let nil = operations
         .iter()
         .any(|o| matches!(&*o.input.f, "get" | "read") && o.outcome.output() == Some(&Value::Nil));
-    if seen && !written && !nil { empty } else { Value::Nil }
+    if written || nil { Value::Nil } else { empty }
 }

@@ -13,6 +13,8 @@
 //! names the server that answered, and `position` is the zxid or revision it reported.
 
 use std::borrow::Cow;
+use std::mem::take;
+use std::ops::Deref;
 
 use serde::Deserialize;
 use serde_json::json;
@@ -24,15 +26,28 @@ use crate::history::{ClientId, History, Interval, Nanos, Outcome, Position};
 use crate::models::{HistoryFormat, Invocation};
 use crate::value::Value;
 
+/// A string that is copied only if it has escapes. Serde always copies a `Cow` inside an `Option`.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl Deref for Text<'_> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {
     #[serde(borrow, default, rename = "type")]
-    kind: Option<Cow<'a, str>>,
+    kind: Option<Text<'a>>,
     client: Option<u64>,
     id: Option<u64>,
     #[serde(borrow, default)]
-    f: Option<Cow<'a, str>>,
+    f: Option<Text<'a>>,
     key: Option<Value>,
     #[serde(default)]
     value: Value,
@@ -43,7 +58,7 @@ struct Line<'a> {
     #[serde(default)]
     result: Value,
     #[serde(borrow, default)]
-    server: Option<Cow<'a, str>>,
+    server: Option<Text<'a>>,
     position: Option<u64>,
     note: Option<String>,
 }
@@ -51,10 +66,10 @@ struct Line<'a> {
 pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
     let mut reader = LineReader::default();
     for (number, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
-        let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
+        let mut line: Line<'_> = serde_json::from_str(text).map_err(|error| {
             ReadError::new(number, format!("{error}").replace(" at line 1 column", ", column"))
         })?;
-        reader.add(number, line)?;
+        reader.add(number, &mut line)?;
     }
     reader.finish()
 }
@@ -69,8 +84,8 @@ struct LineReader {
 }
 
 impl LineReader {
-    fn add(&mut self, number: u32, line: Line<'_>) -> Result<(), ReadError> {
-        if let Some(note) = line.note {
+    fn add(&mut self, number: u32, line: &mut Line<'_>) -> Result<(), ReadError> {
+        if let Some(note) = line.note.take() {
             let at = Nanos(line.time.unwrap_or(self.last_time));
             self.events.history.note(at, note);
             return Ok(());
@@ -97,15 +112,16 @@ impl LineReader {
         &mut self,
         number: u32,
         client: ClientId,
-        line: Line<'_>,
+        line: &mut Line<'_>,
     ) -> Result<(), ReadError> {
         let at = self.events.time(line.time);
         let thread = (client, line.id);
         let event = match line.kind.as_deref() {
-            Some("invoke") => Event::Invoke(self.invocation(number, &line)?),
+            Some("invoke") => Event::Invoke(self.invocation(number, line)?),
             Some("ok") => {
-                let result = if line.value == Value::Nil { line.result } else { line.value };
-                Event::Ok(result)
+                let result =
+                    if line.value == Value::Nil { &mut line.result } else { &mut line.value };
+                Event::Ok(take(result))
             }
             Some("fail") => Event::Fail,
             Some("info") => Event::Info,
@@ -128,16 +144,16 @@ impl LineReader {
         &mut self,
         number: u32,
         client: ClientId,
-        line: Line<'_>,
+        line: &mut Line<'_>,
     ) -> Result<(), ReadError> {
-        let invocation = self.invocation(number, &line)?;
+        let invocation = self.invocation(number, line)?;
         let called =
             line.call.ok_or_else(|| ReadError::new(number, "there is no `type` and no `call`"))?;
         if line.ret.is_some_and(|ret| ret < called) {
             return Err(ReadError::new(number, "`return` comes before `call`"));
         }
         let outcome = match (line.kind.as_deref(), line.ret) {
-            (None | Some("ok"), Some(_)) => Outcome::Returned(line.result),
+            (None | Some("ok"), Some(_)) => Outcome::Returned(take(&mut line.result)),
             (None | Some("info"), _) => Outcome::Unknown,
             (Some("fail"), _) => Outcome::Refused,
             (Some(other), _) => {
@@ -151,7 +167,7 @@ impl LineReader {
             outcome,
             called: Nanos(called),
             ended: line.ret.map(Nanos),
-            server: line.server.map(|server| server.as_ref().into()),
+            server: line.server.as_deref().map(Into::into),
             position: line.position.map(Position),
         });
         self.interval_lines.push(number);
