@@ -512,3 +512,20 @@ impl Nodes {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A table takes its bucket from the lowest bits, and its tag from the seven highest.
+    #[test]
+    fn every_bit_of_the_hashes_in_one_shard_varies() {
+        let mut random = quorate_contracts::Random::new(1);
+        let hashes = std::iter::repeat_with(|| PathHash(random.next_u64() as u32));
+        let shard: Vec<_> = hashes.filter(|hash| hash.part() == 7).take(1_000).collect();
+        for bit in 0..u64::BITS {
+            let ones = shard.iter().filter(|hash| hash.wide() >> bit & 1 == 1).count();
+            assert!((400..600).contains(&ones), "bit {bit} is set in {ones} of 1,000");
+        }
+    }
+}
