@@ -68,10 +68,11 @@ impl DiskStore {
     }
 
     /// Deletes a segment that the log needs, or returns false if there is none. The newest segment
-    /// is never deleted, because it is the only one with the latest term and vote.
+    /// with a batch is never deleted, because it is the only one with the latest term and vote.
+    /// A crash can leave an empty segment after it.
     fn lose_segment(&mut self, pick: u64) -> bool {
         let Ok(found) = inspect(&self.disk, &self.identity) else { return false };
-        let older = found.segments.len().saturating_sub(1);
+        let older = found.segments.iter().rposition(|it| it.batches > 0).unwrap_or(0);
         let chosen = Random::new(pick).below(older as u64) as usize;
         let Some(segment) = found.segments.iter().take(older).nth(chosen) else { return false };
         self.disk.lose_file(&segment.file);

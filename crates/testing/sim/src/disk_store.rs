@@ -222,6 +222,7 @@ impl Cluster {
             Ok(found) => found,
             Err(error) => {
                 machine.refusal = Some(error.to_string());
+                self.annotate(Some(id), || format!("refuses to start: {error}"));
                 return self.env.reach(CoveragePoint::RefusedToStart);
             }
         };

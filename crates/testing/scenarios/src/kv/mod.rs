@@ -94,6 +94,12 @@ mod tests {
         }
     }
 
+    /// This seed crashes a server while it begins a segment, and then deletes an older one.
+    #[test]
+    fn a_lost_segment_never_holds_the_only_copy_of_a_vote() {
+        run(480, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+    }
+
     /// KV-10: each deliberately injected bug is reported as a violation of the expected property.
     #[test]
     fn planted_bugs_are_found() {
