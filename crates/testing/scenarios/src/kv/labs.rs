@@ -379,7 +379,10 @@ impl Lab {
         for round in 0..3 {
             self.round(&mut own, round)?;
             self.recover()?;
-            if !self.row.faults.random_keys {
+            if self.row.faults.random_keys {
+                // The log's limit depends on the state, which a restarted server has yet to load.
+                self.leader()?;
+            } else {
                 for (clerk_index, own) in own.iter().enumerate() {
                     self.must_read(clerk_index, &key_of(clerk_index as u64), &own.value)?;
                 }
@@ -727,5 +730,11 @@ mod tests {
                 panic!("\n{report}");
             }
         }
+    }
+
+    #[test]
+    fn a_restarted_servers_log_is_compared_with_its_loaded_state() {
+        let row = CATALOGUE.iter().find(|row| row.name.ends_with("Linearizable3B")).unwrap();
+        row.run(16, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }
 }
