@@ -254,11 +254,13 @@ public final class Basics {
             s.zk.addAuthInfo("digest", "bob:pw".getBytes());
             s.zk.create(path, "x".getBytes(), ZooDefs.Ids.CREATOR_ALL_ACL, PERSISTENT);
             Cases.check(s.zk.getACL(path, null).get(0).getId().getId().startsWith("bob:"), "the list names bob");
+            other.zk.sync(path, (code, p, context) -> { }, null);
             refused(Code.NOAUTH, () -> other.zk.getData(path, false, null));
             refused(Code.NOAUTH, () -> other.zk.setACL(path, OPEN_ACL_UNSAFE, -1));
             List<ACL> list = Arrays.asList(new ACL(ZooDefs.Perms.READ, new Id("ip", "127.0.0.1")),
                 new ACL(ZooDefs.Perms.ALL, new Id("auth", "")));
             Cases.same(1, s.zk.setACL(path, list, 0).getAversion());
+            other.zk.sync(path, (code, p, context) -> { }, null);
             Cases.same("x", new String(other.zk.getData(path, false, null)));
             refused(Code.NOAUTH, () -> other.zk.setData(path, null, -1));
             List<String> schemes = new ArrayList<>();

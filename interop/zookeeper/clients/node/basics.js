@@ -33,6 +33,11 @@ class Session {
     await within(ended, 'the end of the session');
   }
 
+  // Makes other sessions' writes visible to this one. The client has no `sync`, but a write has the same effect.
+  async catchUp(path) {
+    await this.setData(path, Buffer.alloc(0), -1);
+  }
+
   async room() {
     const [path] = await this.create('/node-', null, ACL.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT_SEQUENTIAL);
     return path;
@@ -67,7 +72,9 @@ const cases = {
     const other = await new Session().open();
     const [first] = await other.create(`${path}/s-`, null, ACL.OPEN_ACL_UNSAFE, CreateMode.EPHEMERAL_SEQUENTIAL);
     assert.strictEqual(first, `${path}/s-0000000000`);
+    await s.catchUp(path);
     const gone = new Promise((done) => s.exists(first, (event) => done(event.getType())));
+    await s.exists(path); // Its answer follows the watch's.
     await other.close();
     assert.strictEqual(await within(gone, 'the end of the ephemeral'), Event.NODE_DELETED);
     await refused('NOT_EMPTY', s.mkdirp(`${path}/a/b/c`).then(() => s.remove(`${path}/a`)));
@@ -90,6 +97,7 @@ const cases = {
       s.exists(`${path}/a`, tell);
       s.getChildren(path, tell);
     });
+    await s.exists(path); // Its answer follows the watches'.
     const other = await new Session().open();
     await other.create(`${path}/a`);
     await within(both, 'two events');
@@ -101,10 +109,12 @@ const cases = {
     const other = await new Session().open();
     other.client.addAuthInfo('digest', Buffer.from('bob:pw'));
     await other.create(`${path}/secret`, Buffer.from('x'), [new ACL(Permission.ALL, new Id('auth', ''))]);
+    await s.catchUp(path);
     await refused('NO_AUTH', s.getData(`${path}/secret`));
     const [list] = await other.getACL(`${path}/secret`);
     assert.strictEqual(list[0].id.scheme, 'digest');
     await other.setACL(`${path}/secret`, ACL.READ_ACL_UNSAFE, -1);
+    await s.catchUp(path);
     const [data] = await s.getData(`${path}/secret`);
     assert.strictEqual(data.toString(), 'x');
     await other.close();

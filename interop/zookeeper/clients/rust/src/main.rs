@@ -101,6 +101,7 @@ async fn lists(hosts: String) -> Checked {
     client.auth("digest", b"bob:pw").await?;
     let options = zk::CreateMode::Persistent.with_acls(zk::Acls::creator_all());
     client.create(&path, b"x", &options).await?;
+    other.sync(&path).await?;
     assert_eq!(other.get_data(&path).await, Err(zk::Error::NoAuth));
     assert_eq!(client.get_data(&path).await?.0, b"x");
     assert!(client.list_auth_users().await?.len() >= 2);
