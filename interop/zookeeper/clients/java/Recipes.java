@@ -186,6 +186,8 @@ public final class Recipes {
             mutex.acquire();
             mutex.acquire();
             Cases.check(!new InterProcessMutex(other, path).acquire(200, TimeUnit.MILLISECONDS), "two have it");
+            // The other client has deleted its znode, perhaps at another server.
+            client.sync().forPath(path);
             Cases.same(1, mutex.getParticipantNodes().size());
             mutex.release();
             mutex.release();
