@@ -74,7 +74,7 @@ const cases = {
     assert.strictEqual(first, `${path}/s-0000000000`);
     await s.catchUp(path);
     const gone = new Promise((done) => s.exists(first, (event) => done(event.getType())));
-    await s.exists(path); // Its answer follows the watch's.
+    await s.exists(path); // Waits until the watch is registered.
     await other.close();
     assert.strictEqual(await within(gone, 'the end of the ephemeral'), Event.NODE_DELETED);
     await refused('NOT_EMPTY', s.mkdirp(`${path}/a/b/c`).then(() => s.remove(`${path}/a`)));
@@ -97,7 +97,7 @@ const cases = {
       s.exists(`${path}/a`, tell);
       s.getChildren(path, tell);
     });
-    await s.exists(path); // Its answer follows the watches'.
+    await s.exists(path); // Waits until both watches are registered.
     const other = await new Session().open();
     await other.create(`${path}/a`);
     await within(both, 'two events');

@@ -105,7 +105,7 @@ fn reads_wait_in_a_long_queue_without_multiplying() {
     }
 }
 
-/// GFS-3: a backup leaves out the files whose chunks are reported as lost.
+/// GFS-3: overload must return a retryable error. On `Unreadable`, a backup would skip the file.
 #[test]
 fn a_read_that_waits_too_long_reports_load_and_not_a_lost_chunk() {
     let mut case = Case::with(&[1], &with_long_timeouts());
