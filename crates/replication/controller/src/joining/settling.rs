@@ -16,6 +16,9 @@ const REVOCATIONS_MAX: usize = 20_000;
 enum Due {
     /// Something is due later.
     Wait,
+    /// Replaces a time of joining that came from a clock far ahead. The wait would otherwise last
+    /// as long as that clock's error, and no CA could be retired meanwhile.
+    CorrectTime,
     Promote,
     /// Records that the node has its role, in this cluster.
     Settle,
@@ -30,6 +33,9 @@ fn due(view: View<'_>, node: NodeId, enrolled: &Enrolled, voters: usize) -> Opti
         // A recovery has given it up, and it may come back.
         (None, _) if enrolled.cluster != view.cluster => return None,
         (None, _) if placement.table.has_removed(node) => Due::Revoke,
+        (None, Some(_)) if view.unix_s + START_WITHIN_S < enrolled.joined_unix_s => {
+            Due::CorrectTime
+        }
         (None, Some(_)) if view.unix_s < enrolled.joined_unix_s + START_WITHIN_S => Due::Wait,
         (None, _) => Due::Revoke,
         (Some(_), None) if enrolled.cluster == view.cluster => return None,
@@ -64,6 +70,10 @@ pub(crate) fn decisions(view: View<'_>) -> Vec<Decision> {
         let (edits, summary) = match due {
             Due::Wait | Due::Promote => return None,
             Due::Revoke => (revoke(view.records, node), "revoked a node's certificates"),
+            Due::CorrectTime => {
+                let corrected = Enrolled { joined_unix_s: view.unix_s, ..enrolled };
+                (vec![corrected.store(view.records, node)], "corrected the time of a join")
+            }
             Due::Settle => {
                 let settled = Enrolled { pending: None, cluster: view.cluster, ..enrolled };
                 (vec![settled.store(view.records, node)], "a new node has its role")

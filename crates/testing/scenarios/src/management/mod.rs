@@ -301,6 +301,11 @@ impl Scripted for Run {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_host_that_was_admitted_by_a_wrong_clock_loses_its_place_after_a_day() {
+        run(906, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+    }
+
     /// Runs a few seeds. Use `quorate sim management` to run thousands.
     #[test]
     fn operations_overlap_safely_and_end_once_the_faults_do() {
