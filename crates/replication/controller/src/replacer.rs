@@ -71,7 +71,8 @@ impl Replacer {
             let staying = voters.iter().filter(|voter| Some(**voter) != replaces);
             staying.filter(|voter| placement.rack(**voter) == placement.rack(node)).count()
         };
-        let workers = placement.workers().filter(|(id, _)| survey.hears(*id));
+        let workers =
+            placement.workers().filter(|(id, _)| survey.hears(*id) && !survey.view.is_revoked(*id));
         let fit = workers.filter(|(_, row)| policy.accepts(row) && row.registration.build == build);
         let (candidate, _) = fit.min_by_key(|(id, row)| {
             (self.failed.get(id), in_rack(*id), Reverse(row.registration.memory_bytes))
@@ -99,7 +100,8 @@ impl Replacer {
             return Some(RoleChange::Abandon(candidate));
         }
         let is_needless = |old| policy.delay.is_none() || survey.reports.contains_key(&old);
-        if replaces.is_some_and(is_needless) || view.placement.is_draining(candidate) {
+        let is_leaving = view.placement.is_draining(candidate) || view.is_revoked(candidate);
+        if replaces.is_some_and(is_needless) || is_leaving {
             return Some(RoleChange::Abandon(candidate));
         }
         let is_ready = survey.has_converged(candidate);

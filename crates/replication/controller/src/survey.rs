@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_contracts::{
     ClusterId, EntryId, GroupId, LogIndex, Malformed, NodeId, WireFormat, wire_format,
 };
-use quorate_roster::{Change, Edit, Placement, RecordEdit, Records, RosterVersion};
+use quorate_roster::{Change, Edit, Placement, RecordEdit, Records, RosterVersion, node_name};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -31,6 +31,11 @@ impl View<'_> {
     /// A change that is refused if the roster has changed since this view.
     pub fn change(self, edit: Edit) -> Change {
         Change { from: Some(self.placement.roster.version), edit }
+    }
+
+    /// Whether the other nodes refuse a node's certificates.
+    pub(crate) fn is_revoked(self, node: NodeId) -> bool {
+        self.records.is_revoked(&node_name(node))
     }
 
     /// Like [`Self::change`], for one record.

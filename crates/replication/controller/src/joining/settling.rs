@@ -57,7 +57,7 @@ fn all_due(view: View<'_>) -> impl Iterator<Item = (NodeId, Enrolled, Due)> {
 /// The workers that have started just as their day ran out. No node accepts them.
 fn revoked_workers(view: View<'_>) -> impl Iterator<Item = NodeId> {
     let workers = view.placement.workers().map(|(node, _)| node);
-    workers.filter(move |node| view.records.is_revoked(&node_name(*node)))
+    workers.filter(move |node| view.is_revoked(*node))
 }
 
 pub(crate) fn has_work(view: View<'_>) -> bool {

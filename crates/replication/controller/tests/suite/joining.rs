@@ -152,7 +152,7 @@ fn only_a_dead_node_is_replaced() {
 fn a_new_node_gets_its_role_and_a_missing_one_is_revoked() {
     use JoinRole::{Auto, Voter, Worker};
     let demote: Setup = |it| it.edit(Edit::Role(RoleChange::Demote(NodeId(3))));
-    let cases: [(u64, Option<JoinRole>, Setup, &str); 11] = [
+    let cases: [(u64, Option<JoinRole>, Setup, &str); 12] = [
         (4, Some(Auto), demote, "n4 is becoming a voter"),
         (4, Some(Worker), demote, "a new node has its role: n4"),
         (4, Some(Auto), |_| {}, "a new node has its role: n4"),
@@ -164,6 +164,8 @@ fn a_new_node_gets_its_role_and_a_missing_one_is_revoked() {
         (7, Some(Auto), |it| it.unix_s += 60, ""),
         (7, Some(Auto), |it| it.unix_s += 90_000, "revoked a node's certificates: n7"),
         (7, None, |_| {}, "revoked a node's certificates: n7"),
+        // The clock that admitted it was far ahead.
+        (7, Some(Auto), |it| it.unix_s -= 90_000, "corrected the time of a join: n7"),
         // A recovery has given it up, or it has come back.
         (7, None, |it| it.id += 1, ""),
         (4, None, |it| it.id += 1, "a new node has its role: n4"),

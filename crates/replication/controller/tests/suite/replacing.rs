@@ -3,7 +3,7 @@
 use quorate_contracts::{NodeId, Time};
 use quorate_controller::{Silences, Step};
 use quorate_roster::RoleChange::{Abandon, Begin, Finish};
-use quorate_roster::{Edit, Promotion, RoleChange};
+use quorate_roster::{Edit, Promotion, RoleChange, Section, node_name};
 
 use crate::cluster::{Cluster, DELAY_MS, Setup};
 
@@ -15,6 +15,10 @@ fn without_voter_3() -> Cluster {
     let mut cluster = Cluster::new();
     cluster.stop(3, DELAY_MS);
     cluster
+}
+
+fn revoke_6(cluster: &mut Cluster) {
+    cluster.store(|records| vec![records.put(Section::REVOKED, &node_name(NodeId(6)), "")]);
 }
 
 fn decide(cluster: &mut Cluster, at_s: u64) -> Option<RoleChange> {
@@ -29,7 +33,7 @@ fn decide(cluster: &mut Cluster, at_s: u64) -> Option<RoleChange> {
 
 #[test]
 fn a_dead_voter_is_replaced_by_the_best_worker() {
-    let cases: [(&str, Setup, Option<u64>); 15] = [
+    let cases: [(&str, Setup, Option<u64>); 16] = [
         ("the rack that has no other voter", |_| {}, Some(6)),
         ("the setting is off", |it| it.policy.delay = None, None),
         ("one voter has heard it lately", |it| it.report(2).roster.silent_ms.clear(), None),
@@ -42,6 +46,7 @@ fn a_dead_voter_is_replaced_by_the_best_worker() {
         ("too little memory", |it| it.register(6, |it| it.memory_bytes = 49), Some(4)),
         ("too small a disk", |it| it.register(6, |it| it.disk_bytes = 49), Some(4)),
         ("draining", |it| it.drain(6), Some(4)),
+        ("revoked", revoke_6, Some(4)),
         ("not connected", |it| it.stop(6, 0), Some(4)),
         ("it has failed before", |it| it.controller.pass_over(Time::ZERO, NodeId(6)), Some(4)),
         ("no worker is connected", |it| (4..=6).for_each(|id| it.stop(id, 0)), None),
@@ -57,12 +62,13 @@ fn a_dead_voter_is_replaced_by_the_best_worker() {
 fn a_promotion_is_finished_or_given_up() {
     let finish = Some(Finish(NodeId(6)));
     let abandon = Some(Abandon(NodeId(6)));
-    let cases: [(&str, Setup, Option<RoleChange>); 10] = [
+    let cases: [(&str, Setup, Option<RoleChange>); 11] = [
         ("it has caught up", |_| {}, finish),
         ("it is catching up", |it| it.lagging = Some(6), None),
         ("it is restarting", |it| it.stop(6, 1_000), None),
         ("it has died", |it| it.stop(6, 15_000), abandon),
         ("it is drained", |it| it.drain(6), abandon),
+        ("it is revoked", revoke_6, abandon),
         ("its build is too old", |it| it.report(6).build_level -= 1, abandon),
         ("the old voter is back", |it| _ = it.report(3), abandon),
         ("the setting was turned off", |it| it.policy.delay = None, abandon),

@@ -306,6 +306,11 @@ mod tests {
         run(906, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }
 
+    #[test]
+    fn a_worker_that_was_revoked_as_it_started_replaces_no_voter() {
+        run(917, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+    }
+
     /// Runs a few seeds. Use `quorate sim management` to run thousands.
     #[test]
     fn operations_overlap_safely_and_end_once_the_faults_do() {
