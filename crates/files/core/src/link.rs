@@ -42,7 +42,7 @@ pub(crate) enum Notice {
     Allocated(u64, Result<(ChunkId, Vec<NodeId>), Error>),
     Committed(Job, Result<Outcome, Error>),
     /// The servers from which to fetch a chunk, in order of preference.
-    Located(ChunkId, Vec<NodeId>),
+    Located(ChunkId, Result<Vec<NodeId>, Error>),
     /// Move these extents to another chunk, in this order.
     Compact {
         extents: Vec<Extent>,

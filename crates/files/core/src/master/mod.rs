@@ -193,7 +193,7 @@ impl Master {
             Call::Locate(id) => {
                 return Some(to_data_path(Notice::Located(
                     id,
-                    self.chunk_manager.sources(from, id),
+                    Ok(self.chunk_manager.sources(from, id)),
                 )));
             }
             Call::Compacted { moved } => {

@@ -93,10 +93,12 @@ impl Requester {
         match self {
             Self::Client(ticket) => Reply::Failed(ticket, error),
             Self::Upload(job) => to_data_path(Notice::Committed(job, Err(error))),
-            // An unused allocation changes no file.
-            Self::Stream(id) if error == Error::Unknown => Self::Stream(id).fail(Error::NoLeader),
+            // Neither an unused allocation nor a lookup changes a file.
+            Self::Stream(_) | Self::Reader(_) if error == Error::Unknown => {
+                self.fail(Error::NoLeader)
+            }
             Self::Stream(id) => to_data_path(Notice::Allocated(id, Err(error))),
-            Self::Reader(chunk) => to_data_path(Notice::Located(chunk, Vec::new())),
+            Self::Reader(chunk) => to_data_path(Notice::Located(chunk, Err(error))),
         }
     }
 }

@@ -120,7 +120,13 @@ impl Fetches {
         if let Some(next) = untried.min_by_key(|node| cx.suspects(*node)) {
             return fetch.ask(cx, id, next);
         }
-        self.locations.remove(&chunk);
+        self.pause_or_fail(cx, id, Error::Unreadable(chunk));
+    }
+
+    /// Ends a round of attempts. `cause` is reported if the time is up and no server was busy.
+    fn pause_or_fail(&mut self, cx: &Context, id: u64, cause: Error) {
+        let Some(fetch) = self.running.get_mut(&id) else { return };
+        self.locations.remove(&fetch.range.chunk);
         fetch.tried.clear();
         fetch.step = Step::Pausing(cx.now + cx.tick() * 4);
         let was_queued = std::mem::take(&mut fetch.is_queued);
@@ -133,16 +139,19 @@ impl Fetches {
                 _ if fetch.was_declined => Error::Shortage,
                 _ if was_queued => Error::Busy,
                 Sources::Only(_) => Error::Interrupted,
-                _ => Error::Unreadable(chunk),
+                _ => cause,
             };
             self.ended.push((fetch.key, Err(error)));
             self.running.remove(&id);
         }
     }
 
+    fn ids(&self, condition: impl Fn(&Fetch) -> bool) -> Vec<u64> {
+        self.running.iter().filter(|(_, fetch)| condition(fetch)).map(|(id, _)| *id).collect()
+    }
+
     fn advance_all(&mut self, cx: &mut Context, condition: impl Fn(&Fetch) -> bool) {
-        let chosen = self.running.iter().filter(|(_, fetch)| condition(fetch));
-        for id in chosen.map(|(id, _)| *id).collect::<Vec<_>>() {
+        for id in self.ids(condition) {
             self.advance(cx, id);
         }
     }
@@ -152,7 +161,15 @@ impl Fetches {
             self.locations.clear();
         }
         self.locations.insert(chunk, Some(sources));
-        self.advance_all(cx, |fetch| fetch.step == Step::Locating && fetch.range.chunk == chunk);
+        self.advance_all(cx, |fetch| fetch.is_locating(chunk));
+    }
+
+    /// The masters have not answered, which says nothing about the chunk's replicas.
+    pub(super) fn lookup_failed(&mut self, cx: &Context, chunk: ChunkId, error: Error) {
+        self.locations.remove(&chunk);
+        for id in self.ids(|fetch| fetch.is_locating(chunk)) {
+            self.pause_or_fail(cx, id, error);
+        }
     }
 
     /// Handles a reply. The bytes are accepted even if the request to that server has already timed
@@ -217,6 +234,10 @@ impl Fetch {
         self.tried.push(node);
         self.step = Step::Asking(node, cx.now + cx.config.slow_after);
         cx.send_head(node, Head::Fetch { id, range: self.range });
+    }
+
+    fn is_locating(&self, chunk: ChunkId) -> bool {
+        self.step == Step::Locating && self.range.chunk == chunk
     }
 
     fn is_asking(&self, node: NodeId) -> bool {

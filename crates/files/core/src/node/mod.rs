@@ -326,7 +326,12 @@ impl DataNode {
             }
             Notice::Allocated(id, Err(error)) => uploads.streams.refused(cx, id, error),
             Notice::Committed(job, result) => uploads.committed(cx, job, result),
-            Notice::Located(chunk, sources) => self.downloads.fetches.located(cx, chunk, sources),
+            Notice::Located(chunk, Ok(sources)) => {
+                self.downloads.fetches.located(cx, chunk, sources)
+            }
+            Notice::Located(chunk, Err(error)) => {
+                self.downloads.fetches.lookup_failed(cx, chunk, error)
+            }
             // An earlier leader's step is still running, and its end is reported instead.
             Notice::Compact { .. } if self.compaction.is_running() => {}
             Notice::Compact { extents, replication } => {

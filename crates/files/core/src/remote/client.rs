@@ -358,9 +358,9 @@ impl InFlight {
             }
             (Requester::Stream(id), ..) => notice(Notice::Allocated(id, Err(error))),
             (Requester::Reader(chunk), _, Some(Response::Sources(all))) => {
-                notice(Notice::Located(chunk, all))
+                notice(Notice::Located(chunk, Ok(all)))
             }
-            (Requester::Reader(chunk), ..) => notice(Notice::Located(chunk, Vec::new())),
+            (Requester::Reader(chunk), ..) => notice(Notice::Located(chunk, Err(error))),
         }
     }
 }

@@ -44,7 +44,7 @@ impl From<quorate_namespace::Error> for Refusal {
 }
 
 pub(super) async fn answer(api: &Api, call: BackupCall) -> Response {
-    // Without a master, an intact chunk would seem to be gone.
+    // The master's outage is the more useful cause.
     let explain = |refusal| {
         let outage = api.data_path.shared.outage();
         outage.map_or(refusal, |why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))

@@ -12,6 +12,7 @@ use super::faults::reboot;
 use super::model::noise;
 use super::operation::{Ending, Operation, create};
 use super::volume::{Hang, SimVolume};
+use super::worker_cases::cluster;
 
 /// Less than `slow_after`, so an operation that ends within this time has met no timeout.
 const QUICK_MS: u64 = 400;
@@ -108,12 +109,15 @@ fn reads_wait_in_a_long_queue_without_multiplying() {
 /// GFS-3: overload must return a retryable error. On `Unreadable`, a backup would skip the file.
 #[test]
 fn a_read_that_waits_too_long_reports_load_and_not_a_lost_chunk() {
-    let mut case = Case::with(&[1], &with_long_timeouts());
-    case.put("/a", 10_000);
-    let mut failures = case.read_from_busy_disks(250);
-    failures.retain(|ending| *ending != Ending::Read(noise(10_000).into()));
-    failures.dedup();
-    assert_eq!(failures, [Ending::Failed(Error::Busy)]);
+    let with_replica = Case::with(&[1], &with_long_timeouts());
+    let without_replica = cluster(0, 1, 1, &with_long_timeouts());
+    for mut case in [with_replica, without_replica] {
+        case.put("/a", 10_000);
+        let mut failures = case.read_from_busy_disks(250);
+        failures.retain(|ending| *ending != Ending::Read(noise(10_000).into()));
+        failures.dedup();
+        assert_eq!(failures, [Ending::Failed(Error::Busy)]);
+    }
 }
 
 /// GFS-3

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
-use quorate_files::{Config, Liveness, Role};
-use quorate_namespace::{CallId, Change, Done};
+use quorate_files::{Config, Error, Liveness, Role};
+use quorate_namespace::{CallId, Change, Done, Slice};
 use quorate_raft::Members;
 
 use super::audit;
@@ -68,6 +68,29 @@ fn an_append_that_is_retried_at_another_voter_applies_once() {
         );
         case.wait(2_000);
     }
+}
+
+/// GFS-3: the voters fail after the file has been opened. All readers of a chunk share one lookup.
+#[test]
+fn a_failed_lookup_reports_the_masters_and_not_a_lost_chunk() {
+    let mut case = cluster(0, 4, 1, &quick_config());
+    case.put("/a", 10_000);
+    case.wait(1_000);
+    let extents = audit::committed(&case.site);
+    let holders = audit::holders(&case.site, extents[0]);
+    let node = (4..8).map(NodeId).find(|node| !holders.contains(node)).unwrap();
+    (1..=3).for_each(|voter| case.site.crash(NodeId(voter)));
+    let slice = Slice {
+        file_id: 0,
+        file_length: 10_000,
+        block_size: 0,
+        offset: 0,
+        length: 10_000,
+        extents,
+    };
+    let mut readers = [100, 101, 102].map(|id| Operation::new(id, node));
+    readers.iter_mut().for_each(|reader| reader.download(&mut case.site, slice.clone()));
+    assert_eq!(case.drive(&mut readers, 6_000), [Error::NoLeader; 3].map(Ending::Failed));
 }
 
 /// The voters are chunkservers too. Uploads, records and compaction are covered.
