@@ -76,15 +76,20 @@ const FIRST_ROUND: u64 = 1 << 14;
 /// are decided, a limit is reached, or a round has found a violation.
 fn decide<M: Model>(model: &M, parts: &mut [Work<'_, M>], limits: &Limits<'_>) {
     let mut budget = limits.steps_max.clamp(1, FIRST_ROUND);
+    // Running totals, because a history may have as many parts as operations.
+    let mut steps: u64 = parts.iter().map(|part| part.decider.steps()).sum();
+    let mut bytes: usize = parts.iter().map(|part| part.decider.bytes()).sum();
     loop {
-        for i in 0..parts.len() {
-            if at_limit(parts, limits) {
+        for part in parts.iter_mut() {
+            if steps > limits.steps_max || (limits.expired)() {
                 return;
             }
-            let others: usize =
-                (0..parts.len()).filter(|j| *j != i).map(|j| parts[j].decider.bytes()).sum();
-            let bytes_max = limits.bytes_max.saturating_sub(others);
-            parts[i].run(model, budget, &Limits { bytes_max, ..*limits });
+            steps -= part.decider.steps();
+            bytes -= part.decider.bytes();
+            let bytes_max = limits.bytes_max.saturating_sub(bytes);
+            part.run(model, budget, &Limits { bytes_max, ..*limits });
+            steps += part.decider.steps();
+            bytes += part.decider.bytes();
         }
         let is_wrong = |part: &Work<'_, M>| matches!(part.found, Some(Found::Stuck(_)));
         if parts.iter().all(|part| part.found.is_some()) || parts.iter().any(is_wrong) {
@@ -92,11 +97,6 @@ fn decide<M: Model>(model: &M, parts: &mut [Work<'_, M>], limits: &Limits<'_>) {
         }
         budget *= 4;
     }
-}
-
-fn at_limit<M: Model>(parts: &[Work<'_, M>], limits: &Limits<'_>) -> bool {
-    let steps: u64 = parts.iter().map(|part| part.decider.steps()).sum();
-    steps > limits.steps_max || (limits.expired)()
 }
 
 impl<'h, M: Model> Work<'h, M> {
