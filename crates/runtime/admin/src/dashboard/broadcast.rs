@@ -21,7 +21,7 @@ use quorate_management::calls::ClusterQuery;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
 use quorate_runtime::tasks::keep_running;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::AdminHandle;
@@ -76,11 +76,14 @@ impl Broadcaster {
             }
             let next = tokio::time::Instant::now() + INTERVAL;
             let seen = lock(&self.cluster).seen();
+            let is_due = lock(&self.cluster).needs_assessment(clock.now_ms());
+            let assess = async {
+                if is_due { Some(json!(admin.health().await.ok().as_deref())) } else { None }
+            };
             let (gathered, health) =
-                tokio::join!(admin.gather(ClusterQuery::Updates(seen)), admin.health());
+                tokio::join!(admin.gather(ClusterQuery::Updates(seen)), assess);
             if let Ok(gathered) = gathered {
-                let health = serde_json::json!(health.ok().as_deref());
-                let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered, &health));
+                let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered, health));
                 self.latest.send_modify(|step| *step = Patch { number: step.number + 1, event });
                 self.updated.store(true, Relaxed);
             }

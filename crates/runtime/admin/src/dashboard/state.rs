@@ -12,6 +12,10 @@ use quorate_contracts::NodeId;
 use quorate_management::calls::{ClusterAnswers, Cursor, POINTS_MAX};
 use serde_json::{Value, json};
 
+/// How long the findings are reused while the same nodes answer and lead. An assessment fetches every
+/// node's whole status, which costs more than the rest of a poll.
+const ASSESS_EVERY_MS: u64 = 5_000;
+
 /// The cluster's state, and the time series for the last few minutes.
 pub(super) struct ClusterState {
     /// The node that serves the pages.
@@ -19,6 +23,9 @@ pub(super) struct ClusterState {
     state: Value,
     /// The time at which `state` was collected, in milliseconds on this node's clock.
     at_ms: u64,
+    assessed_ms: u64,
+    /// When a node last stopped or began to answer, or a leader changed.
+    changed_ms: u64,
     nodes: BTreeMap<NodeId, TimeSeries>,
 }
 
@@ -32,7 +39,21 @@ struct TimeSeries {
 
 impl ClusterState {
     pub(super) fn new(by: NodeId) -> Self {
-        Self { by, state: Value::Null, at_ms: 0, nodes: BTreeMap::new() }
+        Self {
+            by,
+            state: Value::Null,
+            at_ms: 0,
+            assessed_ms: 0,
+            changed_ms: 0,
+            nodes: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the next poll should assess the cluster's health.
+    pub(super) fn needs_assessment(&self, now_ms: u64) -> bool {
+        self.state["health"].is_null()
+            || now_ms >= self.assessed_ms + ASSESS_EVERY_MS
+            || now_ms < self.changed_ms + ASSESS_EVERY_MS
     }
 
     /// The newest data point received so far from each node.
@@ -47,8 +68,17 @@ impl ClusterState {
         json!({ "at": self.at_ms, "whole": self.state, "points": points })
     }
 
-    /// Stores the members' responses, and returns the patch to send to open pages.
-    pub(super) fn take(&mut self, at_ms: u64, gathered: ClusterAnswers, health: &Value) -> Value {
+    /// Stores the members' responses, and returns the patch to send to open pages. Without
+    /// `health`, the last assessment stays.
+    pub(super) fn take(
+        &mut self,
+        at_ms: u64,
+        gathered: ClusterAnswers,
+        health: Option<Value>,
+    ) -> Value {
+        if health.is_some() {
+            self.assessed_ms = at_ms;
+        }
         let mut nodes = Vec::new();
         let mut unreachable = Vec::new();
         let mut links = BTreeMap::new();
@@ -67,10 +97,16 @@ impl ClusterState {
         }
         // Forget removed members.
         self.nodes.retain(|id, _| gathered.members.contains_key(id) || *id == self.by);
-        let state = json!({
-            "nodes": nodes, "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
-            "workers": gathered.workers, "health": health,
+        let mut state = json!({
+            "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
+            "workers": gathered.workers,
         });
+        // `json!` would copy these.
+        state["nodes"] = Value::Array(nodes);
+        state["health"] = health.unwrap_or_else(|| self.state["health"].clone());
+        if !self.state.is_null() && !nodes_and_leaders(&state).eq(nodes_and_leaders(&self.state)) {
+            self.changed_ms = at_ms;
+        }
         let step = step(&self.state, &state).unwrap_or_else(|| json!({}));
         self.state = state;
         self.at_ms = at_ms;
@@ -94,6 +130,16 @@ impl TimeSeries {
         self.points.drain(..old);
         points
     }
+}
+
+/// The id of each node that has answered, followed by the leaders that it knows.
+fn nodes_and_leaders(state: &Value) -> impl Iterator<Item = &Value> {
+    let members = state["nodes"].as_array().into_iter().flatten();
+    let workers = state["workers"].as_object().into_iter().flatten();
+    members.chain(workers.map(|(_, worker)| &worker["status"])).flat_map(|status| {
+        let groups = status["groups"].as_array().into_iter().flatten();
+        std::iter::once(&status["id"]).chain(groups.map(|group| &group["leader"]))
+    })
 }
 
 /// Returns the patch that turns `old` into `new`, or `None` if they are equal.
@@ -177,9 +223,9 @@ mod tests {
     #[test]
     fn up_to_date_pages_receive_only_the_diff() {
         let mut cluster = ClusterState::new(NodeId(1));
-        cluster.take(100_000, answers_at(5_000, 8, &json!([[2_000, 1], [4_000, 2]])), &Value::Null);
+        cluster.take(100_000, answers_at(5_000, 8, &json!([[2_000, 1], [4_000, 2]])), None);
         assert_eq!(cluster.seen()[&NodeId(1)], Cursor { incarnation: 7, through_ms: 4_000 });
-        let next = cluster.take(101_000, answers_at(6_000, 9, &json!([[6_000, 3]])), &Value::Null);
+        let next = cluster.take(101_000, answers_at(6_000, 9, &json!([[6_000, 3]])), None);
         let changed = json!({ "nodes": { "0": { "uptime_ms": [6_000], "groups": { "0": { "commit": [9] } } } } });
         assert_eq!(
             next,
@@ -191,16 +237,38 @@ mod tests {
         assert_eq!(whole["whole"]["nodes"][0]["groups"][0]["commit"], 9);
     }
 
+    #[test]
+    fn health_is_assessed_every_five_seconds_and_at_each_poll_after_a_change() {
+        type Change = fn(&mut Option<Value>);
+        let often = vec![100, 105, 108, 109, 110, 111, 116];
+        let cases: [(Change, Vec<u64>); 3] = [
+            (|_| {}, vec![100, 105, 110, 115]),
+            (|it| *it = None, often.clone()),
+            (|it| it.as_mut().unwrap()["status"]["groups"][0]["leader"] = json!(2), often),
+        ];
+        for (change_at_107, expected) in cases {
+            let mut cluster = ClusterState::new(NodeId(1));
+            let mut assessed = Vec::new();
+            for second in 100..120 {
+                let mut gathered = answers_at(second * 1_000, second, &json!([]));
+                if second >= 107 {
+                    change_at_107(gathered.answers.get_mut(&NodeId(1)).unwrap());
+                }
+                let health = cluster.needs_assessment(second * 1_000).then_some(second);
+                assessed.extend(health);
+                cluster.take(second * 1_000, gathered, health.map(Value::from));
+                assert_eq!(cluster.whole()["whole"]["health"], json!(assessed.last()));
+            }
+            assert_eq!(assessed, expected);
+        }
+    }
+
     /// Only the last few minutes of data are kept, no matter how long pages stay open.
     #[test]
     fn the_oldest_points_are_dropped_at_the_limit() {
         let mut cluster = ClusterState::new(NodeId(1));
         for at in 1..=POINTS_MAX as u64 + 10 {
-            cluster.take(
-                at * 2_000,
-                answers_at(at * 2_000, 1, &json!([[at * 2_000, at]])),
-                &Value::Null,
-            );
+            cluster.take(at * 2_000, answers_at(at * 2_000, 1, &json!([[at * 2_000, at]])), None);
         }
         let points = cluster.whole()["points"]["1"].as_array().unwrap().clone();
         assert_eq!((points.len(), &points[0][1]), (POINTS_MAX, &json!(11)));

@@ -201,9 +201,11 @@ impl Reporter {
         let fresh = history.samples.iter().filter(|point| point.at_ms > known);
         let points: Vec<Value> = fresh.map(|point| point_json(point, &history.names)).collect();
         let trips = self.0.trips_us.borrow();
-        Some(
-            json!({ "status": used(json!(status), self.0.client.catalog), "life": self.0.incarnation, "points": points, "trips_us": *trips }),
-        )
+        let mut update =
+            json!({ "life": self.0.incarnation, "points": points, "trips_us": *trips });
+        // `json!` would copy the status.
+        update["status"] = used(json!(status), self.0.client.catalog);
+        Some(update)
     }
 
     /// The clients of all services on this node, and what all nodes know about them.
