@@ -100,6 +100,10 @@ impl<S: RaftService> Hosted<SimEnvironment> for Threaded<S> {
     }
 
     fn step(&mut self, now: Time, event: Event, env: &mut SimEnvironment) {
+        // Only a waiting group announces itself, and in production it has no queue to delay that.
+        if matches!(event, Event::Announce(_)) {
+            return self.group.step(now, event, env);
+        }
         let is_wake = matches!(event, Event::Wake);
         self.has_letters |= !is_wake;
         self.proxy.step(now, event, env);

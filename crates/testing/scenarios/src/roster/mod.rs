@@ -383,8 +383,8 @@ mod tests {
     #[test]
     fn a_new_group_starts_after_a_rolling_upgrade() {
         // Regression seeds: with 645, the leader never stopped replicating to a removed server.
-        // With the other two, hibernating learners were not admitted.
-        for seed in (1..=20).chain([645, 2708, 2966]) {
+        // With the next two, hibernating learners were not admitted. With 75, a waiting group stalls.
+        for seed in (1..=20).chain([645, 2708, 2966, 75]) {
             if let Err(report) = run_upgrade(seed, &RunOptions::default()) {
                 panic!("\n{report}");
             }
