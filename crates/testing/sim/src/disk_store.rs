@@ -179,10 +179,12 @@ impl Cluster {
         self.env.machines.get(id)?.refusal.as_deref()
     }
 
-    /// Changes the fault settings of all simulated disks that the real storage uses.
+    /// Changes the fault settings of the real storage's disks, and of those that later replace them.
     pub fn make_disks_fail(&mut self, faults: DiskFaults) {
-        let disks = self.env.machines.values().filter_map(|machine| machine.disk.as_ref());
-        disks.for_each(|disk| disk.disk.set_faults(faults));
+        for store in self.env.machines.values_mut().filter_map(|machine| machine.disk.as_mut()) {
+            store.disk.set_faults(faults);
+            store.options.faults = faults;
+        }
     }
 
     /// Handles a completed disk operation or a storage timer.

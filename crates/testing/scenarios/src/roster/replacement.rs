@@ -234,7 +234,8 @@ mod tests {
     /// RAFT-22: runs a few seeds. Use `quorate sim replacement` to run thousands.
     #[test]
     fn dead_voters_are_replaced_under_random_faults() {
-        for seed in 1..=10 {
+        // With seed 929, a server gets a new disk after the faults have stopped.
+        for seed in (1..=10).chain([929]) {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");
             }
