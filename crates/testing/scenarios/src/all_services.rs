@@ -123,7 +123,8 @@ mod tests {
     /// RAFT-23: groups keep all their guarantees when they share a log, connections and timers.
     #[test]
     fn invariants_hold_for_groups_that_share_a_log_under_random_faults() {
-        for seed in 1..=10 {
+        // Seed 281 draws a disk error for the reuse of a segment, which must refuse no write here.
+        for seed in (1..=10).chain([281]) {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");
             }

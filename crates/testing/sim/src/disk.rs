@@ -40,6 +40,9 @@ pub struct DiskFaults {
     /// The probability that a sync or rename fails. After a failure, the affected data may or may
     /// not be durable, and later syncs do not try to write it again.
     pub sync_failure_ppm: u32,
+    /// Whether that includes the rename that reuses an old segment. The log then lacks room, and
+    /// refuses writes for a moment.
+    pub segment_reuse_fails: bool,
     /// The probability that a submitted read fails.
     pub read_failure_ppm: u32,
     /// The probability that opening a file finds the node out of descriptors or memory.
@@ -53,6 +56,7 @@ impl Default for DiskFaults {
         Self {
             torn_ppm: 200_000,
             sync_failure_ppm: 0,
+            segment_reuse_fails: true,
             read_failure_ppm: 0,
             shortage_ppm: 0,
             capacity_bytes: u64::MAX,
@@ -330,7 +334,10 @@ impl State {
             }
             Operation::Rename { from, to } => {
                 self.rename(from, to)?;
-                self.fail_now_and_then()?;
+                let result = self.fail_now_and_then();
+                if self.faults.segment_reuse_fails || !to.ends_with(".prepared") {
+                    result?;
+                }
                 self.sync_names();
             }
             Operation::Trim { name, bytes } => self.trim(name, *bytes),

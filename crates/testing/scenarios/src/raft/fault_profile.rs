@@ -63,6 +63,7 @@ pub(crate) struct FaultProfile {
     loss_of_file_ppm: u32,
     /// The probability per tick that one disk or all disks fill up temporarily.
     full_ppm: u32,
+    segment_reuse_fails: bool,
 }
 
 impl FaultProfile {
@@ -131,6 +132,7 @@ impl FaultProfile {
             rot_ppm: some_of(&mut disks, 30_000),
             loss_of_file_ppm: some_of(&mut files, 10_000),
             full_ppm: some_of(&mut room, 10_000),
+            segment_reuse_fails: true,
         }
     }
 
@@ -182,8 +184,11 @@ impl FaultProfile {
         };
         let mut timing = if self.short_timers { SHORT } else { Timing::default() };
         timing.hibernate_after = self.hibernate_ms.map(Duration::from_millis);
-        let faults =
-            DiskFaults { sync_failure_ppm: self.sync_failure_ppm, ..DiskFaults::default() };
+        let faults = DiskFaults {
+            sync_failure_ppm: self.sync_failure_ppm,
+            segment_reuse_fails: self.segment_reuse_fails,
+            ..DiskFaults::default()
+        };
         let disk = self.real_storage.then(|| DiskOptions { faults, ..DiskOptions::default() });
         let nodes = self.nodes;
         let drift_ppm_max = self.drift_ppm_max;
@@ -232,9 +237,9 @@ impl FaultProfile {
         Self { write_ppm: 0, read_ppm: 0, ..self }
     }
 
-    /// Disables disk-full faults. Use this for workloads that cannot handle rejected writes.
+    /// Disables the faults that leave the log without room, for workloads that expect no refusals.
     pub(crate) fn with_room(self) -> Self {
-        Self { full_ppm: 0, ..self }
+        Self { full_ppm: 0, segment_reuse_fails: false, ..self }
     }
 
     /// Forces the use of the real storage.
