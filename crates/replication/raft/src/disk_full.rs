@@ -158,7 +158,7 @@ impl<S: RaftService> Replica<S> {
 
     /// The reason why this server cannot append the command, if any.
     pub(crate) fn refuses(&self, command: &[u8]) -> Option<Refusal> {
-        match self.raft.proposal_refusal() {
+        match self.proposal_refusal() {
             Some(Refusal::NoRoom) if self.admits_vital(command) => None,
             Some(Refusal::NoLeader) if self.leader_full.is_some() && !S::is_vital(command) => {
                 Some(Refusal::NoRoom)

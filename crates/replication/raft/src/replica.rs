@@ -382,7 +382,7 @@ impl<S: RaftService> Replica<S> {
         out: &mut Vec<Output<Self>>,
     ) {
         let proposals = proposals.into_iter().filter_map(Proposal::from_data);
-        let Some(reason) = self.raft.proposal_refusal() else {
+        let Some(reason) = self.proposal_refusal() else {
             return proposals.for_each(|proposal| self.append(now, proposal));
         };
         let refused = self.take_vital(now, reason, proposals.collect());
@@ -402,18 +402,28 @@ impl<S: RaftService> Replica<S> {
         self.raft_step(now, Input::Requested(Request::Propose(proposal.into_data())));
     }
 
-    /// Returns the newest command in the log, or `None` if it has already been applied. This needs
-    /// no disk read, because the tail of the log is always in memory.
+    /// Why this server appends no proposals, if so. The service checks each one against the state
+    /// and the preceding command, and a server can be elected before it has read those from disk.
+    pub(crate) fn proposal_refusal(&self) -> Option<Refusal> {
+        let refusal = self.raft.proposal_refusal();
+        let is_on_disk = |index| self.raft.entry(index).is_none();
+        let is_behind = refusal != Some(Refusal::NoLeader)
+            && (self.loading.is_on() || self.newest_command_index().is_some_and(is_on_disk));
+        // Services retry after this refusal, whereas `Busy` reaches clients as an error.
+        if is_behind { Some(Refusal::Transferring) } else { refusal }
+    }
+
+    /// The newest unapplied entry that is a command, or may be one because it is not in memory.
+    fn newest_command_index(&self) -> Option<LogIndex> {
+        let unapplied = self.applied.index.next().0..=self.raft.last().index.0;
+        unapplied
+            .map(LogIndex)
+            .rfind(|index| self.raft.entry(*index).is_none_or(|it| it.kind == EntryKind::Command))
+    }
+
+    /// Returns the newest command in the log, or `None` if it has already been applied.
     fn newest_command(&self) -> Option<&[u8]> {
-        let mut index = self.raft.last().index;
-        while index > self.applied.index {
-            let entry = self.raft.entry(index)?;
-            if entry.kind == EntryKind::Command {
-                return entry.data.get(PROPOSAL_HEADER_BYTES..);
-            }
-            index = index.prev()?;
-        }
-        None
+        self.raft.entry(self.newest_command_index()?)?.data.get(PROPOSAL_HEADER_BYTES..)
     }
 
     /// Processes the outputs of the last step, along with any further outputs that result from

@@ -124,7 +124,8 @@ mod tests {
     #[test]
     fn invariants_hold_for_groups_that_share_a_log_under_random_faults() {
         // Seed 281 draws a disk error for the reuse of a segment, which must refuse no write here.
-        for seed in (1..=10).chain([281]) {
+        // Seeds 711 and 890 elect a server that is still loading its snapshot.
+        for seed in (1..=10).chain([281, 711, 890]) {
             if let Err(report) = run(seed, &RunOptions::default()) {
                 panic!("\n{report}");
             }
