@@ -18,11 +18,43 @@ pub(crate) struct Answer {
     pub(crate) at: Time,
 }
 
+/// This replica's last long write.
+pub(crate) struct DiskLag {
+    began: Time,
+    /// The commit index during the write.
+    commit: LogIndex,
+    /// Until when the disk counts as lagging.
+    until: Time,
+}
+
 impl<S: ChainService> Replica<S> {
     pub(crate) fn presence(&self) -> Body<S::Message> {
         let may_found = matches!(self.replica_state, ReplicaState::Restarted { .. });
         let last = if may_found { self.log.last().index } else { LogIndex::ZERO };
         Body::Present { serving: self.is_serving(), last }
+    }
+
+    /// A member with a lagging disk stays silent, so that no other leaves in its favour. When all
+    /// disks are slow at once, a shorter chain is no faster.
+    pub(crate) fn answer_roll_call(&self, now: Time, from: NodeId, out: &mut Vec<Output<Self>>) {
+        if !self.is_serving() || self.disk_lag.as_ref().is_none_or(|lag| now >= lag.until) {
+            self.send(from, self.presence(), out);
+        }
+    }
+
+    /// A disk lags from before it is slow until some time afterwards, because the members' writes
+    /// neither begin nor end at the same moment.
+    pub(crate) fn check_disk_lag(&mut self, now: Time) {
+        let Some(began) = self.log.waits_since() else { return };
+        // If the last long write has ended and nothing has committed, another disk is to blame.
+        let waits_for_others = self
+            .disk_lag
+            .as_ref()
+            .is_some_and(|lag| lag.commit == self.commit && lag.began != began);
+        if now.since(began) >= self.config.slow_disk / 2 && !waits_for_others {
+            let until = now + self.config.slow_disk;
+            self.disk_lag = Some(DiskLag { began, commit: self.commit, until });
+        }
     }
 
     /// Proposes a new view if the membership needs to change.

@@ -18,7 +18,7 @@ use crate::executing::Executions;
 use crate::link::{AckedPosition, Link};
 use crate::log::Log;
 use crate::pacing::Pacing;
-use crate::plan::Answer;
+use crate::plan::{Answer, DiskLag};
 use crate::proposing::{changes, proposal};
 use crate::reading::Reads;
 use crate::reason::CopyCause;
@@ -62,6 +62,7 @@ pub struct Replica<S: ChainService> {
     pub(crate) knows_commits: bool,
     /// The replies to roll calls in this epoch.
     pub(crate) roll: BTreeMap<NodeId, Answer>,
+    pub(crate) disk_lag: Option<DiskLag>,
     pub(crate) reads: Reads,
     pub(crate) digests: Comparison,
     pub(crate) files: Files<S::Machine>,
@@ -161,6 +162,7 @@ impl<S: ChainService> Replica<S> {
             inherited: LogIndex::ZERO,
             knows_commits: false,
             roll: BTreeMap::new(),
+            disk_lag: None,
             reads: Reads::default(),
             digests: Comparison::new(config.node),
             files,
@@ -320,9 +322,7 @@ impl<S: ChainService> Replica<S> {
                 ids.into_iter()
                     .for_each(|id| self.serve(now, ServiceInput::Refused { id, reason }));
             }
-            Body::RollCall => {
-                self.send(from, self.presence(), out);
-            }
+            Body::RollCall => self.answer_roll_call(now, from, out),
             Body::Present { serving, last } => {
                 _ = self.roll.insert(from, Answer { serving, last, at: now })
             }
@@ -448,6 +448,7 @@ impl<S: ChainService> Replica<S> {
     /// Resends unanswered messages, and refuses reads that have timed out.
     fn tick(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         self.probe(now, out);
+        self.check_disk_lag(now);
         self.poll_members(now, out);
         self.want_copy(out);
         if self.service.is_reading() {

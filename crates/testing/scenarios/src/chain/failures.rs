@@ -163,6 +163,38 @@ fn a_replica_with_a_slow_disk_leaves() {
     }
 }
 
+/// Rule 10: a burst of writes can slow all disks at once, and a shorter chain would be no faster.
+#[test]
+fn no_replica_leaves_if_all_disks_are_slow() {
+    for syncs_ms in [[900, 900, 900], [400, 700, 400], [2_000, 2_000, 2_300]] {
+        let mut fixture = Fixture::new(5);
+        let line = fixture.line();
+        for (node, ms) in line.iter().zip(syncs_ms) {
+            fixture.run.volume(*node).slower_by = Duration::from_millis(ms);
+        }
+        let write = fixture.write(line[0]);
+        fixture.until("the write is answered", 5 * LEASE, |fixture| fixture.is_answered(write));
+        assert_eq!(fixture.line(), line, "syncs of {syncs_ms:?} ms");
+    }
+}
+
+/// Rule 10: a disk that hangs is worse than one that is slow.
+#[test]
+fn a_replica_whose_disk_hangs_leaves_although_the_others_stay_slow() {
+    for place in 0..3 {
+        let mut fixture = Fixture::new(5);
+        let mut others = fixture.line();
+        let victim = others.remove(place);
+        fixture.run.volume(victim).slower_by = 20 * LEASE;
+        others.iter().for_each(|node| fixture.run.volume(*node).slower_by = LEASE);
+        for _ in 0..30 {
+            fixture.write(others[0]);
+            fixture.pass(LEASE / 10);
+        }
+        assert_eq!(fixture.line(), others, "place {place}");
+    }
+}
+
 /// Rule 10: a slow replica leaves only if the others confirm that they are serving.
 #[test]
 fn a_replica_with_a_slow_disk_stays_if_all_other_replicas_are_down() {
