@@ -335,7 +335,7 @@ impl State {
             Operation::Rename { from, to } => {
                 self.rename(from, to)?;
                 let result = self.fail_now_and_then();
-                if self.faults.segment_reuse_fails || !to.ends_with(".prepared") {
+                if self.faults.segment_reuse_fails || !operation.frees_space() {
                     result?;
                 }
                 self.sync_names();
