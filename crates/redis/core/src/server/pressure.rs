@@ -1,9 +1,9 @@
 //! Lowers `maxmemory` while the head's process really uses nearly all of its memory. The lower limit
 //! travels in the entries, so all replicas evict or refuse alike.
 
-/// The parts of the process's memory at which the data stops growing, and may grow again.
+/// The data stops growing at this part of the process's memory.
 const HIGH_PERCENT: u64 = 90;
-/// See [`HIGH_PERCENT`].
+/// The data may grow again at this part of the process's memory.
 pub const LOW_PERCENT: u64 = 85;
 
 #[derive(Default)]
