@@ -223,7 +223,11 @@ impl Master {
         }
         if self.has_garbage && self.collect_at <= now {
             self.collect_at = now + self.config.heartbeat / 20;
-            self.propose(now, &Command::Collect { unix_ms: self.expiry_ms }, Waiter::Nobody);
+            // On large rows or cold pages, a collection outlasts the interval. A backlog of them
+            // would stall the group's thread.
+            if !self.proposals.is_collecting() {
+                self.propose(now, &Command::Collect { unix_ms: self.expiry_ms }, Waiter::Collector);
+            }
         }
         out.extend(self.proposals.wake(now).into_iter().map(ServiceOutput::Propose));
         out.extend(self.queries.expire(now).map(ServiceOutput::Reply));
@@ -359,5 +363,31 @@ impl RaftService for Master {
 
     fn should_hand_over_to(&self, voter: NodeId, state: &State) -> bool {
         room::own_room(state.namespace()) == Some(0) && self.room.could_grow_under(voter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::Applied;
+
+    #[test]
+    fn a_garbage_collection_waits_for_the_previous_one() {
+        let config = Config::default();
+        let interval = config.heartbeat / 20;
+        let mut master = Master::new(NodeId(1), config, RequestId(0));
+        master.proposals.leader_changed(true);
+        master.has_garbage = true;
+        let mut now = Time::ZERO;
+        for number in 0..2 {
+            let mut out = Vec::new();
+            for _ in 0..8 {
+                now += interval;
+                master.wake(now, &State::default(), &mut out);
+            }
+            assert!(matches!(out[..], [ServiceOutput::Propose(_)]), "{} outputs", out.len());
+            let proposer = Proposer { node: NodeId(1), boot: 0 };
+            master.proposals.applied(now, Applied { proposer, number, outcomes: Vec::new() });
+        }
     }
 }

@@ -25,6 +25,8 @@ pub(super) enum Waiter {
     Drain(Ticket),
     Upload(Job),
     Stream(u64, Vec<NodeId>),
+    /// The master collects garbage.
+    Collector,
     /// The master issued the command itself. A later sweep reissues it if necessary.
     Nobody,
 }
@@ -33,7 +35,7 @@ impl Waiter {
     fn reply(self, result: Result<Outcome, Error>) -> Option<Reply> {
         let notice = |notice| Reply::Data(FromMaster(notice));
         Some(match (self, result) {
-            (Self::Nobody, _) => return None,
+            (Self::Collector | Self::Nobody, _) => return None,
             (Self::Client(ticket) | Self::Drain(ticket), Err(error)) => {
                 Reply::Failed(ticket, error)
             }
@@ -144,6 +146,13 @@ impl Proposals {
             self.slow_bytes += size(&item);
             self.slow.push_back((item, waiter, now + self.timeout));
         }
+    }
+
+    /// Whether a garbage collection is queued or in flight.
+    pub(super) fn is_collecting(&self) -> bool {
+        let in_flight = self.flights.iter().flat_map(|flight| &flight.waiters);
+        let queued = self.queue.iter().map(|(_, waiter, _)| waiter);
+        in_flight.chain(queued).any(|waiter| matches!(waiter, Waiter::Collector))
     }
 
     fn can_launch_slow(&self) -> bool {
