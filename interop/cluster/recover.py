@@ -163,8 +163,13 @@ def sessions_go_on(nodes, znodes):
     assert stat and stat.ephemeralOwner == znodes.session, stat
     znodes.client.create("/after", b"")
     assert znodes.client.exists("/after").czxid > znodes.zxid
-    lines = znodes.client.get("/zookeeper/config")[0].decode().splitlines()
-    assert [line.split("=")[0] for line in lines if line.startswith("server.")] == ["server.%d" % SURVIVOR], lines
+
+    def servers():
+        lines = znodes.client.get("/zookeeper/config")[0].decode().splitlines()
+        return [line.split("=")[0] for line in lines if line.startswith("server.")]
+
+    # The leader publishes the members on a timer, once it has read its state.
+    wait_until("the configuration naming only the survivor", lambda: servers() == ["server.%d" % SURVIVOR], 10)
 
 
 def old_member_is_refused(nodes, copy):
