@@ -194,7 +194,10 @@ def main() -> int:
         tls_and_the_password_are_enforced,
         a_new_redis_process_gets_the_last_valid_certificates,
     ):
+        failures = len(record.failed)
         record.case(case.__name__.replace("_", " "), case, hosts)
+        if len(record.failed) > failures:
+            print(hosts.logs())
     return int(record.close())
 
 
