@@ -166,15 +166,26 @@ fn a_replica_with_a_slow_disk_leaves() {
 /// Rule 10: a burst of writes can slow all disks at once, and a shorter chain would be no faster.
 #[test]
 fn no_replica_leaves_if_all_disks_are_slow() {
-    for syncs_ms in [[900, 900, 900], [400, 700, 400], [2_000, 2_000, 2_300]] {
+    let one_sync = LEASE / 10;
+    let all_syncs = 30 * LEASE;
+    for (syncs_ms, slow_for) in [
+        ([900, 900, 900], one_sync),
+        ([400, 700, 400], one_sync),
+        ([2_000, 2_000, 2_300], one_sync),
+        ([2_000, 2_000, 2_000], all_syncs),
+    ] {
         let mut fixture = Fixture::new(5);
         let line = fixture.line();
         for (node, ms) in line.iter().zip(syncs_ms) {
             fixture.run.volume(*node).slower_by = Duration::from_millis(ms);
         }
+        let epoch = fixture.view(MAIN).epoch;
         let write = fixture.write(line[0]);
-        fixture.until("the write is answered", 5 * LEASE, |fixture| fixture.is_answered(write));
-        assert_eq!(fixture.line(), line, "syncs of {syncs_ms:?} ms");
+        fixture.pass(slow_for);
+        line.iter().for_each(|node| fixture.run.volume(*node).slower_by = Duration::ZERO);
+        fixture.pass(5 * LEASE);
+        assert_eq!(fixture.view(MAIN).epoch, epoch, "syncs of {syncs_ms:?} ms");
+        assert!(fixture.is_answered(write), "{syncs_ms:?}: {:?}", fixture.answers.get(&write));
     }
 }
 
