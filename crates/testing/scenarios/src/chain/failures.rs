@@ -180,12 +180,12 @@ fn no_replica_leaves_if_all_disks_are_slow() {
             fixture.run.volume(*node).slower_by = Duration::from_millis(ms);
         }
         let epoch = fixture.view(MAIN).epoch;
-        let write = fixture.write(line[0]);
+        fixture.write(line[0]);
         fixture.pass(slow_for);
         line.iter().for_each(|node| fixture.run.volume(*node).slower_by = Duration::ZERO);
         fixture.pass(5 * LEASE);
         assert_eq!(fixture.view(MAIN).epoch, epoch, "syncs of {syncs_ms:?} ms");
-        assert!(fixture.is_answered(write), "{syncs_ms:?}: {:?}", fixture.answers.get(&write));
+        assert_eq!(fixture.list(line[2]), [1], "syncs of {syncs_ms:?} ms");
     }
 }
 
