@@ -22,6 +22,9 @@ pub struct Config {
     /// A replica leaves the chain if a disk write takes this long and enough other replicas are
     /// serving.
     pub slow_disk: Duration,
+    /// The speed of the slowest link or disk that counts as healthy. The timeouts for both grow by
+    /// the time that the entries in flight need at this speed.
+    pub bytes_per_second_min: u64,
     /// The head refuses writes while fewer replicas than this are serving.
     pub writes_min: usize,
     /// How many other replicas must confirm that they are serving before a slow replica leaves.
@@ -61,6 +64,11 @@ impl Config {
         self.replicas_min = count.max(2);
     }
 
+    /// How long a healthy link or disk may need for this many bytes.
+    pub(crate) fn transfer_time(&self, bytes: usize) -> Duration {
+        Duration::from_millis(bytes as u64 * 1_000 / self.bytes_per_second_min)
+    }
+
     /// Returns default settings that suit replicas within a single data center.
     pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
         Self {
@@ -70,6 +78,7 @@ impl Config {
             retry_interval: Duration::from_millis(50),
             successor_timeout: Duration::from_millis(600),
             slow_disk: Duration::from_millis(500),
+            bytes_per_second_min: 8 << 20,
             writes_min: 1,
             replicas_min: 2,
             rejoin: Duration::from_secs(2),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_contracts::{LogIndex, NodeId, Time};
+use quorate_contracts::{Entry, LogIndex, NodeId, Time};
 
 /// The successor's progress. The log entries after `acked` correspond to the paper's `Sent` list.
 #[derive(Debug)]
@@ -15,6 +15,8 @@ pub(crate) struct Link {
     pub(crate) acked: Option<AckedPosition>,
     /// The index of the last entry sent.
     pub(crate) sent: LogIndex,
+    /// The size of the last entries that were sent together.
+    pub(crate) message_bytes: usize,
     /// The synced and committed positions last sent to the successor.
     pub(crate) announced: (LogIndex, LogIndex),
     /// Whether the newcomer has almost caught up. From then on, the tail commits only entries that
@@ -25,7 +27,9 @@ pub(crate) struct Link {
     heard_at: Time,
     /// When the last acknowledgement arrived. Other messages must not postpone a probe, because
     /// they do not prove that the successor is receiving entries.
-    pub(crate) acknowledged_at: Time,
+    acknowledged_at: Time,
+    /// Since when an acknowledgement has been overdue.
+    overdue_since: Option<Time>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,17 +45,36 @@ impl Link {
             joins,
             acked: None,
             sent: LogIndex::ZERO,
+            message_bytes: 0,
             announced: Default::default(),
             is_close: false,
             unanswered_since: None,
             heard_at: now,
             acknowledged_at: now,
+            overdue_since: None,
         }
     }
 
     pub(crate) fn heard(&mut self, now: Time) {
         self.unanswered_since = None;
         self.heard_at = now;
+    }
+
+    pub(crate) fn record_sent(&mut self, entries: &[Entry]) {
+        if let Some(last) = entries.last() {
+            self.sent = last.id.index;
+            self.message_bytes = entries.iter().map(|entry| entry.data.len()).sum();
+        }
+    }
+
+    pub(crate) fn postpone_probe(&mut self, now: Time) {
+        self.acknowledged_at = now;
+        self.overdue_since = None;
+    }
+
+    /// Notes that an acknowledgement is overdue, and returns for how long it has been.
+    pub(crate) fn mark_overdue(&mut self, now: Time) -> Duration {
+        now.since(*self.overdue_since.get_or_insert(now))
     }
 
     /// Whether the successor has sent no acknowledgement for at least `duration`.

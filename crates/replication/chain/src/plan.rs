@@ -168,7 +168,8 @@ impl<S: ChainService> Replica<S> {
             return Some(Reason::NoLease(member));
         }
         let link = self.successor.as_ref().filter(|link| link.to == member)?;
-        match (link.is_unresponsive(now, self.config.successor_timeout), link.joins) {
+        let timeout = self.config.successor_timeout + self.transit_time();
+        match (link.is_unresponsive(now, timeout), link.joins) {
             (true, false) => Some(Reason::Unresponsive(member)),
             (true, true) => Some(Reason::NewcomerUnresponsive(member)),
             (false, true) if self.is_newcomer_too_slow() || self.is_copy_stuck(now) => {
@@ -186,7 +187,8 @@ impl<S: ChainService> Replica<S> {
 
     /// Whether the disk is slow enough to stall the whole chain.
     fn is_slow(&self, now: Time) -> bool {
-        let owes = self.log.waits_since().is_some_and(|at| now.since(at) >= self.config.slow_disk);
+        let timeout = self.config.slow_disk + self.config.transfer_time(self.in_flight_bytes);
+        let owes = self.log.waits_since().is_some_and(|at| now.since(at) >= timeout);
         owes || self.disk_fault().is_some()
     }
 

@@ -168,7 +168,7 @@ impl<S: ChainService> Replica<S> {
             && link.takes_more()
             && link.sent == before
         {
-            link.sent = entries.last().map_or(before, |entry| entry.id.index);
+            link.record_sent(&entries);
             let to = link.to;
             let entries = entries.clone();
             self.send(to, Body::Append { prev, entries, synced, commit }, out);

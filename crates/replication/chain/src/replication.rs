@@ -123,7 +123,7 @@ impl<S: ChainService> Replica<S> {
         let own = self.log.last().index;
         let base = self.first_sendable();
         let Some(link) = self.successor.as_mut().filter(|link| link.to == from) else { return };
-        link.acknowledged_at = now;
+        link.postpone_probe(now);
         if link.joins && last < base {
             // The newcomer needs entries that have been discarded, so tell it to start over. Skip
             // this if a newer acknowledgement shows that it already has them.
@@ -203,7 +203,7 @@ impl<S: ChainService> Replica<S> {
                 break;
             };
             let entries = self.log.after(link.sent, self.config.append_bytes);
-            link.sent = entries.last().map_or(prev, |entry| entry.id).index;
+            link.record_sent(&entries);
             link.announced = announced;
             self.send(
                 link.to,
@@ -215,12 +215,23 @@ impl<S: ChainService> Replica<S> {
         self.successor = Some(link);
     }
 
-    /// Probes the successor if an acknowledgement is overdue.
+    /// How long the entries on their way to the successor may need to get there.
+    pub(crate) fn transit_time(&self) -> Duration {
+        // A newcomer also gets entries that are committed, one message at a time.
+        let newcomer = self.successor.as_ref().filter(|link| link.joins);
+        self.config.transfer_time(newcomer.map_or(self.in_flight_bytes, |link| link.message_bytes))
+    }
+
+    /// Probes the successor if an acknowledgement is overdue. The answer makes this replica resend
+    /// all that the successor lacks, so a probe waits for the entries in transit. Otherwise
+    /// duplicates would fill a slow link.
     pub(crate) fn probe(&mut self, now: Time, out: &mut Vec<Output<Self>>) {
         let owes = self.commit < self.log.last().index;
         let again = self.config.retry_interval;
+        let transit_time = self.transit_time();
         let Some(link) = &mut self.successor else { return };
-        if (owes || link.joins || link.acked.is_none()) && link.is_quiet(now, again) {
+        let is_overdue = (owes || link.joins || link.acked.is_none()) && link.is_quiet(now, again);
+        if is_overdue && (link.acked.is_none() || link.mark_overdue(now) >= transit_time) {
             link.probed(now);
             let to = link.to;
             self.send(to, Body::Probe, out);

@@ -465,6 +465,10 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         }
         // Client requests arrive on this thread, so none can arrive after the clock has been read.
         self.now = self.read_clock();
+        // A member's answers wait behind a large write that it is sending.
+        for inbound in self.inbounds.values().filter(|it| it.take_large_frame_progress()) {
+            self.driver.member_is_busy(self.now, inbound.member());
+        }
         let messages = self.inbox.take().into_iter().filter_map(|event| {
             let MemberEvent::Message { inbound, body, .. } = event else { return None };
             let message = Message::from_bytes(&body).map_err(|reason| inbound.refuse(reason));

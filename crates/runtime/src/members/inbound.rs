@@ -30,6 +30,8 @@ const FRAME_HEADER_BYTES: usize = 16;
 /// an entry of the maximum size.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
+/// On a slow link, a frame of this size noticeably delays those behind it.
+const LARGE_FRAME_BYTES: usize = 1 << 20;
 
 /// What an incoming connection reports to an event loop.
 pub enum MemberEvent {
@@ -58,6 +60,8 @@ pub struct Inbound {
     over: Notify,
     /// Whether any data has arrived since the last check.
     heard: Cell<bool>,
+    /// Whether a part of a large frame has arrived since the last check.
+    large_frame_grew: Cell<bool>,
     /// The failure detector, which is created when the member sends its first adaptive keepalive.
     detector: RefCell<Option<Detector>>,
 }
@@ -73,6 +77,11 @@ impl Inbound {
         if let Some(detector) = &mut *self.detector.borrow_mut() {
             detector.record_arrival(now());
         }
+    }
+
+    /// Whether a part of a large frame has arrived since the last call.
+    pub(crate) fn take_large_frame_progress(&self) -> bool {
+        self.large_frame_grew.take()
     }
 
     fn record_keepalive(&self, keepalive: &Keepalive, traffic: &Traffic) {
@@ -299,6 +308,7 @@ fn take_frames(
         }
         if buffer.len() < 8 + length {
             buffer.reserve(8 + length - buffer.len());
+            inbound.large_frame_grew.set(length >= LARGE_FRAME_BYTES);
             return Ok(());
         }
         buffer.advance(8);
@@ -353,7 +363,6 @@ mod tests {
         })
     }
 
-    /// RAFT-23: an idle connection times out unless it receives keepalives.
     #[test]
     fn a_small_frame_does_not_keep_the_read_buffer_alive() {
         for (length, is_shared) in [(100, false), (READ_BYTES / 2, true)] {
@@ -365,6 +374,7 @@ mod tests {
         }
     }
 
+    /// RAFT-23: an idle connection times out unless it receives keepalives.
     #[test]
     fn a_silent_connection_times_out() {
         assert!(!passes(None, 60_000));

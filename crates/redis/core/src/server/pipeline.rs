@@ -25,6 +25,9 @@ const IN_FLIGHT_BATCHES: usize = 2;
 /// retry.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(2);
+/// A retry also waits for the batches to pass the whole chain at this speed. On slow links, copies
+/// of a large batch would otherwise queue up behind it.
+const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
 /// The retry delay after a proposal is refused or the chain is reconfigured.
 const REPEAT_SOON: Duration = Duration::from_millis(50);
 
@@ -264,10 +267,18 @@ impl Pipeline {
         if self.is_seal_due() {
             self.seal();
         }
+        let mut bytes = 0;
         for (_, batch) in self.sealed.take_due(now) {
             batch.proposed_at.get_or_insert(now);
+            bytes += batch.proposal.len();
             out.push(ServiceOutput::Propose(batch.proposal.clone()));
         }
+        self.postpone_retry(bytes);
+    }
+
+    fn postpone_retry(&mut self, bytes: usize) {
+        let transit_time = Duration::from_millis(bytes as u64 * 1_000 / BYTES_PER_SECOND_MIN);
+        self.sealed.timer.at += transit_time;
     }
 
     pub(super) fn repeat_soon(&mut self, now: Time) {
@@ -287,6 +298,7 @@ impl Pipeline {
         self.applied += 1;
         self.sealed_bytes -= batch.proposal.len();
         self.listeners -= batch.listeners;
+        self.postpone_retry(self.sealed_bytes);
         Some(batch)
     }
 }

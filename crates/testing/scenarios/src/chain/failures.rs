@@ -2,6 +2,7 @@
 //! time. The results are listed in `docs/internals/chain.md`.
 
 mod joins;
+mod large_writes;
 mod memory;
 mod rejoins;
 

@@ -67,6 +67,8 @@ pub(super) struct FaultProfile {
     pub(super) snapshot_log_bytes: usize,
     pub(super) piece_bytes: usize,
     append_bytes: usize,
+    /// A low speed makes the simulation's small entries count as large.
+    pub(super) bytes_per_second_min: u64,
 }
 
 impl FaultProfile {
@@ -128,6 +130,11 @@ impl FaultProfile {
             },
             piece_bytes: random.between(32, 2_000) as usize,
             append_bytes: random.between(100, 4_000) as usize,
+            bytes_per_second_min: if random.derive("speed").chance_ppm(100_000) {
+                100_000
+            } else {
+                u64::MAX
+            },
         }
     }
 
@@ -195,6 +202,7 @@ impl FaultProfile {
             snapshot_log_bytes: 1 << 20,
             piece_bytes: 64 << 10,
             append_bytes: 64 << 10,
+            bytes_per_second_min: u64::MAX,
         }
     }
 
@@ -209,6 +217,7 @@ impl FaultProfile {
             kept_bytes: self.snapshot_log_bytes / 2,
             piece_bytes: self.piece_bytes,
             append_bytes: self.append_bytes,
+            bytes_per_second_min: self.bytes_per_second_min,
             ..Config::new(NodeId(0), Incarnation(0))
         };
         let length = Duration::from_millis(self.lease_ms);
