@@ -102,9 +102,11 @@ impl Clients {
         if self.open.get(id).is_none_or(|client| client.last_used != last_used) {
             return false;
         }
-        if let Some(mut client) = self.open.remove(id) {
+        if let Some(client) = self.open.remove(id) {
             self.digest = self.digest.wrapping_sub(client.digest(id));
-            client.acknowledge(Sequence(u64::MAX), &mut self.replies);
+            for (sequence, kept) in &client.replies {
+                self.replies.remove(*sequence, kept);
+            }
         }
         self.expired.push_back(id);
         if self.expired.len() > EXPIRED_MAX {

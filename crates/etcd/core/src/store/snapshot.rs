@@ -127,7 +127,7 @@ impl VersionReader {
         if !(VERSION_WITHOUT_RECEIVERS..=VERSION).contains(&found) {
             return Err(BadSnapshot::Version { found, known: VERSION });
         }
-        let store = items.next(reader, |input| decode_head(found, input.bytes()?))?;
+        let store = items.next(reader, |input| decode_head(found, input))?;
         Ok((store, Self { items }))
     }
 
@@ -174,8 +174,10 @@ impl Store {
     }
 }
 
-fn decode_head(version: u32, head: &[u8]) -> Result<Store, Malformed> {
-    let mut input = WireReader::from_slice(head);
+fn decode_head(version: u32, input: &mut WireReader<'_>) -> Result<Store, Malformed> {
+    // The sections delimit themselves. The length is too large in some stored snapshots, where it
+    // includes a reply of an expired client.
+    let _length = input.u32()?;
     let mut store = Store::default();
     store.mvcc.current = Revision(input.u64()? as i64);
     store.mvcc.compacted = Revision(input.u64()? as i64);
@@ -191,11 +193,11 @@ fn decode_head(version: u32, head: &[u8]) -> Result<Store, Malformed> {
         store.leases.restore(LeaseId(input.u64()? as i64), input.u64()? as i64);
     }
     if version == VERSION {
-        store.receivers = Receivers::decode(&mut input)?;
+        store.receivers = Receivers::decode(input)?;
     }
-    store.auth = Auth::decode(&mut input)?;
-    store.clients = Clients::decode(&mut input)?;
-    if input.is_empty() { Ok(store) } else { Err(Malformed("bytes left over")) }
+    store.auth = Auth::decode(input)?;
+    store.clients = Clients::decode(input)?;
+    Ok(store)
 }
 
 #[cfg(test)]
@@ -218,6 +220,38 @@ mod tests {
             store.clients.keep(&tag, &outcome);
         }
         store
+    }
+
+    fn snapshot(store: &mut Store) -> Vec<u8> {
+        store.begin_snapshot();
+        let mut bytes = Vec::new();
+        while store.snapshot_slice(10, &mut bytes) == Progress::More {}
+        bytes
+    }
+
+    #[test]
+    fn an_expired_client_leaves_no_trace_of_its_replies() {
+        let after_expiry = |sequence| {
+            let mut store = store(1);
+            let tag = Tag { client: ClientId(1), sequence, unacknowledged: sequence };
+            store.clients.keep(&tag, &Outcome { revision: Revision(7), result: Ok(Reply::Done) });
+            assert!(store.clients.expire(tag.client, LogIndex(4)));
+            (snapshot(&mut store), store.digest(), store.clients.memory_bytes())
+        };
+        assert_eq!(after_expiry(Sequence(u64::MAX)), after_expiry(Sequence(2)));
+    }
+
+    /// The larger head needs several reads.
+    #[test]
+    fn a_snapshot_that_overstates_the_length_of_its_head_is_restored() {
+        for count in [1, 5_000] {
+            let mut store = store(count);
+            let mut bytes = snapshot(&mut store);
+            let too_large = bytes.len() as u32 + 22;
+            bytes[4..8].copy_from_slice(&too_large.to_be_bytes());
+            let restored = Store::restore(&mut &bytes[..]).expect("a snapshot can be read");
+            assert_eq!(restored.digest(), store.digest());
+        }
     }
 
     /// RAFT-19: the cost of starting a snapshot does not depend on the number of leases and clients.
@@ -258,10 +292,7 @@ mod tests {
         expected.bytes(&head.finish());
         expected.u32(0); // no versions
         let expected = expected.finish();
-        store.begin_snapshot();
-        let mut found = Vec::new();
-        while store.snapshot_slice(10, &mut found) == Progress::More {}
-        assert_eq!(found, expected);
+        assert_eq!(snapshot(&mut store), expected);
         let restored = Store::restore(&mut &expected[..]).expect("a snapshot can be read");
         assert_eq!(restored.digest(), store.digest());
     }
