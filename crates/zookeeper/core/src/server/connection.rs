@@ -312,8 +312,8 @@ impl Connection {
     /// Whether the oldest proposal has timed out. The timeout doubles with each retry, so that retries do not overload
     /// a slow cluster.
     pub(super) fn is_overdue(&self, now: Time, timeout: Duration) -> bool {
-        let timeout = timeout * 2_u32.pow(self.retries.min(5));
-        self.oldest_proposed().is_some_and(|at| now >= at + timeout)
+        let backoff = 2_u32.pow(self.retries.min(5));
+        self.oldest_proposed().is_some_and(|at| now >= at + timeout * backoff)
     }
 
     /// Increases the backoff after a timeout.

@@ -64,6 +64,19 @@ impl Liveness {
         self.touched.insert(session);
     }
 
+    /// Whether the leader has been unreachable for half the session timeout of this client.
+    pub(super) fn has_lost_leader(&self, connection: &Connection, now: Time) -> bool {
+        let silence_max = Duration::from_millis(u64::from(connection.timeout_ms) / 2);
+        connection.session().is_some() && now.since(self.acknowledged) > silence_max
+    }
+
+    /// Whether a connection is idle, and session expiry has not closed it. Such a connection either
+    /// has not completed the handshake or belongs to a session that has moved or ended.
+    pub(super) fn is_silent(&self, connection: &Connection) -> bool {
+        let is_exempt = connection.is_unheard() && connection.is_established();
+        !is_exempt && self.steady > connection.silent_at()
+    }
+
     /// Clears the expiry times, which only the leader tracks.
     fn forget_expiries(&mut self) {
         self.expires.clear();
@@ -171,10 +184,6 @@ impl Server {
     /// Reports active sessions to the leader. The report is sent even if it is empty, because this
     /// server disconnects its clients if it stops receiving acknowledgements.
     pub(super) fn report_touched(&mut self, step: &mut Step) {
-        // Treat paused clients as active, because the server is not reading their pings.
-        let paused = self.connections.values().filter(|c| c.is_unheard());
-        let paused = paused.filter_map(Connection::session);
-        self.liveness.touched.extend(paused);
         if let Some(to) = self.leader {
             let sessions = std::mem::take(&mut self.liveness.touched).into_iter().collect();
             step.out.push(ServiceOutput::Send { to, message: ServerMessage::Touched { sessions } });
@@ -191,24 +200,6 @@ impl Server {
             ServerMessage::Touched { .. } => {}
             ServerMessage::Acknowledged => self.liveness.acknowledged = step.now,
         }
-    }
-
-    /// Disconnects clients once the leader has been unreachable for half their session timeout.
-    pub(super) fn close_unsustained(&mut self, step: &mut Step) {
-        let silence = step.now.since(self.liveness.acknowledged);
-        let silence_max = |c: &Connection| Duration::from_millis(u64::from(c.timeout_ms) / 2);
-        self.close_where(|c| c.session().is_some() && silence > silence_max(c), step);
-    }
-
-    /// Closes idle connections that would not be closed by session expiry. Such a connection either
-    /// has not completed the handshake or belongs to a session that has moved or ended.
-    pub(super) fn close_silent(&mut self, step: &mut Step) {
-        let steady = self.liveness.steady;
-        let is_silent = |c: &Connection| {
-            let is_exempt = c.is_unheard() && c.is_established();
-            !is_exempt && steady > c.silent_at()
-        };
-        self.close_where(is_silent, step);
     }
 
     /// Proposes the end of sessions that have timed out. Those that would take too long together

@@ -16,6 +16,7 @@
 //! | `read_only` | read-only mode without a quorum |
 //! | `watches` | the watch tables |
 //! | `liveness` | session liveness and expiry |
+//! | `tick` | periodic timeouts and retries |
 //! | `rights` | the subtrees that a user of the cluster may use |
 //! | `logins` | connections that log in with a user's token |
 //! | `sasl` | SASL DIGEST-MD5 authentication |
@@ -58,6 +59,7 @@ mod requests;
 mod rights;
 mod sasl;
 mod statistics;
+mod tick;
 mod time_of_day;
 mod views;
 mod watches;
@@ -486,25 +488,6 @@ impl Server {
         }
     }
 
-    /// Retries proposals that have timed out. After a refusal, a connection retries only its oldest
-    /// proposal until that one succeeds.
-    fn propose_overdue_again(&mut self, step: &mut Step) {
-        for connection in self.connections.values_mut() {
-            let timeout = if connection.is_probing() { PROBE_AGAIN } else { PROPOSE_AGAIN };
-            if !connection.is_overdue(step.now, timeout) {
-                continue;
-            }
-            connection.wait_longer();
-            if connection.is_probing() {
-                step.out.extend(connection.probe(step.now).cloned().map(ServiceOutput::Propose));
-            } else {
-                step.out.extend(
-                    connection.propose_again(step.now).cloned().map(ServiceOutput::Propose),
-                );
-            }
-        }
-    }
-
     /// Handles a refused proposal. Later proposals are held back to avoid a gap in the sequence
     /// numbers (ZK-6).
     fn handle_refusal(&mut self, id: RequestId, reason: Refusal, step: &mut Step) {
@@ -565,24 +548,6 @@ impl Server {
         };
         if self.part == Part::NotMember {
             self.close_where(|_| true, step);
-        }
-    }
-
-    fn tick(&mut self, step: &mut Step) {
-        self.tick_at = step.now + TICK;
-        self.expire_waiting_clients(step);
-        self.report_touched(step);
-        self.close_unsustained(step);
-        self.close_silent(step);
-        self.reclaim_reply_memory(step);
-        if self.leads() {
-            self.expire_silent(step);
-            self.reap(step);
-            self.publish(step);
-        }
-        if self.leader.is_some() {
-            self.propose_overdue_again(step);
-            self.ask_barriers_again(step);
         }
     }
 }

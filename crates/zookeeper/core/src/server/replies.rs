@@ -222,9 +222,14 @@ impl Server {
             .then(|| self.replies.round.next())
     }
 
+    /// Above this many unread bytes, a tick asks the driver whether a connection's replies are sent.
+    pub(super) fn unconfirmed_bytes_max(&self) -> usize {
+        if self.unread_exceeds(4) { 0 } else { UNCONFIRMED_BYTES_MAX }
+    }
+
     /// Takes memory back from clients that do not read, and moves clients with few requests to the
     /// front of the queue.
-    pub(super) fn reclaim_reply_memory(&mut self, step: &mut Step) {
+    pub(super) fn reclaim_reply_memory(&mut self, unconfirmed: &[ConnectionId], step: &mut Step) {
         let now = self.liveness.steady();
         if self.unread_exceeds(2) {
             let is_stuck = |known: &Connection| {
@@ -235,9 +240,8 @@ impl Server {
             stuck.for_each(|_| self.count_refusal(Limit::Replies));
             self.close_where(is_stuck, step);
         }
-        let unconfirmed_max = if self.unread_exceeds(4) { 0 } else { UNCONFIRMED_BYTES_MAX };
-        for (connection, known) in &mut self.connections {
-            if known.unread_bytes > unconfirmed_max && known.asked_about.is_none() {
+        for connection in unconfirmed {
+            if let Some(known) = self.connections.get_mut(connection) {
                 ask_when_out(*connection, known, now, step);
             }
         }
