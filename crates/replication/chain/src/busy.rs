@@ -1,5 +1,5 @@
-//! Tells a busy replica from a dead one. One command can keep a replica from answering for seconds.
-//! Its node then reports that it is working, and every timeout that waits for it starts again.
+//! Tells a busy replica from a dead one. A slow command or a large message can keep a replica from
+//! answering for seconds. It then counts as working, and every timeout that waits for it starts again.
 
 use quorate_contracts::{ChainService, LogIndex, NodeId, Time};
 

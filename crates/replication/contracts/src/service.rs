@@ -265,7 +265,7 @@ pub enum Refusal {
     Busy,
     /// The command exceeds the maximum entry size.
     TooLarge,
-    /// A leadership transfer is in progress. The next leader will be announced shortly.
+    /// The leader is transferring its leadership, or still loading its state. Try again shortly.
     Transferring,
     /// This server is the leader and its disk is full. The proposal was never sent to another
     /// server. In the same situation, a proposal that was forwarded to the leader is rejected with
