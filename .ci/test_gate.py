@@ -87,6 +87,14 @@ def verdict_of(script, expected):
     assert green == expected, summary
 
 
+def packaging_keeps_the_build():
+    """Cargo rebuilds all that depends on C code when SOURCE_DATE_EPOCH changes."""
+    script = "unset SOURCE_DATE_EPOCH; . packaging/files.sh; cargo() { env; exit 1; }; find_binaries"
+    done = subprocess.run(["bash", "-ec", script], cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+    variables = re.findall(r"(?m)^(\w+)=", done.stderr)
+    assert "PATH" in variables and "SOURCE_DATE_EPOCH" not in variables, variables
+
+
 def cache_follows_content():
     """Checkouts share a build directory. Each file must look changed exactly if a build could have seen other content."""
     with tempfile.TemporaryDirectory() as place:
@@ -275,6 +283,7 @@ record.case("an undecidable history is red", undecided_history)
 for title, script, expected in VERDICTS:
     record.case(title, verdict_of, script, expected)
 record.case("the build cache follows the content of files", cache_follows_content)
+record.case("packaging does not invalidate a build", packaging_keeps_the_build)
 record.case("long: passed steps are left out", in_checkout, passed_steps_are_left_out)
 record.case("long: failed and skipped steps run again", in_checkout, failed_and_skipped_steps_run_again)
 record.case("long: a changed tree is not the commit", in_checkout, a_changed_tree_is_not_the_commit)

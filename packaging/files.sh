@@ -5,9 +5,8 @@ target=$(cd "$root" && readlink -m "${CARGO_TARGET_DIR:-target}")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 umask 022
-# The same binaries and commit give the same bytes.
+# The same binaries and commit give the same bytes. Not exported: when it changes, Cargo rebuilds all that depends on C code.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$root" log -1 --format=%ct 2>/dev/null || date +%s)}
-export SOURCE_DATE_EPOCH
 
 fail() { echo "${0##*/}: $2" >&2; exit "$1"; }
 
@@ -94,6 +93,6 @@ make_package() {
   sed -e "s/@VERSION@/$package_version/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@LIBRARIES@/${libraries#shlibs:Depends=}/" \
     -e "s/@KIB@/$(du -sk --apparent-size --exclude DEBIAN "$tree" | cut -f 1)/" "$root/packaging/debian/control" >"$tree/DEBIAN/control"
   find "$tree" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
-  dpkg-deb --root-owner-group -Zxz --build "$tree" "$package" >/dev/null
+  SOURCE_DATE_EPOCH=$SOURCE_DATE_EPOCH dpkg-deb --root-owner-group -Zxz --build "$tree" "$package" >/dev/null
   echo "$package"
 }
