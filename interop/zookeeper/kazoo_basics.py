@@ -116,10 +116,12 @@ def one_shot_watches(cluster):
         c.a.set(c.root + "/x", b"1")
         c.a.set(c.root + "/x", b"2")
         wait_until("the event of the change", lambda: seen)
+        # If this server has not applied the second change yet, that change would fire the next watch.
+        c.b.sync(c.root)
         c.b.exists(c.root + "/x", watch=seen.append)
         c.a.delete(c.root + "/x")
         wait_until("the event of the deletion", lambda: len(seen) == 2)
-        assert [e.type for e in seen] == [EventType.CHANGED, EventType.DELETED]
+        assert [e.type for e in seen] == [EventType.CHANGED, EventType.DELETED], seen
 
 
 def ephemerals_on_close(cluster):
