@@ -5,6 +5,7 @@ Each class runs threads of unmodified kazoo clients against the whole cluster, n
 happened; an answer that came must be true for ever.
 """
 
+import random
 import threading
 import time
 
@@ -82,7 +83,9 @@ class Load(Workers):
             client.add_listener(self.on_state)
 
     def connect(self, _, timeout):
-        return connect(self.cluster.hosts, timeout)
+        # Shuffle only once. Kazoo shuffles after each pass, so it may retry a stopped server first and wait there until its session expires.
+        hosts = self.cluster.hosts
+        return connect(random.sample(hosts, len(hosts)), timeout, randomize_hosts=False)
 
     def on_state(self, state):
         if state == KazooState.LOST and not self.stopping.is_set():
