@@ -111,6 +111,7 @@ class Playground:
         self.take(leader)
         self.press("Pause")
         self.role(leader, "paused")
+        wait_until("another leader", lambda: self.leader() != leader)
         self.goes_on()
         self.press("Resume")
         self.role(leader, "follower")
