@@ -3,7 +3,8 @@
     tls_storm.py --quorate target/release/quorate --clients 3000
 
 All must be served, and no election may happen. The script reports the writers' latency before and during the storm.
-Then it kills the leader of a cluster that has thousands of TLS sessions. It ends with `N passed, M failed`.
+Then it kills the leader of a cluster that has thousands of TLS sessions. It repeats that with a 4096-bit key,
+whose handshakes together take longer than a client waits for one server. It ends with `N passed, M failed`.
 """
 
 import argparse
@@ -79,16 +80,22 @@ def storms(options: argparse.Namespace, config: Path, context: ssl.SSLContext) -
     return f"served in {seconds:.1f} s; p99 before: {alone:.1f} ms, beside busy loops: {busy:.1f} ms, during: {during:.1f} ms (ratios {ratios})"
 
 
-def failover(cluster: QuorateCluster, sessions: int) -> str:
+def failover(cluster: QuorateCluster, sessions: int, more_flags: str = "") -> str:
     def elections() -> int:
         logs = "".join(log.read_text() for log in Path(cluster.data).glob("n*/node.log"))
         return sum("became leader" in line and "group=g1" in line for line in logs.splitlines())
 
     before = elections()
-    flags = f"bench sessions --dir {cluster.data} --sessions {sessions} --tls --json"
+    flags = f"bench sessions --dir {cluster.data} --sessions {sessions} --tls --json {more_flags}"
     seen = json.loads(subprocess.check_output([cluster.binary, *flags.split()]))
     assert (seen["expired"], seen["counted_by_a_server"], elections() - before) == (0, sessions, 1), (seen, elections() - before)
     return f"{seen['struck']} reconnected in {seen['all_served_after_s']:.1f} s"
+
+
+def write_certificate(folder: str, bits: int) -> None:
+    request = f"openssl req -x509 -newkey rsa:{bits} -nodes -keyout key -out pem -subj /CN=localhost -addext subjectAltName=DNS:localhost"
+    request += " -addext basicConstraints=CA:FALSE"
+    subprocess.run(request.split(), cwd=folder, check=True, capture_output=True)
 
 
 def main() -> int:
@@ -101,9 +108,7 @@ def main() -> int:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     with tempfile.TemporaryDirectory() as folder:
-        request = "openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out pem -subj /CN=localhost -addext subjectAltName=DNS:localhost"
-        request += " -addext basicConstraints=CA:FALSE"
-        subprocess.run(request.split(), cwd=folder, check=True, capture_output=True)
+        write_certificate(folder, 2048)
         config = Path(folder, "up.toml")
         tls = f'certificate = "{folder}/pem"\nkey = "{folder}/key"\nclient_certificate = "none"\n'
         config.write_text(f"[zookeeper.tls]\n{tls}")
@@ -115,6 +120,9 @@ def main() -> int:
         os.environ.update(QUORATE_ADMIN_CA=f"{folder}/pem", QUORATE_ADMIN_NAME="localhost")
         with QuorateCluster(options.quorate, config=str(config)) as cluster:
             record.case(f"{options.sessions} TLS sessions survive a failover", failover, cluster, options.sessions)
+        write_certificate(folder, 4096)
+        with QuorateCluster(options.quorate, config=str(config)) as cluster:
+            record.case("clients that time out and retry are served", failover, cluster, options.clients, "--at-leader")
     return int(record.close())
 
 

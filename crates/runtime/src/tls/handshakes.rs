@@ -1,4 +1,4 @@
-//! Runs clients' TLS handshakes on worker threads. Each handshake takes up to a millisecond of CPU
+//! Runs clients' TLS handshakes on worker threads. Each handshake can take milliseconds of CPU
 //! time. Without the workers, thousands of reconnecting clients could delay heartbeats long enough
 //! to trigger an election.
 //!
@@ -12,11 +12,11 @@ use std::time::Duration;
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::slots::Slots;
 use crate::supervision::spawn_essential_thread;
 use crate::sync::{Mutex, lock};
 
@@ -32,7 +32,7 @@ const NICENESS: i32 = 5;
 
 /// Limits the number of concurrent handshakes. When many clients reconnect at once, this lets the
 /// first ones finish without competing with all the others.
-static SLOTS: Semaphore = Semaphore::const_new(64);
+static SLOTS: Slots = Slots::new(64);
 
 /// Completes the server's side of a handshake. The socket stays registered with the caller's runtime.
 pub(crate) async fn accept(
@@ -47,7 +47,7 @@ async fn complete_handshake(
     config: Arc<ServerConfig>,
 ) -> io::Result<TlsStream<TcpStream>> {
     timeout(TIMEOUT, socket.readable()).await??;
-    let slot = SLOTS.acquire().await;
+    let slot = SLOTS.acquire(&socket).await?;
     let mut handshake = TlsAcceptor::from(config).accept(socket);
     if let Ok(finished) = timeout(SLOT_TIME, &mut handshake).await {
         return finished;
@@ -73,7 +73,9 @@ fn next_worker() -> io::Result<Handle> {
 }
 
 fn start_worker() -> io::Result<Handle> {
-    let runtime = Builder::new_current_thread().enable_time().build()?;
+    // New clients and the input of running handshakes arrive through the global queue. They must
+    // not wait there behind signatures.
+    let runtime = Builder::new_current_thread().global_queue_interval(1).enable_time().build()?;
     let handle = runtime.handle().clone();
     spawn_essential_thread("tls handshakes", move || {
         // On Linux this affects only the calling thread.

@@ -5,6 +5,7 @@ mod failures;
 pub(crate) mod handshakes;
 mod inspect;
 mod reload;
+mod slots;
 mod subject;
 mod time;
 mod version1;
