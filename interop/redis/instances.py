@@ -10,6 +10,7 @@ import argparse
 import contextlib
 import functools
 import json
+import socket
 import subprocess
 import sys
 import time
@@ -317,6 +318,17 @@ def without_users_create_prints_a_url_that_works(binary: str) -> None:
         assert json.dumps(cluster.status()).count(str(login.password)) == cluster.said().count(str(login.password)) == 0
 
 
+def write_in_a_burst(url: str, clients: int) -> list[bytes]:
+    """Lets each client send its login and a large value at once. Returns their replies."""
+    login = urlsplit(url)
+    requests = f"AUTH {login.username} {login.password}\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000\r\n{'x' * 50_000}\r\n".encode()
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(socket.create_connection((login.hostname, login.port or REDIS), 300)) for _ in range(clients)]
+        for it in sockets:
+            it.sendall(requests)
+        return [it.makefile("rb").read(10) for it in sockets]
+
+
 def a_small_instance_slows_busy_clients_down(binary: str) -> None:
     """Each load has several times more input on its way than the buffers hold."""
     with QuorateCluster(binary) as cluster:
@@ -327,6 +339,8 @@ def a_small_instance_slows_busy_clients_down(binary: str) -> None:
                 load = f"-q -t set -r 5000 -c {clients} -P {pipeline} -d {value_bytes} -n {2 * clients * pipeline}"
                 done = subprocess.run(["redis-benchmark", "-u", url, *load.split()], capture_output=True, text=True, timeout=300, check=False)
                 assert done.returncode == 0 and "Error" not in done.stderr, (name, load, done.stderr)
+            replies = set(write_in_a_burst(url, 500))
+            assert replies == {b"+OK\r\n+OK\r\n"}, (name, replies)
 
 
 CASES: list[Callable[[InstanceCluster, Urls], None]] = [

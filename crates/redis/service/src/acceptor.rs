@@ -34,7 +34,8 @@ const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// In a cluster with users, a client that has not logged in after this long is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-const READ_BYTES: usize = 4 << 10;
+/// What is read beyond the login counts against the gateway's limit, and has had no turn.
+const READ_BYTES: usize = 512;
 
 /// What the service gives its acceptor.
 pub(super) struct AcceptorSetup {

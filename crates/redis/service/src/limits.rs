@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn the_default_limits_fit_the_share() {
         let it = ProcessLimits::within(&Config::default(), SMALL, 1_024);
-        let most = it.data_bytes * 5 / 4 + it.script_bytes + it.input_bytes + it.output_bytes;
+        let most = it.data_bytes * 5 / 4 + it.script_bytes + 2 * it.input_bytes + it.output_bytes;
         assert!(most < SMALL.memory_bytes && it.reply_bytes < it.output_bytes, "{it:?}");
         assert_eq!((it.memory_bytes, it.clients), (SMALL.memory_bytes, 200));
         assert_eq!(ProcessLimits::within(&Config::default(), SMALL, 256).descriptors(), 256);

@@ -41,6 +41,8 @@ pub(super) struct Sockets {
     received_bytes: Cell<usize>,
     taken: Notify,
     is_round_awaited: Cell<bool>,
+    /// Whether clients have an allowance, as they do at a gateway.
+    limits_reads: Cell<bool>,
     /// While clients have a small allowance, they read into this buffer, which has that capacity.
     small_buffer: RefCell<Option<BytesMut>>,
     /// All connections read into this shared buffer, so an idle connection needs no buffer of its
@@ -88,8 +90,14 @@ impl Sockets {
         self.requests.take()
     }
 
+    async fn next_round(&self) {
+        self.is_round_awaited.set(true);
+        self.taken.notified().await;
+    }
+
     /// Sets how much is read from one client before a round has seen it.
     pub(super) fn limit_reads(&self, bytes: usize) {
+        self.limits_reads.set(true);
         let limit = (bytes < 4 * READ_BYTES).then_some(bytes);
         if limit != self.read_limit() {
             self.small_buffer.replace(limit.map(BytesMut::with_capacity));
@@ -161,6 +169,10 @@ impl Sockets {
 
     /// Reads until the client closes its side of the connection.
     async fn read(&self, id: ConnectionId, channel: &Channel, socket: &Socket) -> io::Result<()> {
+        // The limit for reads does not count this client until a round has seen it.
+        if self.limits_reads.get() && !socket.is_link && !self.requests.borrow().is_empty() {
+            self.next_round().await;
+        }
         let mut unseen_bytes = 0;
         loop {
             while socket.is_throttled.get() {
@@ -175,8 +187,7 @@ impl Sockets {
                 // A round may be several yields away, and only a round can throttle the client.
                 Ok(_) if !socket.is_link && has_sent_enough => {
                     unseen_bytes = 0;
-                    self.is_round_awaited.set(true);
-                    self.taken.notified().await
+                    self.next_round().await
                 }
                 // Yield before reading more, so that the server can run and apply backpressure.
                 Ok(bytes) if bytes >= READ_BYTES || channel.may_hold_more() => {

@@ -22,6 +22,8 @@ const SCARCE_INPUT_BYTES_MAX: usize = 4 << 10;
 pub(super) struct Buffers {
     /// The sum of the connections' `counted_bytes`.
     pub(super) input_bytes: usize,
+    /// The part of it that relayed clients may have sent without a turn.
+    unpaced_bytes: usize,
     /// The memory for the subscriptions of all connections.
     pub(super) subscribed_bytes: usize,
     /// The output since the driver's round began, and when it did.
@@ -48,6 +50,10 @@ impl Buffers {
             false => connection.requests.memory_bytes() + queued + blocked,
         };
         self.input_bytes = self.input_bytes + bytes - connection.counted_bytes;
+        if connection.relay.is_some() {
+            self.unpaced_bytes += bytes.min(ALLOWANCE_MAX);
+            self.unpaced_bytes -= connection.counted_bytes.min(ALLOWANCE_MAX);
+        }
         connection.counted_bytes = bytes;
     }
 }
@@ -107,8 +113,12 @@ impl Server {
     }
 
     /// Returns the connection that must be closed, because the input of all clients is too large.
+    ///
+    /// Admitted requests fill most of the limit, and a gateway sends the first bytes of a new client
+    /// without asking. These bytes therefore have a second limit of the same size.
     pub(super) fn largest_over_limit(&self) -> Option<ConnectionId> {
-        if self.buffers.input_bytes <= self.config.limits.buffer_bytes {
+        let limit = self.config.limits.buffer_bytes;
+        if self.buffers.input_bytes - self.buffers.unpaced_bytes.min(limit) <= limit {
             return None;
         }
         self.connections.values().max_by_key(|it| (it.counted_bytes, it.id)).map(|it| it.id)

@@ -80,13 +80,18 @@ fn slow_senders_take_turns_and_only_a_stalled_one_is_disconnected() {
     );
 }
 
-/// Runs a script with room for eight requests of 1 MB. A line with `*` stands for twenty clients.
+/// Runs a script with room for eight requests of 1 MB.
 fn run_crowd(script: &str) {
+    run_crowd_within(8_500_000, script);
+}
+
+/// A line with `*` stands for twenty clients.
+fn run_crowd_within(buffer_bytes: usize, script: &str) {
     let lines = script.lines().flat_map(|line| {
         let clients = ('0'..='9').chain('a'..='j').take(if line.contains('*') { 20 } else { 1 });
         clients.map(|client| line.replace('*', &client.to_string()) + "\n")
     });
-    run_with(|config| config.limits.buffer_bytes = 8_500_000, &lines.collect::<String>());
+    run_with(|config| config.limits.buffer_bytes = buffer_bytes, &lines.collect::<String>());
 }
 
 #[test]
@@ -145,6 +150,41 @@ fn senders_pause_when_new_clients_take_their_room() {
          1y< +OK
          1z< +OK
          1*< +OK",
+    );
+}
+
+#[test]
+fn late_clients_of_a_gateway_do_not_push_admitted_requests_over_the_limit() {
+    let value = "x".repeat(15_000);
+    run_crowd_within(
+        1_000_000,
+        &format!(
+            "delay
+             3x streams 1 280000
+             3y streams 1 280000
+             3z streams 1 280000
+             wait 500
+             3*> SET k {value}
+             commit
+             wait 3000
+             3x< +OK
+             3y< +OK
+             3z< +OK
+             3*< +OK"
+        ),
+    );
+}
+
+#[test]
+fn the_clients_of_a_gateway_hold_at_most_twice_the_limit() {
+    let value = "x".repeat(3_000);
+    run_crowd_within(
+        60_000,
+        &format!(
+            "3*> MULTI; SET k {value}
+             3i< +OK +QUEUED
+             3j< +OK +QUEUED -OOM the requests of all clients exceed 60000 bytes..."
+        ),
     );
 }
 
