@@ -17,7 +17,8 @@ use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::tasks::{spawn_blocking, spawn_local};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
 use super::jwt::Signer;
 use super::message::GroupMessage;
@@ -36,14 +37,37 @@ const HASH_BYTES: usize = 32;
 
 /// How long a password waits for its turn. By then, its call has timed out.
 const WAIT_MAX: Duration = Duration::from_secs(7);
+/// A password that has waited this long lets newer ones go first. etcdctl gives up after 2 s.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+
+/// A semaphore whose overdue waiters share one place in its queue. In a plain queue that is longer
+/// than the clients' timeout, every client would give up before its turn, and the retries would keep
+/// the queue that long.
+struct Turns {
+    threads: Semaphore,
+    overdue: Semaphore,
+}
+
+impl Turns {
+    fn new(threads: usize) -> Self {
+        Self { threads: Semaphore::new(threads), overdue: Semaphore::new(1) }
+    }
+
+    async fn acquire(&self, overdue_after: Duration) -> Option<SemaphorePermit<'_>> {
+        if let Ok(turn) = timeout(overdue_after, self.threads.acquire()).await {
+            return turn.ok();
+        }
+        let _place = self.overdue.acquire().await.ok()?;
+        self.threads.acquire().await.ok()
+    }
+}
 
 /// Runs slow work on one of as many threads as there are cores. With more threads, a flood of
 /// logins would starve the rest of the node.
 async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
-        Semaphore::new(std::thread::available_parallelism().map_or(1, Into::into))
-    });
-    let _turn = tokio::time::timeout(WAIT_MAX, TURNS.acquire()).await.ok()?;
+    static TURNS: LazyLock<Turns> =
+        LazyLock::new(|| Turns::new(std::thread::available_parallelism().map_or(1, Into::into)));
+    let _turn = timeout(WAIT_MAX, TURNS.acquire(OVERDUE_AFTER)).await.ok()??;
     spawn_blocking(work).await.ok()
 }
 
@@ -125,7 +149,26 @@ fn matches(password: &str, hash: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_new_password_waits_behind_only_one_that_is_overdue() {
+        let turns = Turns::new(1);
+        let running = turns.acquire(Duration::MAX).await;
+        let [mut first, mut second, mut new] = [Duration::ZERO, Duration::ZERO, Duration::MAX]
+            .map(|overdue_after| Box::pin(turns.acquire(overdue_after)));
+        for waiter in [&mut first, &mut second, &mut new] {
+            assert!(waiter.now_or_never().is_none());
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            assert!(waiter.now_or_never().is_none());
+        }
+        drop(running);
+        for waiter in [first, new, second] {
+            assert!(waiter.now_or_never().flatten().is_some());
+        }
+    }
 
     /// KV-8: passwords can be verified against PBKDF2 hashes and against bcrypt hashes imported
     /// from etcd.
