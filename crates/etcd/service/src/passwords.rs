@@ -40,9 +40,9 @@ const WAIT_MAX: Duration = Duration::from_secs(7);
 /// A password that has waited this long lets newer ones go first. etcdctl gives up after 2 s.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
-/// A semaphore whose overdue waiters share one place in its queue. In a plain queue that is longer
-/// than the clients' timeout, every client would give up before its turn, and the retries would keep
-/// the queue that long.
+/// A semaphore that favours recent requests under overload. An overdue request moves to a second
+/// queue, from which requests return one at a time. With a single FIFO queue, clients would time out
+/// before their turn, and their retries would sustain the overload.
 struct Turns {
     threads: Semaphore,
     overdue: Semaphore,
