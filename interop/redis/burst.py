@@ -16,12 +16,11 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import redis
-from instance_cluster import HOST, REDIS, InstanceCluster, Record, at_port, connect, namespaces, wait_until
+from instance_cluster import HOST, PATIENCE_S, REDIS, InstanceCluster, Record, at_port, connect, namespaces, wait_until
 
 INSTANCE = "shop"
 VALUE = b"x" * 100_000
 WRITES_PER_CLIENT = 3
-TIMEOUT_S = 120
 
 
 def connect_clients(cluster: InstanceCluster, url: str, nodes: list[int], count: int) -> list[Any]:
@@ -47,7 +46,7 @@ def kill_during_burst(cluster: InstanceCluster, url: str, position: int, client_
     def write(client: Any) -> None:
         # Log in first, because handshakes would spread the writes out.
         client.ping()
-        start.wait(TIMEOUT_S)
+        start.wait(PATIENCE_S)
         with client:
             for _ in range(WRITES_PER_CLIENT):
                 client.set("value", VALUE)
@@ -55,7 +54,7 @@ def kill_during_burst(cluster: InstanceCluster, url: str, position: int, client_
 
     with ThreadPoolExecutor(client_count) as pool:
         writers = [pool.submit(write, it) for it in clients]
-        wait_until("the first replies", lambda: replies, TIMEOUT_S, 0.01)
+        wait_until("the first replies", lambda: replies, PATIENCE_S, 0.01)
         cluster.kill(victim)
         answered_before = len(replies)
     cluster.start(victim)
