@@ -31,6 +31,8 @@ pub const INSTANCES: u32 = 11;
 pub const VERSIONS: u32 = 12;
 /// Voters take scheduled backups, and backups can keep the authority.
 pub const SCHEDULED_BACKUPS: u32 = 13;
+/// The formats of the fifth release, which docs/internals/storage.md lists.
+pub const FIFTH_RELEASE: u32 = 14;
 
 /// The cluster's level, as far as this node knows it.
 #[derive(Clone, Debug)]
