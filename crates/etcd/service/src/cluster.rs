@@ -54,7 +54,7 @@ enum MemberChange {
 struct ClusterState<'a> {
     members: &'a List,
     table: &'a Table,
-    /// The connected members and workers, including this node.
+    /// The reachable members and workers, including this node.
     alive: BTreeSet<NodeId>,
     learners_max: usize,
     catalog: Catalog,
@@ -324,7 +324,7 @@ impl Api {
         for attempt in 0..ATTEMPTS {
             let may_get_ready = attempt < PROMOTE_ATTEMPTS;
             let now = self.progress().await?;
-            let Progress { roster, connected: mut alive, table, .. } = now;
+            let Progress { roster, heard: mut alive, table, .. } = now;
             let candidate = table.promotion.map(|promotion| promotion.candidate);
             if matches!(requested, MemberChange::Promote(id) if Some(*id) == candidate) {
                 return Ok(roster);

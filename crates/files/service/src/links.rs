@@ -18,10 +18,6 @@ use tokio::task::JoinHandle;
 use super::data_path::DataPath;
 use super::frames::{Frame, FrameReader, SendQueue};
 
-/// If sent data stays unacknowledged for this long, the node reconnects. Without this timeout,
-/// TCP's retransmission backoff could stall the connection for minutes.
-const STALL_MS: u32 = 10_000;
-
 /// A task that is aborted when this handle is dropped.
 pub(super) struct Task(JoinHandle<()>);
 
@@ -89,7 +85,7 @@ impl Writer {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            if let Ok(channel) = connector.connect(to, &address).await {
+            if let Ok(channel) = connector.connect_to_send(to, &address).await {
                 // The only thing that the member can send on this connection is a rejection. It is
                 // not reported here, because the control connection already reports it.
                 let mut rejection = [0];
@@ -116,7 +112,6 @@ impl Writer {
 
 impl Link {
     async fn write(&self, channel: &Channel) -> io::Result<Infallible> {
-        rustix::net::sockopt::set_tcp_user_timeout(channel.socket(), STALL_MS)?;
         loop {
             let is_sent = self.queue.borrow_mut().write_to(channel)?;
             if is_sent { self.queued.notified().await } else { channel.writable().await? }

@@ -62,7 +62,7 @@ pub(super) fn removal_guard(node: &StartContext<'_>, file_system: FileSystem) ->
 /// A member that is down has no readable replicas, so it can always be replaced.
 async fn is_any_running(own: NodeId, members: &MembershipHandle, nodes: &[NodeId]) -> bool {
     let Ok(progress) = members.now().await else { return true };
-    nodes.iter().any(|node| *node == own || progress.connected.contains(node))
+    nodes.iter().any(|node| *node == own || progress.heard.contains(node))
 }
 
 /// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.

@@ -483,7 +483,7 @@ fn start(
     let acceptor = Acceptor {
         data_dir: data_dir.clone(),
         certified: config.managed.then(|| Certified::start(&known)),
-        members: known,
+        members: known.clone(),
         auth: opened.auth,
         events: events.clone(),
         lanes,
@@ -504,7 +504,7 @@ fn start(
 
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
     let inputs = Inputs { inbox, events, completions, group_events };
-    let shared = Shared::new(storage, members);
+    let shared = Shared::new(storage, members, known);
     Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
 }
 

@@ -55,7 +55,7 @@ impl Chain {
                 && others.any(|node| chain.supervisor.name.key().can_run(&placement, *node));
             let membership = membership.clone();
             Box::pin(async move {
-                let connected = is_loss.then(|| membership.now())?.await.ok()?.connected;
+                let connected = is_loss.then(|| membership.now())?.await.ok()?.heard;
                 let is_running = |node: &NodeId| *node == own || connected.contains(node);
                 last_holders.iter().any(is_running).then_some(LAST_REPLICA)
             })

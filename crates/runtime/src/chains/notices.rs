@@ -33,7 +33,7 @@ impl Notices<'_> {
         let level = if notice == MemberNotice::Used { WORKERS } else { BOUNDED_WORK };
         let is_understood = self.supervisor.state.borrow().level >= level;
         let members: Vec<NodeId> =
-            self.shared.members.connected().into_iter().filter(|_| is_understood).collect();
+            self.shared.known.heard().into_iter().filter(|_| is_understood).collect();
         self.send(self.supervisor.placer.borrow().audience(&members, &self.link.peers()), notice);
     }
 

@@ -85,8 +85,7 @@ impl Proxy {
         placer.borrow_mut().set_replace_after(self.supervisor.limits.borrow().replace_after);
         let view = views.latest(name.name);
         let views = ViewKnowledge { view: view.as_ref(), is_current: views.is_current() };
-        let connected =
-            || shared.members.connected().into_iter().chain(self.link.peers()).collect();
+        let connected = || shared.known.heard().into_iter().chain(self.link.peers()).collect();
         let Some(edit) = placer.borrow_mut().plan(now, placement, views, connected) else { return };
         let chain = name.name;
         let membership = self.membership.clone();

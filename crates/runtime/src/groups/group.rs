@@ -29,6 +29,8 @@ pub struct Shared {
     pub(crate) storage: Option<Storage<RealDisk>>,
     /// The connections to the other members.
     pub members: members::Members,
+    /// Says which of them are reachable.
+    pub known: members::KnownMembers,
     /// Storage events that the groups have yet to receive.
     pub(crate) storage_events: Vec<StorageEvent>,
     /// The clock that all groups of the node share.
@@ -39,10 +41,14 @@ pub struct Shared {
 
 impl Shared {
     /// A worker has no `storage`.
-    pub fn new(storage: Option<Storage<RealDisk>>, members: members::Members) -> Self {
+    pub fn new(
+        storage: Option<Storage<RealDisk>>,
+        members: members::Members,
+        known: members::KnownMembers,
+    ) -> Self {
         let storage_events = Vec::new();
         let uptime = Uptime::start();
-        Self { storage, members, storage_events, uptime, has_time_stepped: false }
+        Self { storage, members, known, storage_events, uptime, has_time_stepped: false }
     }
 }
 

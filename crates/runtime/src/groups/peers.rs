@@ -42,8 +42,10 @@ pub struct Progress {
     pub roster: Roster,
     /// How far the groups have applied it.
     pub convergence: Convergence,
-    /// The other members to which this node has an open connection.
-    pub connected: BTreeSet<NodeId>,
+    /// The other members that this node has heard from lately.
+    pub heard: BTreeSet<NodeId>,
+    /// Those of them that it does not find at their listed addresses.
+    pub moved: BTreeSet<NodeId>,
     /// The placement table, which lists the workers too.
     pub table: Arc<Table>,
 }
@@ -120,7 +122,7 @@ impl Peers {
         status.node_role = Some(role);
         status.rack = placement.rack(self.node).to_owned();
         status.wiped = self.known.wiped();
-        let heard = self.known.connected().into_iter();
+        let heard = self.known.heard().into_iter();
         status.hears = (role != Role::Worker).then(|| heard.collect());
         status.unsteady = self.known.unsteady();
         status.workers = placement.workers().count();
@@ -209,9 +211,10 @@ impl Peers {
         };
         for waiting in self.waiting.extract_if(.., is_over) {
             let roster = tracker.roster().clone();
-            let connected = members.connected();
+            let heard = self.known.heard();
+            let moved = &heard & &members.dialling();
             let table = self.known.placement().table;
-            let _ = waiting.answer.send(Progress { roster, convergence, connected, table });
+            let _ = waiting.answer.send(Progress { roster, convergence, heard, moved, table });
         }
     }
 

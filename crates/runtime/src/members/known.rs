@@ -67,9 +67,16 @@ impl KnownMembers {
         breaks.iter().filter(|(_, times)| is_unsteady(times)).map(|(id, _)| *id).collect()
     }
 
-    /// The members whose messages arrive. A silent connection is closed after an election timeout.
-    pub fn connected(&self) -> BTreeSet<NodeId> {
+    /// The members that this node has heard from lately, which is the one meaning of "reachable".
+    /// An incoming connection is closed after an election timeout of silence. An outgoing one
+    /// proves nothing, because it stays open to a host that hangs.
+    pub fn heard(&self) -> BTreeSet<NodeId> {
         self.inbound.borrow().keys().copied().collect()
+    }
+
+    /// Whether a member is among [`Self::heard`].
+    pub fn hears(&self, member: NodeId) -> bool {
+        self.inbound.borrow().contains_key(&member)
     }
 
     pub(super) fn record_directory(&self, member: NodeId, directory: Incarnation) {
@@ -86,7 +93,7 @@ impl KnownMembers {
             placement.role(*id) == Some(Role::Voter)
                 && both.is_some_and(|(row, found)| row.registration.incarnation != *found)
         };
-        self.connected().into_iter().filter(is_wiped).collect()
+        self.heard().into_iter().filter(is_wiped).collect()
     }
 
     /// Whether the table lists this data directory as a worker's.

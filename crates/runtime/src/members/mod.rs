@@ -97,6 +97,9 @@ const KEEPALIVES: u32 = 4;
 const ADAPTIVE_KEEPALIVES: u32 = 10;
 /// The handshake timeout.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// A connection is closed if the other host acknowledges nothing for this long. After an outage,
+/// TCP's retransmission backoff could otherwise stall it for minutes.
+const UNACKNOWLEDGED_MS_MAX: u32 = 10_000;
 /// A connection is treated as refused if it closes within this time.
 const REFUSED_WITHIN: Duration = Duration::from_millis(200);
 /// For this long after the first attempt, a closed port is tried again after [`EAGER_PAUSE`]. Nodes
@@ -245,11 +248,12 @@ impl Members {
             .collect()
     }
 
-    /// The members to which this node has an open connection.
-    pub fn connected(&self) -> BTreeSet<NodeId> {
+    /// The members at whose addresses this node gets no connection. The others may be dead too:
+    /// see [`KnownMembers::heard`].
+    pub(crate) fn dialling(&self) -> BTreeSet<NodeId> {
         let connections = self.connections.borrow();
-        let open = connections.iter().filter(|(_, outbound)| outbound.outbox.borrow().is_some());
-        open.map(|(to, _)| *to).collect()
+        let closed = connections.iter().filter(|(_, outbound)| outbound.outbox.borrow().is_none());
+        closed.map(|(to, _)| *to).collect()
     }
 
     /// The members that currently reject this node's connections, and the reason that each one
@@ -389,7 +393,7 @@ impl Dialler {
         let mut refused = 0;
         let eager_until = Instant::now() + EAGER_FOR;
         loop {
-            match self.connector.connect(self.to, &self.address).await {
+            match self.connector.connect_to_send(self.to, &self.address).await {
                 Ok(channel) => {
                     logged = None;
                     let begun = Instant::now();
@@ -504,6 +508,14 @@ impl Connector {
             Box::pin(second_session::dial(channel, config.current(), name)).await
         };
         tokio::time::timeout(HELLO_TIMEOUT, handshakes).await?
+    }
+
+    /// Like [`Self::connect`], for a connection on which this node only sends. No reply can time out
+    /// there, so the kernel must notice a silent host.
+    pub async fn connect_to_send(&self, to: NodeId, address: &str) -> io::Result<Channel> {
+        let channel = self.connect(to, address).await?;
+        rustix::net::sockopt::set_tcp_user_timeout(channel.socket(), UNACKNOWLEDGED_MS_MAX)?;
+        Ok(channel)
     }
 
     async fn greet(&self, to: NodeId, channel: Channel) -> io::Result<Channel> {

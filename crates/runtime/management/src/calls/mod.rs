@@ -326,14 +326,17 @@ impl Calls {
     fn choose_relay(&self, shared: &Shared) {
         let client = self.reporter.client();
         let voters = client.members.roster().voters();
-        let mut connected = self.link.peers().into_iter().chain(shared.members.connected());
+        let mut connected = self.link.peers().into_iter().chain(shared.known.heard());
         let relay = connected.find(|peer| voters.contains(peer));
         client.relay.set(relay.filter(|_| !voters.contains(&client.own)));
     }
 
     fn reconcile(&mut self, shared: &Shared) {
         for (to, message) in self.out.drain(..) {
-            let left = self.link.send(to, &message) || shared.members.push(to, CALLS, &message);
+            // A silent member would run the call whenever it wakes up.
+            let may_send = shared.known.hears(to) || !matches!(message, Message::Call(_));
+            let left = self.link.send(to, &message)
+                || may_send && shared.members.push(to, CALLS, &message);
             if let (false, Message::Call(call)) = (left, &message) {
                 self.caller.not_sent(to, call);
             }

@@ -71,7 +71,7 @@ impl Enrolment {
         if !self.files.is_certified(host_of(&listed.address)) {
             return self.renew_own(None).await.ok();
         }
-        client.members.connected().is_empty().then_some(())?;
+        client.members.heard().is_empty().then_some(())?;
         for voter in self.other_voters() {
             if let Ok(Renewed { certificates, .. }) =
                 self.ask(voter, self.request(None).ok()?).await

@@ -30,7 +30,7 @@ impl Roles {
         let role = placement.role(node)?;
         let voters = placement.roster.voters();
         let request = Request::Holdings(node);
-        let others = self.ask(&voters & &client.members.connected(), &request, TIMEOUT);
+        let others = self.ask(&voters & &client.members.heard(), &request, TIMEOUT);
         let own = async {
             match voters.contains(&client.own) {
                 true => tokio::time::timeout(TIMEOUT, self.holdings(node)).await.ok(),
@@ -46,7 +46,7 @@ impl Roles {
     pub(super) async fn give_up_leadership(&self) -> Option<()> {
         let client = &self.node.client;
         let placement = Some(self.placement()).filter(|it| it.is_draining(client.own))?;
-        let connected = client.members.connected();
+        let connected = client.members.heard();
         for group in client.inbox.status().await?.groups {
             let voters = group.followers.iter().filter(|it| group.voters.contains(&it.id));
             let followers = voters.map(|it| (it.id, LogIndex(it.matched)));

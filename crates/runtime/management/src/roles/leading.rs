@@ -56,7 +56,7 @@ impl Roles {
         let client = &self.node.client;
         let members = client.members.roster().members;
         if let Some(own) = members.get(&client.own).filter(|_| members.len() > 1)
-            && client.members.connected().is_empty()
+            && client.members.heard().is_empty()
         {
             tracing::warn!(
                 address = own.address,
@@ -133,10 +133,10 @@ impl Roles {
     /// node cannot answer it, and so would never receive the roster with that address.
     async fn find_moved_members(&self) -> Option<()> {
         let client = &self.node.client;
-        let Progress { roster, connected: reached, .. } = self.node.membership.now().await.ok()?;
-        let heard = client.members.connected();
-        let moved = *heard.difference(&reached).find(|it| roster.members.contains_key(it))?;
-        let reports = self.ask(&heard & &reached, &Request::RosterReport, TIMEOUT).await;
+        let Progress { roster, heard, moved, .. } = self.node.membership.now().await.ok()?;
+        let witnesses = &heard - &moved;
+        let moved = moved.into_iter().find(|it| roster.members.contains_key(it))?;
+        let reports = self.ask(witnesses, &Request::RosterReport, TIMEOUT).await;
         let is_newer =
             |body: &_| RosterReport::from_bytes(body).is_ok_and(|it| it.version > roster.version);
         let (witness, _) = reports.into_iter().find(|(_, body)| is_newer(body))?;

@@ -121,14 +121,14 @@ impl Roles {
     }
 
     pub(super) fn heard(&self) -> BTreeSet<NodeId> {
-        let mut heard = self.node.client.members.connected();
+        let mut heard = self.node.client.members.heard();
         heard.extend(self.node.links.peers());
         heard
     }
 
     pub(super) fn record_silences(&self) {
         let client = &self.node.client;
-        let mut connected = client.members.connected();
+        let mut connected = client.members.heard();
         connected.insert(client.own);
         self.silences.borrow_mut().record(self.now(), &client.members.roster(), &connected);
     }

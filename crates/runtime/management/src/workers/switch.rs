@@ -68,7 +68,7 @@ impl Switch {
     fn to_ask(&self) -> BTreeMap<NodeId, String> {
         let own = self.connector.identity().node;
         let mut members = self.known.roster().members;
-        let connected = self.known.connected();
+        let connected = self.known.heard();
         let has_left = members.remove(&own).is_none();
         members.retain(|id, _| has_left || !connected.contains(id));
         let is_alone = connected.is_empty() && !members.is_empty();

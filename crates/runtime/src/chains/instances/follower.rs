@@ -161,7 +161,7 @@ impl Follower {
             roles.contains(&Some(Role::Worker)) && !roles.contains(&Some(Role::Voter))
         };
         let unseen = placement.table.nodes.keys().copied().filter(is_unseen);
-        let connected = shared.members.connected().into_iter().chain(self.link.peers());
+        let connected = shared.known.heard().into_iter().chain(self.link.peers());
         connected.chain(unseen).chain([self.node]).collect()
     }
 

@@ -184,7 +184,8 @@ impl World {
     fn plan(&mut self, node: NodeId, volatile_state: &mut VolatileState) {
         let mut reachable =
             BTreeSet::from_iter(self.nodes().filter(|it| self.peers.process(*it).is_some()));
-        reachable.retain(|other| !self.peers.network().is_cut(*other, node));
+        reachable
+            .retain(|it| !self.peers.is_paused(*it) && !self.peers.network().is_cut(*it, node));
         let placement = &self.placement;
         let views = &volatile_state.views;
         let room = &self.room;

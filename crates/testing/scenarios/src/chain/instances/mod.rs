@@ -163,10 +163,13 @@ fn take_down_shard(world: &mut World) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Keeps the node of a head down. Afterwards it has no head, so others must step down.
+/// Keeps the node of a head down or silent. Afterwards it has no head, so others must step down.
 fn take_down_node(world: &mut World) -> Result<(), Failure> {
     let node: NodeId = world.shard(1).map(|shard| shard.primary).unwrap_or_default();
-    world.crash(node);
+    match world.random.chance_ppm(500_000) {
+        true => world.crash(node),
+        false => world.peers.pause(node),
+    }
     world.pass(2 * OUTAGE)?;
     if let Some((chain, ..)) = world.instances().chains().find(|(.., shard)| shard.primary == node)
     {
