@@ -465,8 +465,7 @@ where
         }
         let group_members = self.group_members();
         let leader = raft.node();
-        let asleep = raft.is_hibernating();
-        let view = View { leader, now: &group_members, wanted, may_part, asleep };
+        let view = View { leader, now: &group_members, wanted, may_part };
         let request = match next_act(view, |node| raft.has_caught_up(now, node)) {
             None => return,
             Some(LeaderAction::HandOver(to)) => ReplicaRequest::Transfer(Some(to)),

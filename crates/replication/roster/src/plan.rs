@@ -10,6 +10,9 @@
 //! old voters stay until a majority of the new voters have caught up. A single joint change then
 //! switches to the new voters. New voters that are still lagging are promoted later.
 //!
+//! A voter also stays until a majority of the remaining ones answers the leader. A membership counts
+//! as soon as it is appended, so a group that needs a silent voter could not even undo the change.
+//!
 //! If the leader itself is being removed, it transfers leadership first. That way, members are
 //! removed by a leader that stays in the group and can notify them. Members are removed from the
 //! system group last, because the leaders of the other groups need the system group to confirm the
@@ -81,25 +84,12 @@ pub struct View<'a> {
     pub wanted: &'a Roster,
     /// Whether members may be removed from the group at this point.
     pub may_part: bool,
-    /// Whether the group is hibernating. If so, its leader receives no responses from the
-    /// followers.
-    pub asleep: bool,
 }
 
 /// Returns the leader's next action, or `None` if the leader has nothing left to do or must wait.
 /// `has_caught_up` reports whether another member is reachable and nearly up to date.
 pub fn next_act(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Option<LeaderAction> {
-    let View { now, wanted, .. } = view;
-    let act = step_towards(view, has_caught_up);
-    if let Some(act) = &act {
-        check_step(view, act);
-    }
-    // If the group is hibernating, wake it by requesting the final membership ahead of time.
-    let wake = view.asleep && view.may_part && convergence(now, wanted) != Convergence::Complete;
-    let all = || {
-        LeaderAction::Change(GroupMembers { voters: wanted.voters(), learners: wanted.observers() })
-    };
-    act.or_else(|| wake.then(all))
+    step_towards(view, has_caught_up).inspect(|act| check_step(view, act))
 }
 
 /// Asserts the order of the steps that the module describes.
@@ -140,6 +130,10 @@ fn step_towards(view: View<'_>, has_caught_up: impl Fn(NodeId) -> bool) -> Optio
     let ready = |node: &&NodeId| now.voters.contains(node) || has_caught_up(**node);
     let ready: BTreeSet<NodeId> = voters.iter().filter(ready).copied().collect();
     if ready.len() <= voters.len() / 2 {
+        return None;
+    }
+    let answering = ready.iter().filter(|node| **node == leader || has_caught_up(**node)).count();
+    if !now.voters.is_subset(&voters) && answering <= ready.len() / 2 {
         return None;
     }
     let staying = &voters & &now.voters;
@@ -191,7 +185,7 @@ mod tests {
         for (name, leader, now, wanted, ready, may_part, expected) in cases {
             let leader = NodeId(*leader);
             let may_part = *may_part;
-            let view = View { leader, now, wanted, may_part, asleep: false };
+            let view = View { leader, now, wanted, may_part };
             let act = next_act(view, |node| set(ready).contains(&node));
             assert_eq!(&act, expected, "{name}");
         }
@@ -238,7 +232,7 @@ mod tests {
                 1,
                 group_members(&[1, 2, 3, 4, 5], &[]),
                 roster(&[1, 2, 3], &[4]),
-                &[],
+                &[2],
                 true,
                 change(&[1, 2, 3], &[4]),
             ),
@@ -266,20 +260,11 @@ mod tests {
             (
                 "to one that is there",
                 1,
-                group_members(&[1, 2, 3], &[]),
-                roster(&[2, 3], &[]),
-                &[3],
+                group_members(&[1, 2, 3, 4], &[]),
+                roster(&[2, 3, 4], &[]),
+                &[3, 4],
                 true,
                 hand_over(3),
-            ),
-            (
-                "to one of which it has not heard",
-                1,
-                group_members(&[1, 2, 3], &[]),
-                roster(&[2, 3], &[]),
-                &[],
-                true,
-                hand_over(2),
             ),
             (
                 "to be an observer",
@@ -308,8 +293,21 @@ mod tests {
                 true,
                 change(&[1, 2, 3, 4, 6], &[5]),
             ),
-            ("then one of them leads", 1, six(), new(), &[2, 6], true, hand_over(6)),
+            ("then one of them leads", 1, six(), new(), &[2, 4, 6], true, hand_over(4)),
             ("and removes the old ones", 6, six(), new(), &[4], true, change(&[4, 6], &[5])),
+        ]);
+    }
+
+    #[test]
+    fn a_voter_stays_while_the_others_need_a_silent_one() {
+        let three = || group_members(&[1, 2, 3], &[]);
+        let voters = |ids| roster(ids, &[]);
+        check(&[
+            ("n3 is silent", 1, three(), voters(&[1, 3]), &[2], true, None),
+            ("a leader keeps leading", 2, three(), voters(&[1, 3]), &[1], true, None),
+            ("n3 is back", 1, three(), voters(&[1, 3]), &[2, 3], true, change(&[1, 3], &[])),
+            ("n3 itself leaves", 1, three(), voters(&[1, 2]), &[2], true, change(&[1, 2], &[])),
+            ("both leave", 1, three(), voters(&[1]), &[2], true, change(&[1], &[])),
         ]);
     }
 

@@ -79,7 +79,7 @@ impl GroupsModel {
         let may_part = group != HOLDER || others_are_through || !self.holder_waits;
         let late = NodeId(self.pick(10) as u64);
         let wanted = &self.wanted;
-        let view = View { leader, now: &group_members, wanted, may_part, asleep: false };
+        let view = View { leader, now: &group_members, wanted, may_part };
         match next_act(view, |node| node != late) {
             None => {}
             Some(LeaderAction::HandOver(to)) => {
