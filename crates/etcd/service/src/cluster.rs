@@ -92,17 +92,13 @@ impl ClusterState<'_> {
         if all_are_there { Ok(()) } else { Err(Refusal::Unhealthy) }
     }
 
-    /// etcd's strict reconfiguration check for removing a voter.
+    /// The part of etcd's check for removing a voter that has its own error. The controller's guard
+    /// checks that the others are reachable.
     fn check_remove_voter(&self, leaving: NodeId) -> Result<(), Refusal> {
         let rest = || self.voters().filter(|(id, _)| **id != leaving);
         let quorum = rest().count() / 2 + 1;
         if rest().filter(|(_, member)| has_started(member)).count() < quorum {
             return Err(Refusal::MemberNotEnoughStarted);
-        }
-        let there = rest().filter(|(id, _)| self.alive.contains(id)).count();
-        // Removing an unreachable member cannot cause a loss of quorum.
-        if self.alive.contains(&leaving) && there < quorum {
-            return Err(Refusal::Unhealthy);
         }
         Ok(())
     }
@@ -354,9 +350,6 @@ impl Api {
                 Err(NotChanged::OtherVersion | NotChanged::InProgress) => {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
-                Err(NotChanged::NoQuorum) if goal == Goal::Complete && may_get_ready => {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
                 Err(reason) => return Err(not_changed(reason, goal)),
             }
         }
@@ -421,7 +414,6 @@ mod tests {
             ("v v v l-", &[1, 2], add(9, false), Some(Refusal::Unhealthy)),
             ("v v v", &[1, 2, 3], remove(3), None),
             ("v v v", &[1, 2], remove(3), None),
-            ("v v v", &[1, 2], remove(2), Some(Refusal::Unhealthy)),
             ("v v v", &[1, 2, 3], remove(9), Some(Refusal::MemberNotFound)),
             ("v", &[1], remove(1), Some(Refusal::MemberNotEnoughStarted)),
             ("v v-", &[1], remove(1), Some(Refusal::MemberNotEnoughStarted)),

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_runtime::groups::Inbox;
-use quorate_runtime::membership::{MembershipHandle, RemovalGuard};
 use quorate_runtime::query::Query;
-use quorate_runtime::service::StartContext;
+use quorate_runtime::service::Departure;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -35,34 +34,23 @@ const UNDRAINED: &str =
 const UNKNOWN: &str = "the file service cannot tell whether the member holds the only replica of \
     some chunks; see `quorate status`";
 
-/// Refuses to remove a running member that holds the only replica of a chunk, or may hold one.
-pub(super) fn removal_guard(node: &StartContext<'_>, file_system: FileSystem) -> RemovalGuard {
-    let own = node.node();
-    let inbox = node.inbox.clone();
-    let members = node.membership.clone();
-    Box::new(move |removed| {
-        let inbox = inbox.clone();
-        let members = members.clone();
-        let file_system = file_system.clone();
-        Box::pin(async move {
-            let loses = async {
-                match inbox.query(GROUP, Query::own(IsUsed)).await?.as_bool()? {
-                    true => file_system.would_lose_data(removed.clone()).await.ok(),
-                    false => Some(false),
-                }
-            };
-            match timeout(GUARD_TIMEOUT, loses).await {
-                Ok(Some(loses)) => loses.then_some(UNDRAINED),
-                _ => is_any_running(own, &members, &removed).await.then_some(UNKNOWN),
-            }
-        })
-    })
-}
-
-/// A member that is down has no readable replicas, so it can always be replaced.
-async fn is_any_running(own: NodeId, members: &MembershipHandle, nodes: &[NodeId]) -> bool {
-    let Ok(progress) = members.now().await else { return true };
-    nodes.iter().any(|node| *node == own || progress.heard.contains(node))
+/// Objects if the leaving members hold the only replica of a chunk, or may hold one.
+pub(super) async fn loss_by(
+    inbox: &Inbox,
+    file_system: &FileSystem,
+    departure: &Departure,
+) -> Option<&'static str> {
+    let leaving = departure.leaving.iter().copied().collect();
+    let loses = async {
+        match inbox.query(GROUP, Query::own(IsUsed)).await?.as_bool()? {
+            true => file_system.would_lose_data(leaving).await.ok(),
+            false => Some(false),
+        }
+    };
+    match timeout(GUARD_TIMEOUT, loses).await {
+        Ok(Some(loses)) => loses.then_some(UNDRAINED),
+        _ => Some(UNKNOWN),
+    }
 }
 
 /// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.

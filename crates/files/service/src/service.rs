@@ -22,7 +22,7 @@ use quorate_runtime::members::Lane;
 use quorate_runtime::net::{Port, PortOptions};
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
-    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
@@ -39,7 +39,7 @@ use super::disks::Disks;
 use super::http::s3::Keyring;
 use super::http::{Access, redirects, scope};
 use super::master_queue::MasterQueue;
-use super::queries::{catch_up, holdings, removal_guard};
+use super::queries::{catch_up, holdings, loss_by};
 use super::scratch::{LoadError, load_snapshot};
 use super::scrub_file::ScrubFile;
 use super::thread::{Setup, start_on_first_use};
@@ -202,7 +202,6 @@ fn start(
         .map(|(listen, own)| reachable(&listen.to_string(), &own.member))
         .unwrap_or_default();
     let namespace = if let Some(queue) = queue {
-        node.membership.add_guard(removal_guard(node, file_system.clone()));
         let namespace = NamespaceBudget::open(node, page_files, budget.namespace.clone())?;
         let adapter = MasterAdapter::start(
             node,
@@ -210,7 +209,7 @@ fn start(
             address,
             (shared.clone(), queue),
             requests,
-            file_system,
+            file_system.clone(),
             namespace.clone(),
         );
         let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
@@ -225,7 +224,7 @@ fn start(
             let url = redirects::url(&address, config.tls.is_some());
             node.published.send_modify(|all| _ = all.insert(DESCRIPTOR.name.into(), url));
         }
-        worker::start(node, address, shared.clone(), requests, file_system);
+        worker::start(node, address, shared.clone(), requests, file_system.clone());
         None
     };
 
@@ -256,7 +255,7 @@ fn start(
         }),
     );
     let inbox = node.inbox.clone();
-    let running = RunningFiles { shared, inbox, files, scrub_file, namespace };
+    let running = RunningFiles { shared, inbox, file_system, files, scrub_file, namespace };
     running.reconfigure(config);
     Ok(Box::new(running))
 }
@@ -264,6 +263,8 @@ fn start(
 struct RunningFiles {
     shared: Arc<Shared>,
     inbox: Inbox,
+    file_system: FileSystem,
+    /// The same, if this node serves clients.
     files: Option<FileSystem>,
     scrub_file: Arc<ScrubFile>,
     namespace: Option<NamespaceBudget>,
@@ -287,6 +288,10 @@ impl Running for RunningFiles {
 
     fn catch_up(&self) -> LocalFuture<'_, bool> {
         Box::pin(catch_up(&self.inbox))
+    }
+
+    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+        Box::pin(loss_by(&self.inbox, &self.file_system, departure))
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {

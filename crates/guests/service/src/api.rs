@@ -28,6 +28,7 @@ use quorate_guests::{
 };
 use quorate_runtime::budget::{Meter, Taken};
 use quorate_runtime::query::{PendingQuery, Query};
+use quorate_runtime::service::Departure;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
@@ -45,6 +46,8 @@ pub(super) enum Call {
     Logs(usize),
     /// Asks how many replicas are on a node. It names no guest.
     Holdings(NodeId),
+    /// Asks whether a guest would lose its last replica. It names no guest.
+    IsLoss(Departure),
 }
 
 /// A request that moves a module or an image.

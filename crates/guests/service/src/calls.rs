@@ -145,11 +145,12 @@ impl Member {
 
     fn query(&self, mut pending: PendingQuery) {
         let Some((name, call)) = take_call(&mut pending) else { return };
-        let is_local = matches!(call, Call::Logs(_)) && self.local_guests.guest(&name).is_some();
+        let is_local = matches!(call, Call::IsLoss(_))
+            || matches!(call, Call::Logs(_)) && self.local_guests.guest(&name).is_some();
         if let Some(outage) = self.shared.outage.get().filter(|_| !is_local) {
             return pending.answer(Some(refusal(503, &outage.to_string())));
         }
-        if !self.is_open && !matches!(call, Call::Holdings(_) | Call::Names) {
+        if !self.is_open && !matches!(call, Call::Holdings(_) | Call::IsLoss(_) | Call::Names) {
             return pending.answer(
                 self.local_guests.config.listen.map(|_| rejected(&Rejection::Unavailable)),
             );
@@ -181,6 +182,15 @@ async fn execute(
         Call::Holdings(node) => {
             shared.catch_up(local_guests).await?;
             return Ok(shared.replicas_on(node).into());
+        }
+        Call::IsLoss(departure) => {
+            // Without a leader, the last known views must do.
+            _ = shared.catch_up(local_guests).await;
+            let guests = shared.guests.borrow();
+            let mut records = guests.values().map(|it| &it.record).filter(|it| it.has_replicas());
+            return Ok(records
+                .any(|it| departure.takes_last_of(it.view.serving().map(|it| it.node)))
+                .into());
         }
         Call::Memory(answer) => {
             _ = answer.send(local_guests.budget.modules.clone());

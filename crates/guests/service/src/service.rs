@@ -20,7 +20,7 @@ use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
 use quorate_runtime::query::Query;
 use quorate_runtime::service::{
-    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
@@ -42,6 +42,7 @@ const LANE: Lane = Lane(4);
 const QUEUED_MAX: usize = 4_096;
 /// The counts of the other services wait for this one.
 const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(600);
+const GUARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The fixed facts about the service. Backups save each guest through its own route.
 pub const DESCRIPTOR: Descriptor = Descriptor {
@@ -208,6 +209,17 @@ impl Running for RunningGuests {
 
     fn close(&self) {
         self.edges.iter().for_each(JoinHandle::abort);
+    }
+
+    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+        Box::pin(async move {
+            let query = Query::own((String::new(), api::Call::IsLoss(departure.clone())));
+            let is_loss =
+                timeout(GUARD_TIMEOUT, self.inbox.query(GROUP, query)).await.ok()??.as_bool()?;
+            is_loss.then_some(
+                "the member holds the only replica of a guest; run `quorate node drain ID` first",
+            )
+        })
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {

@@ -25,7 +25,7 @@ use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::Port;
 use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
-    Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
+    Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
 use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
@@ -381,6 +381,10 @@ impl Running for RunningRedis {
 
     fn back_up<'a>(&'a self, status: &'a NodeStatus) -> LocalFuture<'a, io::Result<Option<File>>> {
         Box::pin(self.default.chain.back_up(status))
+    }
+
+    fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+        Box::pin(async { self.default.chain.loss_by(departure) })
     }
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use quorate_contracts::NodeId;
+use quorate_roster::{Convergence, Departure, List};
 use thiserror::Error;
 
+use crate::operation::Operation;
 use crate::{Impairment, Survey};
 
 /// With fewer voters, the others are no majority.
@@ -20,6 +22,17 @@ pub enum Loss {
         /// Whether the operator accepts an outage of a cluster that has too few voters.
         allow_downtime: bool,
     },
+}
+
+/// A change of the members that a client asks for, by whatever verb or protocol.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberChange<'a> {
+    /// The members afterwards.
+    pub members: &'a List,
+    /// The stage that the groups must be able to reach with the nodes that run.
+    pub stage: Convergence,
+    /// The nodes that run and try to connect, but are not members yet.
+    pub applicants: &'a BTreeSet<NodeId>,
 }
 
 /// Why it is not safe.
@@ -40,21 +53,69 @@ pub enum Obstacle {
     Behind(NodeId),
     #[error("{0} is becoming a voter")]
     Promoting(NodeId),
+    #[error("a rolling restart is under way")]
+    Restarting,
     #[error("{0}")]
     Shortfall(String),
 }
 
 /// Checks that the cluster keeps its majority and its data without a node.
 pub fn may_lose(survey: Survey<'_>, node: NodeId, loss: Loss) -> Result<(), Obstacle> {
+    let mut others = survey.view.placement.roster.voters();
+    others.remove(&node);
     match loss {
-        Loss::Vote => keeps_majority(survey, node),
+        Loss::Vote => keeps_majority(survey, &others, well_nodes(survey)),
         Loss::Process { allow_downtime } => {
             check_voters(survey, node, allow_downtime)?;
             is_whole(survey, Some(node))?;
-            let cut = cut_links(survey, node).into_iter().next();
+            let cut = cut_links(survey, &others).into_iter().next();
             cut.map_or(Ok(()), |(deaf, unheard)| Err(Obstacle::Cut(deaf, unheard)))
         }
     }
+}
+
+/// Checks that a change of the members can finish, and leaves a majority that is well. The survey
+/// must have asked the members. For their data, see [`departure`].
+pub fn may_change(survey: Survey<'_>, change: MemberChange<'_>) -> Result<(), Obstacle> {
+    let roster = &survey.view.placement.roster;
+    let old = roster.voters();
+    let new =
+        BTreeSet::from_iter(change.members.iter().filter(|(_, it)| it.votes).map(|(id, _)| *id));
+    let is_ready = |node: &NodeId| {
+        old.contains(node) || change.applicants.contains(node) || survey.has_converged(*node)
+    };
+    let late = Vec::from_iter(new.iter().copied().filter(|node| !is_ready(node)));
+    match (change.stage, late.first()) {
+        (Convergence::Complete, Some(node)) => return Err(Obstacle::Behind(*node)),
+        (Convergence::Settled, _) if 2 * late.len() >= new.len() => {
+            return Err(Obstacle::NoMajority);
+        }
+        _ => {}
+    }
+    let mut well = &well_nodes(survey) | change.applicants;
+    // A new address may be wrong. That is the operator's risk only while all voters are well.
+    let mut moving = &(&old & &new) & &well;
+    moving.retain(|it| {
+        !old.is_subset(&well) && roster.members[it].address != change.members[it].address
+    });
+    if moving.is_empty() && !old.difference(&new).any(|node| survey.is_up(*node)) {
+        return Ok(());
+    }
+    if let Some(Operation::Restart(_)) = Operation::current(survey.view) {
+        return Err(Obstacle::Restarting);
+    }
+    well.retain(|node| !moving.contains(node));
+    keeps_majority(survey, &new, well)
+}
+
+/// What the services must check before the members change, unless all running ones stay.
+pub fn departure(survey: Survey<'_>, members: &List) -> Option<Departure> {
+    let placement = survey.view.placement;
+    let running = placement.addresses().into_keys().filter(|node| survey.is_up(*node));
+    let leaves =
+        |it: &NodeId| placement.roster.members.contains_key(it) && !members.contains_key(it);
+    let (leaving, staying): (BTreeSet<_>, _) = running.partition(leaves);
+    (!leaving.is_empty()).then_some(Departure { leaving, staying })
 }
 
 /// Checks that the other voters would be a majority, if they were all well.
@@ -68,16 +129,21 @@ pub(crate) fn check_voters(
     if stops_cluster && !allow_downtime { Err(Obstacle::TooFewVoters) } else { Ok(()) }
 }
 
-fn keeps_majority(survey: Survey<'_>, node: NodeId) -> Result<(), Obstacle> {
-    let mut staying = survey.view.placement.roster.voters();
-    staying.remove(&node);
-    let is_well = |id: &&NodeId| survey.reports.get(id).is_some_and(|it| it.impairment.is_none());
-    let mut well = BTreeSet::from_iter(staying.iter().filter(is_well).copied());
+fn well_nodes(survey: Survey<'_>) -> BTreeSet<NodeId> {
+    survey.reports.iter().filter(|(_, it)| it.impairment.is_none()).map(|(id, _)| *id).collect()
+}
+
+fn keeps_majority(
+    survey: Survey<'_>,
+    staying: &BTreeSet<NodeId>,
+    mut well: BTreeSet<NodeId>,
+) -> Result<(), Obstacle> {
+    well.retain(|node| staying.contains(node));
     let is_majority = |well: &BTreeSet<_>| well.len() > staying.len() / 2 || staying.is_empty();
     if !is_majority(&well) {
         return Err(Obstacle::NoMajority);
     }
-    for (deaf, unheard) in cut_links(survey, node) {
+    for (deaf, unheard) in cut_links(survey, staying) {
         if well.contains(&unheard) && well.remove(&deaf) && !is_majority(&well) {
             return Err(Obstacle::Cut(deaf, unheard));
         }
@@ -85,10 +151,10 @@ fn keeps_majority(survey: Survey<'_>, node: NodeId) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// The pairs of other voters that both answer, although the first does not hear the second.
-fn cut_links(survey: Survey<'_>, except: NodeId) -> Vec<(NodeId, NodeId)> {
+/// The pairs of staying voters that both answer, although the first does not hear the second.
+fn cut_links(survey: Survey<'_>, staying: &BTreeSet<NodeId>) -> Vec<(NodeId, NodeId)> {
     let voters = survey.view.placement.roster.voters();
-    let others = || survey.reports.iter().filter(|(id, _)| voters.contains(id) && **id != except);
+    let others = || survey.reports.iter().filter(|(id, _)| staying.contains(id));
     // A build without a controller lists no member.
     let listeners = others().filter(|(_, report)| !report.hears.is_disjoint(&voters));
     let mut cut = Vec::new();

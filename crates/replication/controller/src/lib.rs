@@ -12,13 +12,13 @@
 //! 1. Any view may be out of date. So each change names the versions that it was derived from, and
 //!    the system group refuses it if they have changed.
 //! 2. An operation's progress is replicated. A new leader needs nothing from the old one.
-//! 3. Operations that lower redundancy run one at a time, and each step passes [`guard::may_lose`].
+//! 3. Operations that lower redundancy run one at a time, and each step passes the [`guard`].
 //!
 //! | file | what it decides |
 //! | --- | --- |
 //! | `survey` | nothing: it holds the inputs |
 //! | `controller` | which nodes the leader asks, and its next steps |
-//! | `guard` | whether it is safe to lose a node |
+//! | `guard` | whether it is safe to lose a node, or to change the members |
 //! | `operation`, `restarts` | demotions and rolling restarts |
 //! | `joining/` | which hosts may join, under which id and in which role |
 //! | `replacer`, `silence` | which worker becomes a voter, and when a voter is dead |

@@ -72,14 +72,31 @@ pub enum Edit {
 pub type InitialMembers = BTreeMap<GroupId, Bytes>;
 
 impl Edit {
-    /// The members that this edit removes from the cluster.
-    pub fn removed(&self, members: &List) -> Vec<NodeId> {
-        let Some(after) = edited(members.clone(), self.clone()) else { return Vec::new() };
-        members.keys().filter(|id| !after.contains_key(id)).copied().collect()
+    /// The members after this edit, or `None` if they would be invalid. A change of roles needs the
+    /// table, and is ignored.
+    pub fn applied_to(&self, members: &List) -> Option<List> {
+        edited(members.clone(), self.clone())
     }
 }
 
-/// The reason why a roster change failed.
+/// A removal of members, as the services that keep data on them see it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Departure {
+    /// The running members that leave. Removing one that is down gives up its data.
+    pub leaving: BTreeSet<NodeId>,
+    /// The running nodes that stay.
+    pub staying: BTreeSet<NodeId>,
+}
+
+impl Departure {
+    /// Whether data with replicas on `holders` would lose the last one that runs.
+    pub fn takes_last_of(&self, holders: impl IntoIterator<Item = NodeId>) -> bool {
+        let holders = BTreeSet::from_iter(holders);
+        !holders.is_disjoint(&self.leaving) && holders.is_disjoint(&self.staying)
+    }
+}
+
+/// The reason why a roster change failed. Except with `Unknown`, nothing was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum NotChanged {
     /// The roster does not have the expected version.
@@ -94,7 +111,7 @@ pub enum NotChanged {
     /// A member's address would not be usable from other hosts.
     #[error("a member needs an address that the other members can reach, not 0.0.0.0")]
     NoAddress,
-    /// A majority of the new voters is unreachable or too far behind. The change was rolled back.
+    /// A majority of the new voters is unreachable or too far behind.
     #[error("a majority of the new voters is unreachable or too far behind")]
     NoQuorum,
     /// A service still needs a member that would be removed. The text explains what to do.
@@ -106,7 +123,7 @@ pub enum NotChanged {
     /// Another change is in progress.
     #[error("another membership change is in progress")]
     InProgress,
-    /// No quorum responded, so the change may or may not have taken effect.
+    /// No quorum responded, in the system group or in another one. The change may be pending.
     #[error("no majority of the members responded; the change may still take effect")]
     Unknown,
 }

@@ -35,7 +35,7 @@ mod records;
 mod registrar;
 mod roles;
 
-pub use change::{Change, Edit, InitialMembers, NotChanged, Registry, replacement};
+pub use change::{Change, Departure, Edit, InitialMembers, NotChanged, Registry, replacement};
 pub use list::{List, Member, Roster, RosterVersion};
 pub use placement::{
     GroupRow, NODES_MAX, NodeRow, Placement, REMOVED, Registration, Replicas, Role, Table,

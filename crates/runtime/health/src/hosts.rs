@@ -98,7 +98,13 @@ fn examine_rejected<S>(cluster: &Cluster<'_, S>, found: &mut Findings) {
         }
     }
     for id in cluster.nodes.iter().filter(|node| node.is_removed).filter_map(|node| node.id) {
-        found.add(Name::NodeRejected, format!("{id} was removed from the cluster"), "stop it");
+        let next = match crate::quorum::voters(cluster).contains(&id) {
+            true => {
+                "keep it running while it still votes; start or remove the voters that are down"
+            }
+            false => "stop it",
+        };
+        found.add(Name::NodeRejected, format!("{id} was removed from the cluster"), next);
     }
 }
 

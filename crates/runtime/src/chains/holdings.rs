@@ -4,7 +4,7 @@ use quorate_contracts::NodeId;
 
 use super::Chain;
 use super::supervisor::Supervisor;
-use crate::service::StartContext;
+use crate::service::Departure;
 
 const LAST_REPLICA: &str =
     "the member holds the only replica of a chain; run `quorate node drain ID` first";
@@ -30,35 +30,16 @@ impl Chain {
         counts.into_iter().sum()
     }
 
-    /// Refuses to remove running members that hold all serving replicas of a chain, if another node
-    /// could take the data.
-    pub(super) fn guard_removals(&self, node: &StartContext<'_>) {
-        let chain = self.clone();
-        let placement = node.placement.clone();
-        let membership = node.membership.clone();
-        let own = node.node();
-        node.membership.add_guard(Box::new(move |removed| {
-            let placement = placement.borrow();
-            // A member that may work stays in the cluster as a worker, with its replica.
-            let may_work =
-                |node: &_| placement.table.nodes.get(node).is_some_and(|row| row.may_work);
-            let mut last_holders = Vec::new();
-            chain.for_each(|supervisor| {
-                let view = supervisor.views.latest(&supervisor.chain).unwrap_or_default();
-                let serving: Vec<NodeId> = view.serving().map(|member| member.node).collect();
-                if serving.iter().all(|node| removed.contains(node) && !may_work(node)) {
-                    last_holders.extend(serving);
-                }
-            });
-            let mut others = placement.table.nodes.keys().filter(|node| !removed.contains(node));
-            let is_loss = !last_holders.is_empty()
-                && others.any(|node| chain.supervisor.name.key().can_run(&placement, *node));
-            let membership = membership.clone();
-            Box::pin(async move {
-                let connected = is_loss.then(|| membership.now())?.await.ok()?.heard;
-                let is_running = |node: &NodeId| *node == own || connected.contains(node);
-                last_holders.iter().any(is_running).then_some(LAST_REPLICA)
-            })
-        }));
+    /// Objects if a chain would lose its last serving replica, and another node could take the data.
+    pub fn loss_by(&self, departure: &Departure) -> Option<&'static str> {
+        let mut is_loss = false;
+        self.for_each(|supervisor| {
+            let view = supervisor.views.latest(&supervisor.chain).unwrap_or_default();
+            is_loss |= departure.takes_last_of(view.serving().map(|member| member.node));
+        });
+        let placement = self.placement.borrow();
+        let mut others = placement.table.nodes.keys().filter(|it| !departure.leaving.contains(it));
+        let can_move = others.any(|node| self.supervisor.name.key().can_run(&placement, *node));
+        (is_loss && can_move).then_some(LAST_REPLICA)
     }
 }

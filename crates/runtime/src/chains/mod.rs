@@ -62,7 +62,7 @@ use rustls::ServerConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::members::{Connector, Lane};
+use crate::members::{Connector, Lane, PlacementWatch};
 use crate::net::{Channel, Port};
 use crate::service::StartContext;
 use crate::status::NodeStatus;
@@ -256,6 +256,7 @@ pub struct Chain {
     /// The supervisors of the named instances' chains, by their names.
     named: Rc<RefCell<BTreeMap<String, Rc<Supervisor>>>>,
     backups: Connector,
+    placement: PlacementWatch,
 }
 
 impl Chain {
@@ -298,7 +299,8 @@ impl Chain {
         let listeners = setup.ports.into_iter().map(|port| Rc::new(port.into_descriptor()));
         supervisor.state.borrow_mut().listeners = listeners.collect();
         let backups = backups::open_lane(node, setup.backup_lane, supervisor.clone());
-        let chain = Self { supervisor, named: Rc::default(), backups };
+        let chain =
+            Self { supervisor, named: Rc::default(), backups, placement: node.placement.clone() };
         if let Some((tls, loaded)) = setup.tls {
             chain.share_certificates(Peers::clients(&tls), tls, loaded)?;
         }
@@ -307,7 +309,6 @@ impl Chain {
         }
         chain.follow_limits(node);
         chain.add_proxy(node);
-        chain.guard_removals(node);
         chain.connect(node);
         chain.follow_route();
         spawn_essential("chain supervisor", chain.supervisor.clone().supervise());

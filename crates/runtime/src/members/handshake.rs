@@ -269,7 +269,10 @@ fn check_identity(
     match Lane(hello[LANE_AT]) {
         Lane::LINK => return Ok(from),
         lane if lane != Lane::CONTROL && members.is_worker(from, incarnation) => return Ok(from),
-        _ if !members.contains(from) => return Err(Refused::NotAMember(from)),
+        _ if !members.contains(from) => {
+            members.record_applicant(from);
+            return Err(Refused::NotAMember(from));
+        }
         _ => {}
     }
     if joined {

@@ -18,6 +18,9 @@ pub type PlacementWatch = watch::Receiver<Placement>;
 const BREAKS: usize = 3;
 const BREAKS_WITHIN: Duration = Duration::from_secs(15);
 
+/// A refused node dials again within a second.
+const APPLICANT_SILENCE: Duration = Duration::from_secs(2);
+
 /// This node's current view of the members and workers.
 #[derive(Clone, Debug, Default)]
 pub struct KnownMembers {
@@ -30,6 +33,8 @@ pub struct KnownMembers {
     inbound: Rc<RefCell<BTreeMap<NodeId, usize>>>,
     /// When each member's last control connections ended, oldest first.
     breaks: Rc<RefCell<BTreeMap<NodeId, Vec<Instant>>>>,
+    /// When each node of this cluster that is no member last tried to connect.
+    applicants: Rc<RefCell<BTreeMap<NodeId, Instant>>>,
 }
 
 impl KnownMembers {
@@ -77,6 +82,24 @@ impl KnownMembers {
     /// Whether a member is among [`Self::heard`].
     pub fn hears(&self, member: NodeId) -> bool {
         self.inbound.borrow().contains_key(&member)
+    }
+
+    pub(super) fn record_applicant(&self, node: NodeId) {
+        let mut applicants = self.applicants.borrow_mut();
+        applicants.retain(|_, at| at.elapsed() < APPLICANT_SILENCE);
+        applicants.insert(node, Instant::now());
+    }
+
+    /// The nodes that this one has heard from lately, and that are not members.
+    pub fn applicants(&self) -> BTreeSet<NodeId> {
+        let applicants = self.applicants.borrow();
+        let recent = applicants.iter().filter(|(_, at)| at.elapsed() < APPLICANT_SILENCE);
+        let members = self.roster().members;
+        recent
+            .map(|(id, _)| *id)
+            .chain(self.heard())
+            .filter(|id| !members.contains_key(id))
+            .collect()
     }
 
     pub(super) fn record_directory(&self, member: NodeId, directory: Incarnation) {

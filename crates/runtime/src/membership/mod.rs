@@ -1,19 +1,22 @@
 //! Submits this node's requests to the system group. All membership changes go through
 //! [`MembershipHandle`], whichever protocol a client uses to ask for them.
+//!
+//! A change is checked before it is logged, and is never rolled back: a removal revokes certificates
+//! and gives up replicas at once. If a node fails after the check, the change stays pending.
 
 mod own_address;
 
-use std::cell::RefCell;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{EntryId, GroupId, NodeId};
+use quorate_contracts::{EntryId, GroupId};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_roster::{
-    Change, Convergence, Edit, NotChanged, RecordEdit, Registrar, RegistrarReply, RegistrarRequest,
-    Roster, RosterVersion, TableEdit, Ticket,
+    Change, Convergence, Edit, List, NotChanged, RecordEdit, Registrar, RegistrarReply,
+    RegistrarRequest, Roster, RosterVersion, TableEdit, Ticket,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -36,7 +39,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(3);
 const OUT_OF_SERVICE: &str = "the system group has failed on this node; see `quorate status`";
 
 /// The condition that a membership change must meet to succeed. If the condition is not met in
-/// time, the change is rolled back.
+/// time, the outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Goal {
     /// A majority of the new voters must be active. The remaining voters are given some time to
@@ -45,7 +48,7 @@ pub enum Goal {
     /// No member may hold a role that the new list does not allow. New members do not have to be
     /// running yet.
     Listed,
-    /// Every member must have the role that the list assigns to it.
+    /// Every new voter must have caught up beforehand.
     Complete,
 }
 
@@ -56,13 +59,22 @@ impl Goal {
         match self {
             Self::InForce => (Convergence::Complete, TIMEOUT, Convergence::Settled),
             Self::Listed => (Convergence::Waiting, TIMEOUT, Convergence::Waiting),
-            Self::Complete => (Convergence::Complete, PROMOTION_TIMEOUT, Convergence::Complete),
+            Self::Complete => (Convergence::Complete, PROMOTION_TIMEOUT, Convergence::Settled),
+        }
+    }
+
+    /// The stage that must be within reach before the change is logged.
+    fn stage(self) -> Convergence {
+        match self {
+            Self::InForce => Convergence::Settled,
+            Self::Listed => Convergence::Waiting,
+            Self::Complete => Convergence::Complete,
         }
     }
 }
 
-/// Returns the reason why the given members must not be removed, if there is one.
-pub type RemovalGuard = Box<dyn Fn(Vec<NodeId>) -> LocalFuture<'static, Option<&'static str>>>;
+/// Checks that it is safe to change to these members, and that the groups can reach the stage.
+pub type Guard = Box<dyn Fn(List, Convergence) -> LocalFuture<'static, Result<(), NotChanged>>>;
 
 /// The handle used to request membership changes.
 #[derive(Clone)]
@@ -73,7 +85,7 @@ pub struct MembershipHandle {
     /// The services that publish addresses in the member list.
     pub catalog: Catalog,
     own: Option<OwnAddress>,
-    guards: Rc<RefCell<Vec<RemovalGuard>>>,
+    guard: Rc<OnceCell<Guard>>,
     stuck_at: watch::Sender<Option<EntryId>>,
 }
 
@@ -86,7 +98,7 @@ impl MembershipHandle {
             inbox,
             catalog,
             own: None,
-            guards: Rc::default(),
+            guard: Rc::default(),
             stuck_at: watch::Sender::default(),
         }
     }
@@ -102,9 +114,9 @@ impl MembershipHandle {
         Self { own: Some(own), ..self }
     }
 
-    /// Lets a service refuse the removal of members.
-    pub fn add_guard(&self, guard: RemovalGuard) {
-        self.guards.borrow_mut().push(guard);
+    /// Sets the guard that every change by a client must pass.
+    pub fn set_guard(&self, guard: Guard) {
+        assert!(self.guard.set(guard).is_ok(), "a node has one guard");
     }
 
     /// The groups' current progress in applying the member list.
@@ -112,34 +124,49 @@ impl MembershipHandle {
         self.progress(None, Convergence::Complete, Duration::ZERO).await
     }
 
-    /// Changes the member list and waits for every group to apply it. The change is rolled back if
-    /// `goal` is not met in time, unless it is a change of roles.
+    /// Changes the member list for a client, if the guard agrees, and waits for the groups.
     pub async fn change(&self, change: Change, goal: Goal) -> Result<Roster, NotChanged> {
-        let Progress { roster: before, convergence, .. } = self.now().await?;
-        if convergence == Convergence::Unsettled {
+        let (before, after) = self.validate(&change).await?;
+        let guard = self.guard.get().expect("the guard is set before any client is served");
+        guard(after, goal.stage()).await?;
+        self.apply(before, change.edit, goal).await
+    }
+
+    /// Like [`Self::change`], for a decision of the controller, which has asked the guard itself.
+    pub async fn carry_out(&self, change: Change) -> Result<Roster, NotChanged> {
+        let (before, _) = self.validate(&change).await?;
+        self.apply(before, change.edit, Goal::Listed).await
+    }
+
+    /// Returns the present roster, and the members after the change.
+    async fn validate(&self, change: &Change) -> Result<(Roster, List), NotChanged> {
+        let Progress { roster, convergence, mut heard, .. } = self.now().await?;
+        heard.extend(self.own.as_ref().map(|own| own.configured.id));
+        // A pending change may wait for a member that never returns.
+        let removes_silent = matches!(&change.edit,
+            Edit::Merge { joining, leaving } if joining.is_empty() && leaving.is_disjoint(&heard));
+        if convergence == Convergence::Unsettled && !removes_silent {
             return Err(NotChanged::InProgress);
         }
-        if change.from.is_some_and(|from| from != before.version) {
+        if change.from.is_some_and(|from| from != roster.version) {
             return Err(NotChanged::OtherVersion);
         }
-        let Change { edit, .. } = change;
-        if names_everywhere(&edit, &before.members) {
+        if names_everywhere(&change.edit, &roster.members) {
             return Err(NotChanged::NoAddress);
         }
-        self.check_removal(edit.removed(&before.members)).await?;
+        let after = change.edit.applied_to(&roster.members).ok_or(NotChanged::InvalidMembership)?;
+        Ok((roster, after))
+    }
+
+    async fn apply(&self, before: Roster, edit: Edit, goal: Goal) -> Result<Roster, NotChanged> {
         let before = self.correct_own_address(before).await?;
-        // A rollback would remove a candidate from the cluster. The leader gives it up instead.
-        let is_final = matches!(edit, Edit::Role(_));
+        // The caller of a change of roles follows its progress.
+        let changes_role = matches!(edit, Edit::Role(_));
         let roster = self.ask(before.version, edit).await?;
         let (stage, timeout, enough) = goal.terms();
         let reached = self.progress(Some(roster.version), stage, timeout).await?;
-        if is_final || reached.roster.version != roster.version || reached.convergence >= enough {
-            return Ok(roster);
-        }
-        match self.ask(roster.version, Edit::Replace(before.members)).await {
-            Ok(_) => Err(NotChanged::NoQuorum),
-            Err(_) => Err(NotChanged::Unknown),
-        }
+        let is_done = reached.roster.version != roster.version || reached.convergence >= enough;
+        if is_done || changes_role { Ok(roster) } else { Err(NotChanged::Unknown) }
     }
 
     /// Changes the placement table. Call this only on a member, and only once the cluster has the
@@ -166,18 +193,6 @@ impl MembershipHandle {
         let (answer, has_converged) = oneshot::channel();
         self.inbox.push(Incoming::IsThrough(answer));
         has_converged.await.ok()
-    }
-
-    async fn check_removal(&self, removed: Vec<NodeId>) -> Result<(), NotChanged> {
-        let checks: Vec<_> =
-            self.guards.borrow().iter().map(|guard| guard(removed.clone())).collect();
-        for check in checks {
-            if let Some(reason) = check.await {
-                tracing::warn!(?removed, "refused to change the members: {reason}");
-                return Err(NotChanged::StillNeeded(reason));
-            }
-        }
-        Ok(())
     }
 
     /// Returns the member list. If the list has a wildcard address for this node, that address is

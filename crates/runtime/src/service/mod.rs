@@ -16,6 +16,7 @@ use crate::status::{Metrics, NodeStatus, ViewStatus};
 
 pub use crate::tasks::LocalFuture;
 pub use context::{OpenContext, Start, StartContext};
+pub use quorate_roster::Departure;
 pub use traits::{Figure, Holding, NodeService, Running};
 
 /// The services that have started.
@@ -86,6 +87,16 @@ impl Services {
             holdings.extend(service.holdings(node).await);
         }
         holdings
+    }
+
+    /// Returns the first answer to [`Running::loss_by`].
+    pub async fn loss_by(&self, departure: &Departure) -> Option<&'static str> {
+        for service in &*self.running {
+            if let Some(loss) = service.loss_by(departure).await {
+                return Some(loss);
+            }
+        }
+        None
     }
 
     /// Creates what a user needs to use the granted services.

@@ -9,7 +9,7 @@ use std::path::Path;
 use quorate_contracts::NodeId;
 use serde_json::Value;
 
-use super::{LocalFuture, OpenContext, Start};
+use super::{Departure, LocalFuture, OpenContext, Start};
 use crate::config::{ConfigError, MemberAddress, NodeConfig, SettingsTable};
 use crate::edits::{Author, PendingEdit};
 use crate::error::ServeError;
@@ -99,6 +99,11 @@ pub trait Running {
     /// mean that removing the node loses no data, no redundancy and no work.
     fn holdings(&self, _node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async { Vec::new() })
+    }
+
+    /// Says what would lose its last replica if these members left, and what to do first.
+    fn loss_by<'a>(&'a self, _: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
+        Box::pin(async { None })
     }
 
     /// Creates what a user needs to use the service, after the user has been given grants.

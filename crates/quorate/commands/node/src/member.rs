@@ -264,7 +264,7 @@ fn explain(what: &str, error: KvError) -> Failure {
         ),
         KvError::Unknown | KvError::Refused(Refusal::Timeout) => (
             Kind::Unknown,
-            "the change may have taken effect: check `quorate node list` before trying again",
+            "the change may have taken effect, or wait for a member that is down: check `quorate status` before you stop a node or try again",
         ),
         KvError::Refused(Refusal::Unhealthy | Refusal::MemberNotEnoughStarted) => (
             Kind::Refused,

@@ -4,6 +4,7 @@ mod backups;
 mod cluster;
 mod joining;
 mod lending;
+mod members;
 mod operations;
 mod records;
 mod replacing;

@@ -7,11 +7,13 @@
 //! | `reporting` | this node's report, and surveys of the others |
 //! | `leading` | each member's round, in which the system group's leader takes the next steps |
 //! | `operations` | what operators ask for; a worker forwards it to a voter |
+//! | `guarding` | checks the changes of members that come by etcd's and ZooKeeper's protocols |
 //! | `draining` | what a draining node holds; hands its leaderships over |
 //! | `restarting` | this node's own restart |
 //! | `skipping` | skips an entry of a parked group; passes the skips to this node's groups |
 
 mod draining;
+mod guarding;
 mod leading;
 mod operations;
 mod reporting;
@@ -32,7 +34,7 @@ use quorate_rpc::Outcome;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::level::ClusterLevel;
 use quorate_runtime::members::{Links, Moves};
-use quorate_runtime::membership::{Goal, MembershipHandle};
+use quorate_runtime::membership::MembershipHandle;
 use quorate_runtime::service::Services;
 use quorate_runtime::tasks::keep_running;
 use serde::Serialize;
@@ -118,6 +120,7 @@ impl Roles {
             silences: RefCell::default(),
             holds_level: Cell::new(config.data_dir.join(HOLD_FILE).exists()),
         });
+        roles.node.membership.set_guard(roles.guard());
         let following = roles.clone();
         keep_running("stored skips", move || following.clone().follow_skips());
         if !roles.is_worker {
@@ -139,7 +142,7 @@ impl Roles {
     pub(crate) async fn propose(&self, change: Change) -> Result<(), NotChanged> {
         match change.edit {
             Edit::Records(_) | Edit::Table(_) => self.node.membership.commit(change).await,
-            _ => self.node.membership.change(change, Goal::Listed).await.map(drop),
+            _ => self.node.membership.carry_out(change).await.map(drop),
         }
     }
 

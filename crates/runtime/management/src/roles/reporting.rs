@@ -9,7 +9,7 @@ use quorate_controller::{Impairment, ReplicaReport, Report, RosterReport, Survey
 use quorate_roster::{Placement, Records};
 use quorate_rpc::Failure;
 use quorate_runtime::catalog::{Backup, Descriptor};
-use quorate_runtime::level::{CONTAINMENT, FIRST};
+use quorate_runtime::level::{CONTAINMENT, FIRST, WORKERS};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::{GroupStatus, NodeStatus, ServiceStatuses};
 use quorate_runtime::views;
@@ -64,7 +64,22 @@ impl Roles {
     /// Asks the members, once this node has had the time to hear all that run.
     pub(crate) async fn survey_members(&self) -> LocalState {
         self.wait_for_connections().await;
-        self.survey(self.placement().roster.members.into_keys().collect()).await
+        let roster = self.placement().roster;
+        if self.node.level.get() >= WORKERS {
+            return self.survey(roster.members.into_keys().collect()).await;
+        }
+        // The oldest builds send no report, so each member that is heard counts as well.
+        let roster = RosterReport {
+            version: roster.version,
+            has_converged: true,
+            ..RosterReport::default()
+        };
+        let well = Report { roster, ..Report::default() };
+        let running = self.heard().into_iter().chain([self.node.client.own]);
+        LocalState {
+            reports: running.map(|node| (node, well.clone())).collect(),
+            ..self.knowledge()
+        }
     }
 
     /// Asks all nodes.

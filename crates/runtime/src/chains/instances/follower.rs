@@ -130,14 +130,18 @@ impl Follower {
     fn receive(&self, from: NodeId, body: &Bytes, shared: &Shared) -> Result<(), Malformed> {
         let InstanceNotice { chain, notice } = InstanceNotice::from_bytes(body)?;
         if let Some(supervisor) = self.chains.chain.named.borrow().get(&chain) {
-            self.notices(supervisor, shared).receive(from, notice, &self.chains.placement.borrow());
+            self.notices(supervisor, shared).receive(
+                from,
+                notice,
+                &self.chains.chain.placement.borrow(),
+            );
         }
         Ok(())
     }
 
     fn refresh(&mut self, now: Time, shared: &Shared) {
         let records = self.chains.records.current();
-        let placement = self.chains.placement.borrow().clone();
+        let placement = self.chains.chain.placement.borrow().clone();
         self.chains.reachable.replace(self.reachable(&placement, shared));
         let version = Some(records.section_version(Section::INSTANCES));
         // Without the table, a node cannot tell which holders of a chain are still in the cluster.

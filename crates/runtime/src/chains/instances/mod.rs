@@ -24,7 +24,7 @@ use tokio::sync::watch;
 
 use super::{Chain, ChainObserver};
 use crate::budget::{Budgets, InstanceCapacity};
-use crate::members::{Connector, Lane, PlacementWatch};
+use crate::members::{Connector, Lane};
 use crate::records::{ClusterRecords, RecordError, Records};
 use crate::service::StartContext;
 use follower::Follower;
@@ -64,7 +64,6 @@ pub struct InstanceChains {
     chain: Chain,
     connector: Connector,
     records: ClusterRecords,
-    placement: PlacementWatch,
     budgets: Budgets,
     state: watch::Sender<Arc<InstanceState>>,
     /// The nodes that are up, as far as this one knows.
@@ -85,7 +84,6 @@ impl Chain {
             chain: self.clone(),
             connector: lane::open(node, lane, self.clone()),
             records: node.records.clone(),
-            placement: node.placement.clone(),
             budgets: node.budgets.clone(),
             state: watch::Sender::new(Arc::new(InstanceState { instances, ..Default::default() })),
             reachable: Rc::default(),
@@ -139,12 +137,12 @@ impl InstanceChains {
 
     fn room_in(&self, records: &Records) -> InstanceCapacity {
         let service = self.chain.supervisor.name.name;
-        self.budgets.capacity_for_instances(records, &self.placement.borrow(), service)
+        self.budgets.capacity_for_instances(records, &self.chain.placement.borrow(), service)
     }
 
     fn with_cluster<T>(&self, records: &Records, work: impl FnOnce(&Cluster<'_>) -> T) -> T {
         let own = &self.chain.supervisor;
-        let placement = self.placement.borrow().clone();
+        let placement = self.chain.placement.borrow().clone();
         work(&Cluster {
             key: own.name.key(),
             placement: &placement,

@@ -8,6 +8,7 @@
 //! | `calm` | what must come to an end once the faults do |
 //! | `operator` | the requests |
 //! | `checks` | what must hold at all times, besides Raft's properties, which exclude two majorities |
+//! | `silent_voter` | removals beside a silent voter, with which the scenario `replacement` ends |
 //! | `site`, `host` | the hosts and their links. A certificate is an issuer, an address and a lifetime |
 //! | `chores`, `leading` | what the nodes do with the controller's decisions |
 
@@ -17,6 +18,7 @@ mod chores;
 mod host;
 mod leading;
 mod operator;
+mod silent_voter;
 mod site;
 
 use std::collections::BTreeSet;

@@ -4,8 +4,8 @@
 //!
 //! The system group, which runs the real `roster::Registrar`, shares its servers and log with
 //! several ledgers (`cluster`). In [`run_upgrade`], a rolling upgrade introduces one of the
-//! ledgers. Membership changes follow the rules of `server`'s registry: only one change runs at a
-//! time, and a change that cannot complete is rolled back.
+//! ledgers. Only one change runs at a time, and one that cannot complete is rolled back, as builds
+//! below level 14 do. So the groups must also follow a list that replaces a pending one.
 //!
 //! Raft's properties must hold in every group after each step. The version of the member list must
 //! never decrease, and lists with the same version must be identical on all servers. Once faults

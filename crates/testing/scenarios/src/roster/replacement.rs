@@ -7,7 +7,7 @@
 //!
 //! After the faults, one voter dies, and sometimes the first candidate too. Three live voters must
 //! return by themselves. When the dead come back they must become workers, and no acknowledged write
-//! may be lost.
+//! may be lost. Finally a voter falls silent, and an operator tries to remove another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -201,7 +201,8 @@ impl Scripted for Run {
         self.converge()?;
         self.lose_a_voter()?;
         self.converge()?;
-        self.check_writes()
+        self.check_writes()?;
+        self.site.remove_beside_silent_voter()
     }
 
     fn now(&self) -> Time {
