@@ -5,7 +5,7 @@ use quorate_contracts::{ChainService, DiskSpace, LogIndex, NodeId, Output, Time}
 use quorate_views::{Epoch, Member, Role, View};
 
 use crate::replica::now_reply;
-use crate::view_change::ReplicaState;
+use crate::view_change::{Place, ReplicaState};
 use crate::{Body, ChainReply, Reason, Replica};
 
 /// The members of the next view, and why they differ from the current ones.
@@ -62,6 +62,10 @@ impl<S: ChainService> Replica<S> {
         if now < self.propose_at || self.epoch() == Epoch(0) {
             return;
         }
+        if self.must_take_over() {
+            self.replica_state = ReplicaState::Restarted { first: Some(self.epoch()) };
+            self.place = Place::default();
+        }
         if let Some((members, reason)) = self.next_members(now) {
             self.propose_at = now + 2 * self.config.retry_interval;
             out.push(now_reply(ChainReply::Change { from: self.epoch(), members, reason }));
@@ -73,6 +77,12 @@ impl<S: ChainService> Replica<S> {
         let node = self.config.node;
         if self.must_leave() {
             return (!self.has_diverged()).then(|| self.left(Reason::Contradicted));
+        }
+        if self.must_take_over() {
+            return self
+                .files
+                .is_loaded()
+                .then(|| (vec![self.as_member(Role::Serving)], Reason::TakesOver));
         }
         match &self.replica_state {
             ReplicaState::Restarted { .. } if view.serving().all(|member| member.node != node) => {

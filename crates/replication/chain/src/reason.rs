@@ -10,6 +10,7 @@ use quorate_contracts::{EntryId, NodeId};
 pub enum Reason {
     Creates,
     Restores,
+    TakesOver,
     Restarted,
     Joins,
     CaughtUp(NodeId),
@@ -46,6 +47,10 @@ impl fmt::Display for Reason {
             Self::Restores => write!(
                 f,
                 "this replica restores the chain from its disk, because no member is serving and none that answers has a longer log"
+            ),
+            Self::TakesOver => write!(
+                f,
+                "this replica restarts the chain with the data that it has, because all members were removed from the cluster: the writes that only they had are lost"
             ),
             Self::Restarted => {
                 write!(f, "this replica has restarted, so it leaves its position and joins again")

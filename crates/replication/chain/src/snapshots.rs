@@ -66,6 +66,11 @@ impl<M> Files<M> {
         matches!(self.loading, Loading::No) && self.replay.is_none()
     }
 
+    /// Whether the newest snapshot has been loaded, and no copy is about to replace it.
+    pub(crate) fn is_loaded(&self) -> bool {
+        matches!(self.loading, Loading::No) && !self.receiving
+    }
+
     /// Whether the next wake-up continues to rebuild the state.
     pub(crate) fn is_loading(&self) -> bool {
         match self.loading {

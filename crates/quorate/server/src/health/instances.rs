@@ -74,7 +74,8 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     }
     for chain in unserved {
         let cause = format!("{chain} has no replica that serves, so its keys are unavailable");
-        found.add(Name::DataUnavailable, cause, "start its nodes");
+        let next = "start its nodes; if they are lost, `quorate node remove` gives up their keys";
+        found.add(Name::DataUnavailable, cause, next);
         found.limit(0, chain);
     }
     for (id, instances) in missing {

@@ -1,4 +1,5 @@
-//! Decides when a replica that is not placed may leave the chain, and when its files may go.
+//! Decides when a replica that is not placed may leave the chain, when its files may go, and when the
+//! chain stops waiting for nodes that have left the cluster.
 
 use quorate_contracts::{ChainService, NodeId, Time};
 
@@ -22,6 +23,17 @@ impl<S: ChainService> Replica<S> {
         self.is_replaced(now, |_| true)
             && view.is_settled()
             && view.members.iter().all(|member| member.node != self.config.node)
+    }
+
+    /// Whether this replica must restart the chain, because no serving member will return.
+    pub(crate) fn must_take_over(&self) -> bool {
+        let Some(row) = self.assignment.as_ref().filter(|it| !it.removed.is_empty()) else {
+            return false;
+        };
+        let is_gone = |node| row.removed.contains(node) && self.leased_view.silent.contains(node);
+        self.is_placed()
+            && !row.removed.contains(&self.config.node)
+            && self.view().serving().all(|it| is_gone(&it.node))
     }
 
     fn is_replaced(&self, now: Time, is_confirmed: impl Fn(NodeId) -> bool) -> bool {

@@ -10,13 +10,15 @@
 //!    that they serve in that view. Its proposal is a compare-and-set on the epoch.
 //! 3. Its files are deleted only after it has left, while enough placed replicas serve.
 //! 4. A node without files creates the chain only if no other node is known to have any.
+//! 5. Removing all serving members from the cluster gives up their data. Once their leases have ended,
+//!    a placed replica restarts the chain with what it has. New nodes are placed only if none is left.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | here | what nodes publish about their replicas, and what the table assigns to a node |
 //! | `planner` | creates the row and keeps it: finds dead replicas |
 //! | `selection` | chooses the nodes |
-//! | `leaving` | rules 2 and 3 |
+//! | `leaving` | rules 2, 3 and 5 |
 //! | `instances` | the chains of named instances, which have their rows in a record and are placed together |
 
 mod instances;
@@ -79,9 +81,11 @@ pub struct Assignment {
     pub length: u32,
     /// Whether this node may create the chain, if the chain has no view.
     pub may_create: bool,
+    /// The members of the view that have been removed from the cluster.
+    pub removed: BTreeSet<NodeId>,
 }
 
-wire_format!(struct Assignment { nodes, length, may_create });
+wire_format!(struct Assignment { nodes, length, may_create, removed });
 
 impl ChainKey {
     /// Encodes a node's part for its registration.
@@ -145,7 +149,7 @@ impl ChainKey {
         let (length, nodes) = self.row(placement)?;
         let is_alone = || self.holders(placement).all(|holder| holder == node);
         let may_create = has_files || (nodes.contains(&node) && is_alone());
-        Some(Assignment { nodes: nodes.clone(), length, may_create })
+        Some(Assignment { nodes: nodes.clone(), length, may_create, removed: BTreeSet::new() })
     }
 
     /// Whether the last complete placement had a single replica.

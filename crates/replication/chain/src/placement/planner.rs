@@ -48,9 +48,13 @@ impl Facts<'_> {
         self.members(Role::Serving).any(|member| member == node)
     }
 
-    /// Whether the chain waits for a member of its last view. No other node can join until then.
-    pub(super) fn is_down(&self) -> bool {
-        self.view.is_some() && !self.members(Role::Serving).any(|it| self.reachable.contains(&it))
+    /// Whether the chain waits for a member of its last view, or for one of the `placed` nodes after
+    /// those have been removed. No other node can join until then.
+    pub(super) fn is_down(&self, placed: &BTreeSet<NodeId>) -> bool {
+        let mut holders = self.members(Role::Serving).chain(placed.iter().copied());
+        self.view.is_some()
+            && !self.members(Role::Serving).any(|it| self.reachable.contains(&it))
+            && !holders.all(|it| self.placement.table.has_removed(it))
     }
 
     /// Whether a node is copying the data, or is up and waits for its turn.
@@ -82,7 +86,7 @@ impl Planner {
     }
 
     /// Returns the next edit of the table, if one is due. Call this about once a second.
-    /// `reachable` are the nodes that are connected to this one, and this node itself.
+    /// `reachable` are the nodes that this one hears, and this node itself.
     pub fn plan(
         &mut self,
         now: Time,
@@ -95,7 +99,7 @@ impl Planner {
         let Some((length, nodes)) = self.chain.row(placement) else {
             return self.create(now, facts);
         };
-        if facts.is_down() {
+        if facts.is_down(nodes) {
             return None;
         }
         self.count_absences(now, step, facts, nodes);

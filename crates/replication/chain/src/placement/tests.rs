@@ -115,6 +115,18 @@ fn a_new_chain_has_three_replicas_across_racks_and_prefers_voters() {
 }
 
 #[test]
+fn a_chain_gets_new_nodes_once_all_that_may_have_its_data_are_removed() {
+    let mut cluster = Cluster::serving(1, "------");
+    cluster.serve(&[3]);
+    cluster.reachable.retain(|node| node.0 > 3);
+    for (removed, expected) in [(3, [1, 2, 3]), (2, [1, 2, 3]), (1, [4, 5, 6])] {
+        cluster.placement.roster.members.remove(&NodeId(removed));
+        cluster.table().remove(Default::default(), NodeId(removed));
+        assert_eq!(cluster.after(2 * DELAY_S), expected, "without n{removed}");
+    }
+}
+
+#[test]
 fn an_unused_chain_has_no_row() {
     assert_eq!(Cluster::new(3, "---").after(100), []);
 }

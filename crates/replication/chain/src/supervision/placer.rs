@@ -116,7 +116,7 @@ impl Placer {
             self.route = ChainRoute { is_local, replicas: Vec::new() };
             return;
         };
-        self.adopt(assignment, view);
+        self.adopt(assignment, placement, view);
     }
 
     /// Like [`Self::follow`], for the chain of a named instance.
@@ -129,18 +129,24 @@ impl Placer {
     ) {
         let PlacerConfig { chain, node, had_files, .. } = self.config;
         let may_create = shard.may_create(node, had_files, |it| chain.can_run(placement, it));
-        self.adopt(Assignment { nodes: shard.nodes.clone(), length, may_create }, view);
+        let nodes = shard.nodes.clone();
+        self.adopt(
+            Assignment { nodes, length, may_create, removed: BTreeSet::new() },
+            placement,
+            view,
+        );
         self.peers.iter_mut().for_each(|peers| peers.extend(&shard.serving));
         if view.is_none() && !shard.serving.is_empty() {
             self.route.replicas = shard.serving.iter().copied().filter(|it| *it != node).collect();
         }
     }
 
-    fn adopt(&mut self, assignment: Assignment, view: Option<&View>) {
+    fn adopt(&mut self, assignment: Assignment, placement: &Placement, view: Option<&View>) {
         let node = self.config.node;
-        let Assignment { nodes, .. } = self.assignment.insert(assignment);
+        let Assignment { nodes, removed, .. } = self.assignment.insert(assignment);
         self.must_run = nodes.contains(&node);
         let in_view = view.iter().flat_map(|view| &view.members).map(|it| it.node);
+        removed.extend(in_view.clone().filter(|it| placement.table.has_removed(*it)));
         self.peers = Some(nodes.iter().copied().chain(in_view).collect());
         let serving = view.map(|view| view.serving().map(|it| it.node).collect::<Vec<_>>());
         // A gateway keeps its clients until the node's new replica has copied the data.

@@ -175,7 +175,8 @@ impl Table {
         Ok(row)
     }
 
-    fn remove(&mut self, at: LogIndex, node: NodeId) -> Option<()> {
+    /// Takes a node out of the cluster at entry `at`, if it has registered.
+    pub fn remove(&mut self, at: LogIndex, node: NodeId) -> Option<()> {
         let incarnation = self.nodes.remove(&node)?.registration.incarnation;
         self.removed.insert(node, Removal { incarnation, at });
         self.version = at;

@@ -100,7 +100,7 @@ fn keep_placed(
     memory: &mut Memory<'_>,
 ) {
     let step = planner.advance(now);
-    if facts.is_down() {
+    if facts.is_down(&instance.shards[number].nodes) {
         return;
     }
     planner.count_absences(now, step, facts, &instance.shards[number].nodes);

@@ -5,6 +5,7 @@
 //! created again, a node joins, and nodes are drained. The rows must never need more memory than a node
 //! has, only a deleted instance may lose its files, and each chain's history must be linearizable.
 //! Afterwards the chains must come to rest, and get through a shard's outage, a node's outage and a drain.
+//! Finally the nodes that serve a shard are removed, and it must get new replicas.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -23,8 +24,8 @@ use quorate_contracts::{NodeId, Time};
 
 use super::workload::Workload;
 use crate::{Failure, Report, RunOptions, Summary, check_history, guarded};
-use control::Request;
-use world::{NAMES, World};
+use control::{REPLICA_BYTES, Request};
+use world::{NAMES, VOTERS, World};
 
 /// The scenario's name.
 pub const NAME: &str = "chain-instances";
@@ -90,6 +91,7 @@ fn script(world: &mut World, checker_steps: u64) -> Result<(), Failure> {
     take_down_node(world)?;
     world.drain_if_others_have_room();
     converge(world)?;
+    remove_nodes_of_shard(world)?;
     let mut histories = world.clients.iter().map(Workload::history);
     histories.try_for_each(|it| check_history::linearizable(&Kv::default(), it, checker_steps))
 }
@@ -180,6 +182,29 @@ fn take_down_node(world: &mut World) -> Result<(), Failure> {
     }
     world.heal_and_recover();
     Ok(())
+}
+
+/// A shard's nodes fail one after another, and the last one is removed. The others are removed too,
+/// or return with their older data.
+fn remove_nodes_of_shard(world: &mut World) -> Result<(), Failure> {
+    world.heal_and_recover();
+    world.room.values_mut().for_each(|room| *room = NAMES.len() as u64 * REPLICA_BYTES);
+    converge(world)?;
+    let nodes = world.shard(0).map(|shard| shard.nodes.clone()).unwrap_or_default();
+    for node in &nodes {
+        world.crash(*node);
+        let pause = Duration::from_millis(world.random.below(2_000));
+        world.pass(pause)?;
+    }
+    world.has_clients = false;
+    let removes_all = world.random.chance_ppm(500_000) && nodes != VOTERS.into();
+    for node in &nodes {
+        match removes_all || Some(node) == nodes.last() {
+            true => world.remove(*node),
+            false => world.restart(*node),
+        }
+    }
+    converge(world)
 }
 
 #[cfg(test)]

@@ -57,6 +57,8 @@ pub(super) struct World {
     pub(super) hash: TraceHash,
     volumes: BTreeMap<NodeId, Vec<SharedVolume>>,
     has_faults: bool,
+    /// The clients stop before data is given up, because they would notice the loss.
+    pub(super) has_clients: bool,
 }
 
 impl World {
@@ -99,6 +101,7 @@ impl World {
             hash: TraceHash::default(),
             volumes,
             has_faults: true,
+            has_clients: true,
         };
         let voter = |node| (node, Member { votes: true, ..Member::default() });
         world.placement.roster.members = VOTERS.map(voter).into();
@@ -114,6 +117,13 @@ impl World {
 
     pub(super) fn add_last_node(&mut self) {
         self.register(NodeId(NODES + 1));
+    }
+
+    /// Takes a node that is down out of the cluster.
+    pub(super) fn remove(&mut self, node: NodeId) {
+        self.placement.roster.members.remove(&node);
+        Arc::make_mut(&mut self.placement.table).remove(Default::default(), node);
+        (0..NAMES.len()).for_each(|chain| self.volume(node, chain).wipe());
     }
 
     fn set_draining(&mut self, node: NodeId, is_draining: bool) {
@@ -161,7 +171,9 @@ impl World {
     /// The remainder of a ticket says which chain a reply is from.
     pub(super) fn tick(&mut self) -> Result<(), Failure> {
         let count = NAMES.len() as u64;
-        let exists = Vec::from_iter((0..NAMES.len()).map(|chain| self.shard(chain).is_some()));
+        let exists = Vec::from_iter(
+            (0..NAMES.len()).map(|chain| self.has_clients && self.shard(chain).is_some()),
+        );
         for chain in (0..NAMES.len()).filter(|chain| exists[*chain]) {
             for (node, (ticket, ask)) in self.clients[chain].act(self.peers.now()) {
                 let node = self.route(node, chain);
@@ -247,7 +259,7 @@ impl World {
         }
     }
 
-    fn restart(&mut self, node: NodeId) {
+    pub(super) fn restart(&mut self, node: NodeId) {
         if self.peers.process(node).is_none() {
             self.peers.restart(node);
         }
