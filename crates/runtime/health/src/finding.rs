@@ -88,6 +88,7 @@ names! {
     Advice ScrubLate "scrub_late",
     Advice RecentFailure "recent_failure",
     Advice LevelHeld "level_held",
+    Advice NotStarted "not_started",
     Advice FewVoters "few_voters",
 }
 

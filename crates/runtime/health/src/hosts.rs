@@ -36,6 +36,7 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     examine_rejected(cluster, found);
     for status in cluster.answers() {
         examine_wiped(status, found);
+        examine_not_started(status, found);
         found.about(services_of(status), |found| examine_disk(status, found));
         status.failures.iter().for_each(|failure| examine_failure(status, failure, found));
         found.about(services_of(status), |found| examine_serving(status, found));
@@ -114,6 +115,13 @@ fn examine_wiped<S>(status: &NodeStatus<S>, found: &mut Findings) {
         let next =
             format!("run `quorate node remove {}`, and add it again with a new directory", id.0);
         found.add(Name::NodeRejected, cause, next);
+    }
+}
+
+fn examine_not_started<S>(status: &NodeStatus<S>, found: &mut Findings) {
+    for id in &status.not_started {
+        let next = format!("start it, or run `quorate node remove {}`", id.0);
+        found.add(Name::NotStarted, format!("{id} has joined, but has never started"), next);
     }
 }
 

@@ -103,6 +103,9 @@ pub struct NodeStatus<S = Sections> {
     /// The voters that have come back with another data directory, and so cannot catch up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub wiped: Vec<NodeId>,
+    /// The nodes that have joined, and have never started.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub not_started: Vec<NodeId>,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
     /// The number of `fdatasync` calls on the log since startup.

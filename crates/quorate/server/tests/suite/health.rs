@@ -87,6 +87,7 @@ fn faults_of_hosts() -> Vec<Fault> {
         (&[2], json!({ "cluster": "7b" }), 1, "node_rejected: n1 belongs to cluster 5f, n2 belongs to cluster 7b"),
         (&[2], json!({ "rejections": [[1, "wrong secret"]] }), 1, "node_rejected: n2 is rejected by n1: wrong secret"),
         (&[1, 2], json!({ "wiped": [3] }), 1, "node_rejected: n3 has lost its data directory"),
+        (ALL, json!({ "not_started": [4] }), 1, "not_started: n4 has joined, but has never started"),
         (&[3], json!({ "log_busy_ms": 60_000 }), 0, "disk_hangs: n3: the log's disk has not finished a write for 1 min"),
         (&[2], json!({ "room": "little", "disk_free_bytes": 4_096 }), 0, "disk_full: n2: the disk is full, 4.0 K free"),
         (ALL, json!({ "room": "little" }), 0, "writes_refused: writes to the groups that n1 leads are refused"),

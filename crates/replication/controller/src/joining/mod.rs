@@ -20,6 +20,7 @@ use crate::stored::{put, read, voters_setting};
 
 pub use admission::{Admitted, Application, Replaces, admit, removal};
 pub use invitations::{Invitation, JoinRole, Terms, TokenKey};
+pub use settling::{awaited, dismissal};
 
 /// The record of the highest id so far. No id is given out twice.
 const LAST_ID: &str = "last";

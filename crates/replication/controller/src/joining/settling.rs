@@ -1,7 +1,9 @@
 //! Promotes the new nodes that should vote, and revokes the certificates of removed ones.
 
 use quorate_contracts::NodeId;
-use quorate_roster::{Edit, Promotion, RecordEdit, Records, Role, Section, TableEdit, node_name};
+use quorate_roster::{
+    Change, Edit, Placement, Promotion, RecordEdit, Records, Role, Section, TableEdit, node_name,
+};
 
 use super::{Enrolled, JoinRole, Shape};
 use crate::levels::Level;
@@ -58,6 +60,21 @@ fn all_due(view: View<'_>) -> impl Iterator<Item = (NodeId, Enrolled, Due)> {
 fn revoked_workers(view: View<'_>) -> impl Iterator<Item = NodeId> {
     let workers = view.placement.workers().map(|(node, _)| node);
     workers.filter(move |node| view.is_revoked(*node))
+}
+
+/// The nodes that have joined, and have not started yet.
+pub fn awaited(placement: &Placement, records: &Records) -> Vec<NodeId> {
+    let ids = records.list(Section::NODES).filter_map(|(id, _)| id.parse().ok().map(NodeId));
+    let unlisted = ids.filter(|node| placement.role(*node).is_none());
+    unlisted
+        .filter(|it| Enrolled::read(records, *it).is_some_and(|it| it.pending.is_some()))
+        .collect()
+}
+
+/// The change that revokes a node, if it is awaited.
+pub fn dismissal(view: View<'_>, node: NodeId) -> Option<Change> {
+    let is_awaited = awaited(view.placement, view.records).contains(&node);
+    is_awaited.then(|| view.change(Edit::Records(revoke(view.records, node))))
 }
 
 pub(crate) fn has_work(view: View<'_>) -> bool {

@@ -4,7 +4,7 @@ use quorate_contracts::{ClusterId, NodeId};
 use quorate_controller::joining::Replaces::{Node, Nothing, SameAddress};
 use quorate_controller::joining::{
     Admitted, Applicant, Application, Enrolled, Invitation, JoinRole, Replaces, Shape, Terms,
-    TokenKey, admit, removal,
+    TokenKey, admit, awaited, dismissal, removal,
 };
 use quorate_controller::rotation::{Issuers, may_retire};
 use quorate_controller::stored::{put, users};
@@ -101,6 +101,19 @@ fn a_request_is_refused_with_its_cause() {
         assert!(found.contains(expected), "{host}, {replaces:?}: {found}");
     }
     assert_outcome("no token", apply(&Cluster::new(), "key", "new", Nothing), "unknown");
+}
+
+#[test]
+fn only_a_node_that_has_never_started_is_dismissed() {
+    let mut cluster = invited(ONCE, None);
+    enrol(&mut cluster, 7, Some(JoinRole::Auto));
+    assert_eq!(awaited(&cluster.placement(), cluster.records()), [NodeId(7)]);
+    for (id, is_dismissed) in [(2, false), (4, false), (9, false), (7, true), (7, false)] {
+        let change = cluster.survey(|it| dismissal(it.view, NodeId(id)));
+        assert_eq!(change.is_some(), is_dismissed, "n{id}");
+        change.into_iter().for_each(|change| cluster.apply(change).unwrap());
+    }
+    assert!(cluster.records().is_revoked(&quorate_roster::node_name(NodeId(7))));
 }
 
 #[test]

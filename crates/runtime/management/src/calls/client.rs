@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, WireFormat};
-use quorate_controller::joining::Shape;
+use quorate_controller::joining::{Shape, awaited};
 use quorate_controller::levels::Level;
 use quorate_roster::{Member, Role, Section};
 use quorate_rpc::{Failure, Outcome};
@@ -111,6 +111,7 @@ impl MemberClient {
             is_level_held: Level::stored(&records).is_held,
             voters_wanted: Shape::wanted(&records).map(|shape| shape.voters),
             backed_up_unix_s: finished.and_then(|it| str::from_utf8(&it.value).ok()?.parse().ok()),
+            not_started: awaited(&self.members.placement(), &records),
             failures: supervision::failures(),
             panics: supervision::panic_count(),
             ..status

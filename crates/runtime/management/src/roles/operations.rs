@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, wire_format};
+use quorate_controller::joining::dismissal;
 use quorate_controller::levels::{self, Level};
 use quorate_controller::operation::{Demotion, demote};
 use quorate_controller::restarts::{self, Restart};
@@ -29,7 +30,7 @@ pub enum Operation {
     Progress(NodeId),
     /// Starts or stops draining it, and returns its [`DrainProgress`].
     Drain(NodeId, bool),
-    /// Removes a worker from the cluster.
+    /// Removes a worker, or a node that has never started, from the cluster.
     Remove {
         /// The worker.
         node: NodeId,
@@ -201,6 +202,11 @@ impl Roles {
 
     async fn remove(&self, node: NodeId, force: bool) -> Result<Value, Attempt> {
         self.wait_for_connections().await;
+        let dismissal = dismissal(self.knowledge().view(), node);
+        if let Some(change) = dismissal {
+            self.propose(change).await?;
+            return Ok(json!({ "done": format!("node {} is removed", node.0) }));
+        }
         let progress = self.require_progress(node).await?;
         self.propose(progress.removal(force)?).await?;
         let next = if progress.up { "; stop it" } else { "" };
