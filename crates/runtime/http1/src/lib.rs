@@ -12,6 +12,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 const HEAD_BYTES_MAX: usize = 256 << 10;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A body up to this size is sent in the same write as the request headers.
 const INLINE_BYTES_MAX: usize = 32 << 10;
 
@@ -87,6 +88,19 @@ impl Connection {
     pub fn new(mut wire: Box<dyn Wire>) -> io::Result<Self> {
         wire.flush()?;
         Ok(Self { wire: BufReader::new(wire), server: 0 })
+    }
+
+    /// Like [`Self::new`], for the wire that `wrap` makes of a socket. The kernel accepts connections
+    /// even for a process that hangs, so the handshake gets less time than a slow request may need.
+    pub fn over(
+        socket: TcpStream,
+        wrap: impl FnOnce(TcpStream) -> io::Result<Box<dyn Wire>>,
+    ) -> io::Result<Self> {
+        let timeout = socket.read_timeout()?;
+        socket.set_read_timeout(Some(timeout.unwrap_or(Duration::MAX).min(HANDSHAKE_TIMEOUT)))?;
+        let connection = Self::new(wrap(socket.try_clone()?)?)?;
+        socket.set_read_timeout(timeout)?;
+        Ok(connection)
     }
 
     /// Sends a whole request, and reads the response headers.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::admin::Address;
+use quorate_cli::failure::{Done, Failure, print, print_message};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::request;
 use quorate_cli::target::Survey;
 use quorate_cli::terminal::{duration, parse_noon, second};
 use quorate_contracts::NodeId;
@@ -69,6 +70,7 @@ impl Clock {
     /// One voter suffices, because the others learn from it.
     fn confirm(&self, survey: &Survey, noon_ms: i64) -> Result<Done, Failure> {
         let voters = survey.cluster.members.iter().filter(|(_, member)| member.votes);
+        let voters = voters.filter(|(id, _)| !survey.cluster.unreachable.contains(id));
         let voters = voters.filter_map(|(id, _)| survey.admin_of(*id));
         let mut outcome = confirm_at(survey.via.clone(), noon_ms);
         for voter in voters {
@@ -87,28 +89,10 @@ impl Clock {
 }
 
 fn confirm_at(node: Address, noon_ms: i64) -> Result<(), Failure> {
-    let unknown = |cause: String| {
-        Failure::new(Kind::Unknown, WHAT, cause, "`quorate clock` shows whether it took effect")
-    };
-    let answer = admin::request(node, &format!("POST /clock/confirm/{noon_ms}"), TIMEOUT)
-        .and_then(|answer| Ok((answer.status, answer.text()?)));
-    match answer.map_err(|error| unknown(error.to_string()))? {
-        (200, _) => Ok(()),
-        (404, _) => {
-            Err(Failure::new(Kind::Refused, WHAT, "the node runs an older build", "upgrade it"))
-        }
-        (401 | 403, text) => Err(Failure::new(
-            Kind::Refused,
-            WHAT,
-            text_of(&text, "error"),
-            "see `quorate help credentials`",
-        )),
-        (..500, text) => {
-            let help = "`quorate clock` shows the clocks; set the wrong ones, and ask a voter";
-            Err(Failure::new(Kind::Refused, WHAT, text_of(&text, "error"), help))
-        }
-        (_, text) => Err(unknown(text_of(&text, "error"))),
-    }
+    let help = "`quorate clock` shows the clocks; set the wrong ones, and ask a voter";
+    request::send::<Value>(&node, &format!("POST /clock/confirm/{noon_ms}"), "", TIMEOUT)
+        .map(drop)
+        .map_err(|error| error.explain_new_route(WHAT, help, "quorate clock"))
 }
 
 fn table(clocks: &[(NodeId, ClockStatus)]) -> String {

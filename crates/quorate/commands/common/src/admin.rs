@@ -13,6 +13,7 @@
 
 mod address;
 mod credentials;
+mod silence;
 
 use std::io::{self, ErrorKind};
 use std::sync::Once;
@@ -28,6 +29,7 @@ use credentials::{CA, CERTIFICATE, Credentials, TOKEN_FILE, folder, how_to_renew
 pub(crate) use address::local_addresses;
 pub use address::{Address, INSTALLED_CONFIG};
 pub(crate) use credentials::has_variables;
+pub use silence::silent_last;
 
 /// The `--help` section about the environment variables.
 pub const HELP: &str = "Environment variables for TLS and authentication, if --cluster is not a user's folder:
@@ -102,20 +104,29 @@ pub fn send_with(
     Target::use_host_if_it_lists(&admin.written);
     let credentials = Credentials::current().inspect_err(|error| warn_once(&error.to_string()))?;
     let Address { socket, written: admin } = admin;
-    let attempt = |tls: Option<&Tls>, name: &str| {
-        let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
-        let head = Head::new(request, socket).with_token(credentials.token.as_deref());
-        let connection = Connection::new(through(tls, name, stream)?)?;
-        exchange(connection, head.with("Connection", "close"))
-    };
-    // The certificate may name either the host or its IP address, so try both.
-    let answer =
+    let send_as = |credentials: &Credentials| {
+        let attempt = |tls: Option<&Tls>, name: &str| {
+            let stream = connect(socket, timeout.min(Duration::from_secs(5)), timeout)?;
+            let head = Head::new(request, socket).with_token(credentials.token.as_deref());
+            let connection = Connection::over(stream, |stream| through(tls, name, stream))?;
+            exchange(connection, head.with("Connection", "close"))
+        };
+        // The certificate may name either the host or its IP address, so try both.
         credentials.present(request.starts_with("GET "), |tls| match attempt(tls, &admin) {
             Err(error) if is_distrust(&error) && admin != socket.to_string() => {
                 attempt(tls, &socket.to_string()).or(Err(error))
             }
             answer => answer,
-        });
+        })
+    };
+    let mut answer = send_as(credentials);
+    // A rotation may have rewritten the folder while this command runs.
+    if answer.as_ref().map_or_else(is_distrust, |it| it.status == 401)
+        && let Some(successor) = credentials.successor()
+    {
+        answer = send_as(successor);
+    }
+    silence::note(socket, answer.as_ref().is_err_and(is_timeout));
     match &answer {
         Ok(answer) if answer.status == 401 && folder().is_some() => warn_once(&format!(
             "{admin} does not accept the user's folder: was the user removed, or its credentials rotated?"
@@ -142,6 +153,10 @@ pub fn is_closed(error: &io::Error) -> bool {
         error.kind(),
         PermissionDenied | InvalidData | ConnectionReset | UnexpectedEof | BrokenPipe
     )
+}
+
+pub(crate) fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
 }
 
 fn warn_once(text: &str) {

@@ -243,8 +243,8 @@ pub fn ask_cluster<S: Default + DeserializeOwned>(
     admin: impl Into<Address>,
 ) -> std::io::Result<ClusterStatus<NodeStatus<S>>> {
     let admin = admin.into();
-    let (_, body) = ask_admin(admin.clone(), "GET /cluster", Duration::from_secs(4))?;
-    let cluster = serde_json::from_str(&body).map_err(std::io::Error::other)?;
+    let cluster = crate::request::send(&admin, "GET /cluster", "", Duration::from_secs(4))
+        .map_err(|error| std::io::Error::other(error.to_string()))?;
     learn_voters(&admin, &cluster);
     Ok(cluster)
 }

@@ -69,12 +69,29 @@ pub struct Failure {
     what: String,
     cause: String,
     help: String,
+    is_failed_login: bool,
 }
 
 impl Failure {
     /// Creates a failure. `what` is the action that failed, and is printed after "quorate: cannot".
     pub fn new(kind: Kind, what: impl Display, cause: impl Display, help: impl Display) -> Self {
-        Self { kind, what: what.to_string(), cause: cause.to_string(), help: help.to_string() }
+        Self {
+            kind,
+            what: what.to_string(),
+            cause: cause.to_string(),
+            help: help.to_string(),
+            is_failed_login: false,
+        }
+    }
+
+    /// Notes whether the cause is that the command and a node do not accept each other's credentials.
+    pub(crate) fn with_failed_login(self, is_failed_login: bool) -> Self {
+        Self { is_failed_login, ..self }
+    }
+
+    /// Whether the command and a node do not accept each other's credentials.
+    pub fn is_failed_login(&self) -> bool {
+        self.is_failed_login
     }
 
     /// The kind of failure, which determines the exit code.

@@ -17,3 +17,4 @@ pub mod terminal;
 pub mod units;
 mod user_file;
 pub mod user_folder;
+pub mod waiting;

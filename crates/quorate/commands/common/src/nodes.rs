@@ -58,6 +58,16 @@ impl<S> Row<S> {
     }
 }
 
+/// The failure if no node has given its status, and some deny access. The rows then say nothing about
+/// the cluster's health.
+pub fn denial<S>(rows: &[Row<S>], what: &str) -> Option<Failure> {
+    let is_denied =
+        rows.iter().all(|row| row.status.is_none()) && rows.iter().any(|row| row.closed);
+    let cause = "the nodes that are listening refuse the login, or close the connection";
+    let help = "name a current user's folder with --cluster; see `quorate help credentials`";
+    is_denied.then(|| Failure::new(Kind::Unreachable, what, cause, help).with_failed_login(true))
+}
+
 impl Nodes {
     /// Asks every node for its status. A node that does not answer in time counts as down.
     pub fn ask<S: Default + DeserializeOwned + Send>(

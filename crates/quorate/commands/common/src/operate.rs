@@ -1,18 +1,20 @@
 //! Sends an operation on a node, such as a drain, to an admin port of its cluster.
 
-use std::io;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_contracts::NodeId;
 use quorate_management::roles::Operation;
 pub use quorate_management::roles::{DrainProgress, REMOVED, RoleList};
+use quorate_runtime::status::NodeStatus;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 
-use crate::admin::{self, Address, text_of};
+use crate::admin::{self, Address};
 use crate::cluster::ask_status_within;
 use crate::failure::{Failure, Kind};
 use crate::nodes::Nodes;
+use crate::request::{self, RequestError};
 use crate::servers::Endpoints;
 use crate::target::{Api, Survey};
 
@@ -78,26 +80,12 @@ impl Subject {
     }
 
     fn send_to(to: Address, request: &str, what: &str, help: &str) -> Result<String, Failure> {
-        let unknown = |cause: String| {
-            let help = "the change may have taken effect: check `quorate status`, and try again";
-            Failure::new(Kind::Unknown, what, cause, help)
-        };
-        let timeout = Operation::TIMEOUT + STATUS_TIMEOUT;
-        let read = |answer: quorate_http1::Response| Ok((answer.status, answer.text()?));
-        let answer: io::Result<_> = admin::request(to, request, timeout).and_then(read);
-        let (status, body) = answer.map_err(|error| unknown(error.to_string()))?;
-        let cause = text_of(&body, "error");
-        match status {
-            200 => Ok(body),
-            404 => {
-                Err(Failure::new(Kind::Refused, what, cause, "`quorate status` lists the nodes"))
-            }
-            401 | 403 => {
-                Err(Failure::new(Kind::Refused, what, cause, "see `quorate help credentials`"))
-            }
-            ..500 => Err(Failure::new(Kind::Refused, what, cause, help)),
-            _ => Err(unknown(cause)),
-        }
+        let answer = request::send::<Value>(&to, request, "", Operation::TIMEOUT + STATUS_TIMEOUT);
+        answer.map(|body| body.to_string()).map_err(|error| {
+            let is_missing = matches!(error, RequestError::Refused(404, _));
+            let help = if is_missing { "`quorate status` lists the nodes" } else { help };
+            error.explain(what, help, "quorate status")
+        })
     }
 
     /// The client ports of the node's cluster.
@@ -124,8 +112,11 @@ fn choose(
     what: &str,
 ) -> Result<Address, Failure> {
     let mut fallback = None;
-    for address in addresses {
-        let status = ask_status_within::<Services>(address.clone(), STATUS_TIMEOUT);
+    let mut errors = Vec::new();
+    for address in admin::silent_last(&addresses) {
+        let status =
+            request::send::<NodeStatus<Services>>(&address, "GET /status", "", STATUS_TIMEOUT);
+        let status = status.map_err(|error| errors.push(error));
         let Some(status) = status.ok().filter(|it| it.id != NodeId(0)) else { continue };
         let is_led = status.groups.iter().any(|group| group.leader.is_some());
         if !is_led && status.links.is_empty() {
@@ -137,7 +128,10 @@ fn choose(
         }
     }
     let help = "is the cluster running? name it with --cluster";
-    fallback.ok_or_else(|| Failure::new(Kind::Unreachable, what, "no node answers", help))
+    fallback.ok_or_else(|| match errors.iter().find(|it| it.is_failed_login()) {
+        Some(error) => error.explain(what, help, "quorate status"),
+        None => Failure::new(Kind::Unreachable, what, "no node answers", help),
+    })
 }
 
 /// The services' parts of a status, which do not matter here.

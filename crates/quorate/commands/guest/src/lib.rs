@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::{Nodes, denial};
 use quorate_cli::servers::Endpoints;
 use quorate_cli::target::Api;
 use quorate_cli::terminal::colours;
@@ -132,7 +132,8 @@ impl Guest {
 fn list(nodes: &Nodes, as_json: bool) -> Result<(), Failure> {
     let rows = nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
     if rows.iter().all(|row| row.status.is_none()) {
-        return Err(target::no_node("list the guests"));
+        let what = "list the guests";
+        return Err(denial(&rows, what).unwrap_or_else(|| target::no_node(what)));
     }
     let describe = |guest: GuestSurvey<'_>| {
         let it = guest.record;

@@ -1,12 +1,13 @@
 //! Sends requests about a guest to whichever node responds.
 
-use std::io::Read;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_cli::admin::{self, Address};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::nodes::Nodes;
+use quorate_cli::nodes::{Nodes, denial};
+use quorate_cli::request;
+use quorate_cli::waiting::{LoginWatch, announce_if_slow};
 use quorate_server::ServicesStatus;
 use quorate_server::health::GuestSurvey;
 use serde_json::Value;
@@ -105,6 +106,10 @@ impl Target {
         ask: impl Fn(&Address) -> Result<T, (Kind, String)>,
     ) -> Result<(Address, T), Failure> {
         let mut rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+        let what = format!("{verb} the guest {}", self.name);
+        if let Some(failure) = denial(&rows, &what) {
+            return Err(failure);
+        }
         // A worker only names a voter to ask.
         let is_member = |row: &Row| row.status.as_ref().is_some_and(|it| !it.is_worker());
         if rows.iter().any(is_member) {
@@ -133,7 +138,7 @@ impl Target {
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
-        Err(no_node(&format!("{verb} the guest {}", self.name)))
+        Err(no_node(&what))
     }
 
     pub(super) fn ask(
@@ -153,18 +158,13 @@ impl Target {
         body: &[u8],
     ) -> Result<Vec<u8>, (Kind, String)> {
         let request = format!("{method} /guests/{}{path}", self.name);
-        let mut bytes = Vec::new();
-        let refusal =
-            admin::send(node.clone(), &request, body, CALL_TIMEOUT).and_then(|mut answer| {
-                answer.read_to_end(&mut bytes)?;
-                Ok((!answer.is_success())
-                    .then(|| serde_json::from_slice::<Value>(&bytes))
-                    .transpose()?)
-            });
-        let Some(answer) = refusal.map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?
-        else {
+        let (status, bytes) = request::exchange(node, &request, body, CALL_TIMEOUT)
+            .map_err(|error| (error.kind(), error.to_string()))?;
+        if (200..300).contains(&status) {
             return Ok(bytes);
-        };
+        }
+        let answer: Value = serde_json::from_slice(&bytes)
+            .map_err(|error| (Kind::Unknown, format!("{node}: {error}")))?;
         let error = answer["error"].as_str().unwrap_or("the node refused the request");
         let kind = match answer["code"].as_u64() {
             Some(501) => Kind::Config,
@@ -180,11 +180,23 @@ impl Target {
     pub(super) fn wait<T>(
         &self,
         timeout: Duration,
+        judge: impl FnMut(&GuestSurvey<'_>, bool) -> Option<T>,
+    ) -> Result<Option<T>, Failure> {
+        let subject = format!("the guest {}; `quorate guest list` shows its state", self.name);
+        announce_if_slow(&subject, || self.poll(timeout, judge))
+    }
+
+    fn poll<T>(
+        &self,
+        timeout: Duration,
         mut judge: impl FnMut(&GuestSurvey<'_>, bool) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
         let began = Instant::now();
+        let what = format!("wait for the guest {}", self.name);
+        let mut login = LoginWatch::default();
         while began.elapsed() < timeout {
             let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
+            login.check(denial(&rows, &what).as_ref(), &what)?;
             let mut groups = rows.iter().flat_map(|row| &row.status).flat_map(|node| &node.groups);
             let mut nodes = rows.iter().flat_map(|row| &row.status);
             let is_alone = groups.all(|group| group.voters.len() + group.learners.len() == 1)

@@ -8,6 +8,7 @@ use quorate_cli::cluster::Role;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::operate::{DrainProgress, RoleList, Subject};
 use quorate_cli::units;
+use quorate_cli::waiting::LoginWatch;
 use serde_json::json;
 
 use crate::member;
@@ -82,6 +83,7 @@ impl Drain {
         let mut moved_at = Instant::now();
         let mut shown = None::<(Instant, String)>;
         let mut error = None;
+        let mut login = LoginWatch::default();
         while !progress.drained {
             let is_stalled = moved_at.elapsed().as_secs() >= self.stall_timeout;
             if let Some(failure) = error.filter(|_| is_stalled) {
@@ -95,6 +97,7 @@ impl Drain {
             }
             std::thread::sleep(POLL);
             let answer = self.ask("GET");
+            login.check(answer.as_ref().err(), &self.what())?;
             error = answer.as_ref().err().cloned();
             if let Ok(new) = answer {
                 if has_moved(&progress, &new) {

@@ -103,7 +103,7 @@ fn ask<T: DeserializeOwned>(
     let exchange = || {
         let head = Head::new(request, stream.peer_addr()?).with("Connection", "close");
         let tls = ClientConnection::new(tls, name).map_err(io::Error::other)?;
-        let connection = Connection::new(Box::new(StreamOwned::new(tls, stream)))?;
+        let connection = Connection::over(stream, |it| Ok(Box::new(StreamOwned::new(tls, it))))?;
         let answer = connection.exchange(head, body.as_bytes())?;
         let mut text = Vec::new();
         let status = answer.status;

@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_cli::admin::Address;
+use quorate_cli::admin::{Address, silent_last};
 use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::waiting::LoginWatch;
 use quorate_contracts::NodeId;
 use quorate_management::roles::{End, RestartProgress, RestartRequest};
 use serde_json::{Value, json};
@@ -39,11 +40,13 @@ impl Upgrade {
         let admins = first.admins();
         let mut shown = Shown::default();
         let mut changed_at = Instant::now();
+        let mut login = LoginWatch::default();
         loop {
             let progress = progress_of(&admins, id);
+            login.check(progress.as_ref().err(), WHAT)?;
             let waits_for = match &progress {
                 Ok(progress) => progress.waits_for.clone(),
-                Err(cause) => Some(cause.clone()),
+                Err(failure) => Some(failure.cause().to_owned()),
             };
             if let Some(restart) = progress.ok().and_then(|progress| progress.restart) {
                 if restart.id != id {
@@ -115,16 +118,16 @@ impl Shown {
 }
 
 /// Asks the members in turn, until one knows this restart or a later one.
-fn progress_of(admins: &[Address], id: u64) -> Result<RestartProgress, String> {
-    let mut cause = "no node knows the restart yet".to_owned();
-    for admin in admins {
+fn progress_of(admins: &[Address], id: u64) -> Result<RestartProgress, Failure> {
+    let mut worst = Failure::new(Kind::Unknown, WHAT, "no node knows the restart yet", "wait");
+    for admin in &silent_last(admins) {
         match request::<RestartProgress>(admin, "GET /restarts", "", WHAT) {
             Ok(progress) if progress.restart.as_ref().is_some_and(|it| it.id >= id) => {
                 return Ok(progress);
             }
-            Ok(_) => {}
-            Err(failure) => failure.cause().clone_into(&mut cause),
+            Err(failure) if !worst.is_failed_login() => worst = failure,
+            _ => {}
         }
     }
-    Err(cause)
+    Err(worst)
 }

@@ -3,12 +3,15 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_cli::admin::{self, Address, text_of};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::request::{self, RequestError};
+use quorate_cli::waiting::LoginWatch;
 use quorate_contracts::NodeId;
 use quorate_management::roles::Restarter;
 use quorate_server::NodeStatus;
 use quorate_server::health::assess_gathered;
+use serde_json::Value;
 
 use super::{POLL, STOPPED, Survey, Upgrade, hold, print_return, run_command};
 
@@ -108,13 +111,14 @@ fn ask_to_restart(survey: &Survey, id: NodeId, what: &str) -> Result<(), Failure
     let failed = |kind, cause: String| Failure::new(kind, what, cause, USE_RUN);
     let admin = survey.admin_of(id);
     let admin = admin.ok_or_else(|| failed(Kind::Unreachable, "it has no admin port".into()))?;
-    let answer =
-        admin::request(admin.clone(), &format!("POST /restart/{}", id.0), Restarter::TIMEOUT)
-            .and_then(|answer| Ok((answer.status, answer.text()?)));
-    match answer.map_err(|error| failed(Kind::Unknown, format!("{admin}: {error}")))? {
-        (200, _) => Ok(()),
-        (404, _) => Err(failed(Kind::Refused, "its build cannot restart itself".into())),
-        (_, body) => Err(Failure::new(Kind::Refused, what, text_of(&body, "error"), STOPPED)),
+    match request::send::<Value>(&admin, &format!("POST /restart/{}", id.0), "", Restarter::TIMEOUT)
+    {
+        Ok(_) => Ok(()),
+        Err(RequestError::Refused(404, _)) => {
+            Err(failed(Kind::Refused, "its build cannot restart itself".into()))
+        }
+        Err(RequestError::Unavailable(cause)) => Err(failed(Kind::Unreachable, cause)),
+        Err(error) => Err(error.explain(what, STOPPED, "quorate status")),
     }
 }
 
@@ -133,8 +137,12 @@ impl Watch {
         let began = Instant::now();
         let mut healthy_polls = 0;
         let mut last_cause = String::new();
+        let mut login = LoginWatch::default();
         loop {
-            match self.look(restarted) {
+            let survey = Survey::take(&self.admins);
+            login.check(survey.as_ref().err(), what)?;
+            let survey = survey.map_err(|failure| failure.cause().to_owned());
+            match survey.and_then(|survey| self.examine(survey, restarted)) {
                 Ok(survey) if healthy_polls + 1 == STABLE_POLLS => return Ok(survey),
                 Ok(_) => healthy_polls += 1,
                 Err(cause) if began.elapsed() >= self.timeout => {
@@ -153,8 +161,7 @@ impl Watch {
     }
 
     /// Returns the cluster's status, or why no node may stop.
-    fn look(&self, restarted: Option<(NodeId, u64)>) -> Result<Survey, String> {
-        let survey = Survey::take(&self.admins).map_err(|failure| failure.cause().to_owned())?;
+    fn examine(&self, survey: Survey, restarted: Option<(NodeId, u64)>) -> Result<Survey, String> {
         if survey.nodes().any(|node| node.cluster != self.cluster) {
             return Err(format!("{} belongs to another cluster", survey.via));
         }

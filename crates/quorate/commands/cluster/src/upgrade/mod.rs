@@ -14,9 +14,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_cli::admin::{self, Address, text_of};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::request::{UNCHANGED, send};
 use quorate_cli::target;
 use quorate_cli::units;
 use quorate_contracts::NodeId;
@@ -110,19 +111,8 @@ fn request<T: DeserializeOwned>(
     body: &str,
     what: &str,
 ) -> Result<T, Failure> {
-    let unknown = |cause: String| Failure::new(Kind::Unknown, what, cause, "repeat the command");
-    let answer = admin::send(to.clone(), request, body.as_bytes(), Operation::TIMEOUT + POLL * 4)
-        .and_then(|answer| Ok((answer.status, answer.text()?)));
-    match answer.map_err(|error| unknown(format!("{to}: {error}")))? {
-        (200, text) => serde_json::from_str(&text).map_err(|error| unknown(error.to_string())),
-        (404, _) => {
-            Err(Failure::new(Kind::Refused, what, "the node runs an older build", "upgrade it"))
-        }
-        (..500, text) => {
-            Err(Failure::new(Kind::Refused, what, text_of(&text, "error"), "nothing was changed"))
-        }
-        (_, text) => Err(unknown(text_of(&text, "error"))),
-    }
+    send(to, request, body, Operation::TIMEOUT + POLL * 4)
+        .map_err(|error| error.explain_new_route(what, UNCHANGED, "quorate status"))
 }
 
 fn print_return(survey: &Survey, id: NodeId) {

@@ -4,7 +4,7 @@ use std::env;
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Once, OnceLock};
+use std::sync::{Mutex, Once, OnceLock, PoisonError};
 use std::time::SystemTime;
 
 use quorate_client::Tls;
@@ -32,13 +32,47 @@ pub(super) struct Credentials {
     fault: OnceLock<String>,
 }
 
-impl Credentials {
-    /// The credentials for the cluster in use. Their files are read once.
-    pub(super) fn current() -> io::Result<&'static Self> {
-        static NAMED: OnceLock<Result<Credentials, String>> = OnceLock::new();
-        static FOUND: OnceLock<Result<Credentials, String>> = OnceLock::new();
+/// Credentials, and the contents of the files that they were read from.
+struct Loaded {
+    files: [Option<Vec<u8>>; 4],
+    credentials: Result<&'static Credentials, String>,
+}
+
+impl Loaded {
+    fn read() -> Self {
+        let files = read_files();
+        Self { files, credentials: Credentials::read().map(|it| &*Box::leak(Box::new(it))) }
+    }
+
+    /// Gives access to those of the cluster in use.
+    fn with<T>(action: impl FnOnce(&mut Self) -> T) -> T {
+        static NAMED: Mutex<Option<Loaded>> = Mutex::new(None);
+        static FOUND: Mutex<Option<Loaded>> = Mutex::new(None);
         let cache = if Target::is_found() { &FOUND } else { &NAMED };
-        cache.get_or_init(Self::read).as_ref().map_err(|error| io::Error::other(error.clone()))
+        action(cache.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(Self::read))
+    }
+}
+
+/// Leaves out pipes, which can be read only once.
+fn read_files() -> [Option<Vec<u8>>; 4] {
+    let read = |name| std::fs::read(path(name).filter(|it| it.is_file())?).ok();
+    [CA, CERTIFICATE, KEY, TOKEN_FILE].map(read)
+}
+
+impl Credentials {
+    /// The credentials for the cluster in use.
+    pub(super) fn current() -> io::Result<&'static Self> {
+        Loaded::with(|loaded| loaded.credentials.clone()).map_err(io::Error::other)
+    }
+
+    /// The credentials that have replaced these in their files, if any have.
+    pub(super) fn successor(&self) -> Option<&'static Self> {
+        Loaded::with(|loaded| {
+            if loaded.files != read_files() {
+                *loaded = Some(Loaded::read()).filter(|it| it.credentials.is_ok())?;
+            }
+            loaded.credentials.clone().ok().filter(|it| !std::ptr::eq(*it, self))
+        })
     }
 
     fn read() -> Result<Self, String> {

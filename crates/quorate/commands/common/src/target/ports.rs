@@ -1,6 +1,5 @@
 //! Asks a cluster where its nodes serve clients.
 
-use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -11,9 +10,10 @@ use quorate_runtime::status::{ClientPort, NodeStatus};
 use serde::de::DeserializeOwned;
 
 use super::{Target, learn_voters};
-use crate::admin::{self, Address, text_of};
+use crate::admin::{self, Address};
 use crate::failure::{Failure, Kind};
 use crate::operate::Services;
+use crate::request::{self, RequestError};
 use crate::servers::Endpoints;
 
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -63,41 +63,31 @@ impl Target {
 impl<S: Default + DeserializeOwned> Survey<S> {
     /// Asks the admin ports in turn, until one answers.
     pub fn take(admins: &[Address]) -> Result<Self, Failure> {
-        let mut kind = Kind::Unreachable;
+        let mut errors = Vec::new();
         let mut causes = Vec::new();
-        for via in admins {
-            match Self::ask(via) {
-                Ok(survey) => return Ok(survey),
-                Err(error) => {
-                    if error.kind() == io::ErrorKind::PermissionDenied {
-                        kind = Kind::Refused;
-                    }
-                    causes.push(format!("{via}: {error}"));
+        for via in admin::silent_last(admins) {
+            let error = match request::send(&via, "GET /cluster", "", TIMEOUT) {
+                Ok(cluster) => {
+                    learn_voters(&via, &cluster);
+                    return Ok(Self { via, cluster });
                 }
-            }
+                Err(error) => error,
+            };
+            let cause = match &error {
+                RequestError::Refused(status, _) if !matches!(status, 401 | 403) => {
+                    "it is not a Quorate admin port".to_owned()
+                }
+                _ => error.to_string(),
+            };
+            let place = format!("{via}: ");
+            causes.push(if cause.starts_with(&place) { cause } else { place + &cause });
+            errors.push(error);
         }
         let help = "is that the admin port of a running node? a cluster that asks for credentials needs a user's folder in --cluster";
-        Err(Failure::new(kind, "reach the cluster", causes.join("; "), help))
-    }
-
-    fn ask(via: &Address) -> io::Result<Self> {
-        let answer = admin::request(via.clone(), "GET /cluster", TIMEOUT)?;
-        let status = answer.status;
-        let body = answer.text()?;
-        let cluster = match status {
-            200 => serde_json::from_str(&body).ok(),
-            401 | 403 => {
-                return Err(io::Error::new(
-                    io::ErrorKind::PermissionDenied,
-                    text_of(&body, "error"),
-                ));
-            }
-            503 => return Err(io::Error::other(text_of(&body, "error"))),
-            _ => None,
-        };
-        let cluster = cluster.ok_or_else(|| io::Error::other("it is not a Quorate admin port"))?;
-        learn_voters(via, &cluster);
-        Ok(Self { via: via.clone(), cluster })
+        let is_refused = errors.iter().any(|it| matches!(it, RequestError::Refused(401 | 403, _)));
+        let kind = if is_refused { Kind::Refused } else { Kind::Unreachable };
+        let failure = Failure::new(kind, "reach the cluster", causes.join("; "), help);
+        Err(failure.with_failed_login(errors.iter().any(RequestError::is_failed_login)))
     }
 }
 
@@ -115,9 +105,12 @@ impl<S> Survey<S> {
         Address::resolve(admin.filter(|admin| is_reachable(&self.via, admin))?).ok()
     }
 
-    /// The admin port that answered, and then those of the other members.
+    /// The admin port that answered, and then those of the other members. Those that are down
+    /// come last.
     pub fn admins(&self) -> Vec<Address> {
-        let others = self.cluster.members.keys().filter_map(|id| self.admin_of(*id));
+        let mut members = Vec::from_iter(self.cluster.members.keys());
+        members.sort_by_key(|id| self.cluster.unreachable.contains(id));
+        let others = members.into_iter().filter_map(|id| self.admin_of(*id));
         let others = others.filter(|other| other.socket != self.via.socket);
         std::iter::once(self.via.clone()).chain(others).collect()
     }

@@ -2,14 +2,15 @@
 //! answers.
 
 use std::cell::Cell;
-use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
 use quorate_cli::admin::{self, Address};
 use quorate_cli::cluster::Readiness;
 use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::Nodes;
+use quorate_cli::request::{self, RequestError};
 use quorate_cli::target::{Survey, Target, service_variable};
+use quorate_cli::waiting::announce_if_slow;
 use quorate_jobs::api::{AttemptStatus, JobSpec, JobState, JobStatus};
 use quorate_jobs::{AttemptId, JobId};
 use serde::de::DeserializeOwned;
@@ -148,7 +149,9 @@ impl Coordinator {
         request: &str,
         body: &[u8],
     ) -> Result<T, Failure> {
-        serde_json::from_str(&self.call(what, request, body, RETRY_PERIOD)?).map_err(|error| {
+        let call = || self.call(what, request, body, RETRY_PERIOD);
+        let reply = announce_if_slow("the coordinator of the jobs to answer", call)?;
+        serde_json::from_str(&reply).map_err(|error| {
             unreachable(what, &format!("the reply is not from the jobs API: {error}"))
         })
     }
@@ -182,8 +185,8 @@ impl Coordinator {
                         cause = format!("{node}: {}", explanation(code, &text));
                     }
                     Err(error) => {
-                        is_reached = is_reached || may_have_arrived(&error);
-                        cause = format!("{node}: {error}");
+                        is_reached = is_reached || error.kind() == Kind::Unknown;
+                        cause = error.to_string();
                     }
                 }
                 if admin::is_parked(&cause) {
@@ -203,21 +206,9 @@ impl Coordinator {
     }
 }
 
-fn exchange(node: &Address, request: &str, body: &[u8]) -> io::Result<(u16, String)> {
-    let mut answer = admin::send(node.clone(), request, body, REQUEST_TIMEOUT)?;
-    let mut reply = Vec::new();
-    answer.read_to_end(&mut reply)?;
-    Ok((answer.status, String::from_utf8_lossy(&reply).into_owned()))
-}
-
-/// Whether the request may have reached the server. The request was definitely not delivered if
-/// connecting or setting up TLS failed.
-fn may_have_arrived(error: &io::Error) -> bool {
-    use ErrorKind::{ConnectionRefused, HostUnreachable, InvalidData, NetworkUnreachable, Other};
-    !matches!(
-        error.kind(),
-        ConnectionRefused | HostUnreachable | NetworkUnreachable | InvalidData | Other
-    )
+fn exchange(node: &Address, request: &str, body: &[u8]) -> Result<(u16, String), RequestError> {
+    let (status, reply) = request::exchange(node, request, body, REQUEST_TIMEOUT)?;
+    Ok((status, String::from_utf8_lossy(&reply).into_owned()))
 }
 
 fn explanation(code: u16, body: &str) -> String {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use quorate_cli::admin::{self, Address, text_of};
-use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::admin::Address;
+use quorate_cli::failure::{Done, Failure, print, print_message};
+use quorate_cli::request::{self, UNCHANGED};
 use quorate_cli::units::parse_duration;
 use quorate_cli::{target, terminal};
 use quorate_management::enrolment::JoinRole;
@@ -32,17 +33,16 @@ impl Voter {
     fn ask(&self, what: &str, request: &str, body: Option<Value>) -> Result<Value, Failure> {
         let address = Address::resolve(&target::one_admin(self.admin.as_deref())?)?;
         let body = body.map(|it| it.to_string()).unwrap_or_default();
-        let answer = admin::send(address, request, body.as_bytes(), TIMEOUT);
-        let (status, text) =
-            answer.and_then(|it| Ok((it.status, it.text()?))).map_err(|error| {
-                Failure::new(Kind::Unreachable, what, error, "is the node running?")
-            })?;
-        let (kind, help) = match status {
-            200 => return Ok(serde_json::from_str(&text).unwrap_or_default()),
-            500.. => (Kind::Unknown, "`quorate status` shows whether a majority is running"),
-            _ => (Kind::Refused, "nothing was changed"),
-        };
-        Err(Failure::new(kind, what, text_of(&text, "error"), help))
+        let is_of_tokens = request.contains("/invitations");
+        let check = if is_of_tokens { "quorate invite --list" } else { "quorate authority show" };
+        request::send(&address, request, &body, TIMEOUT)
+            .map_err(|error| error.explain(what, UNCHANGED, check))
+    }
+
+    /// The id of the secret that opens the authority in backups, if they keep it.
+    fn recovery_secret(&self) -> Option<String> {
+        let setting = self.ask("read the setting", "GET /backup/authority", None).ok()?;
+        Some(setting["secret_id"].as_str()?.into())
     }
 }
 
@@ -162,7 +162,11 @@ enum Step {
     #[command(after_help = "Example:\n  quorate authority show > ca.pem")]
     Show,
     /// Create a new authority. The nodes renew their certificates, and nobody is locked out
-    #[command(after_help = "Example:\n  quorate authority rotate")]
+    #[command(after_help = "Example:
+  quorate authority rotate
+
+If backups keep the authority and their recovery secret may have leaked, replace that first, with
+`quorate backup authority keep --replace`.")]
     Rotate(OwnCa),
     /// Take back a rotation that has not been retired. Nobody is locked out
     #[command(after_help = "Example:\n  quorate authority abandon")]
@@ -188,10 +192,19 @@ impl Authority {
             }
             Step::Rotate(own) => {
                 let body = Some(json!({ "own": own.read()? }));
+                let recovery_secret = voter.recovery_secret();
                 let answer = voter.ask("replace the authority", "POST /authority/rotate", body)?;
                 let next = "A new authority signs from now on. Give each user a new certificate with \
                             `quorate user renew`, and then run `quorate authority retire`.";
                 print(voter.json, &answer, next);
+                if let Some(id) = recovery_secret {
+                    print_message(&format!(
+                        "note: the recovery secret {id} also opens the new authority in backups. If \
+                         that secret or a voter's disk may have leaked, replace the secret with \
+                         `quorate backup authority keep --replace`, finish this rotation, and \
+                         rotate again"
+                    ));
+                }
                 if let Some(key) = own.key_file() {
                     print_message(&format!(
                         "note: if a node's Unix user can read {}, its tasks can too. Delete the \
