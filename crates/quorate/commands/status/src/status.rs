@@ -16,7 +16,7 @@ use clap::Args;
 use quorate_cli::admin::Address;
 use quorate_cli::cluster::ask_cluster;
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
-use quorate_cli::nodes::{Nodes, with_all_members, worker_row};
+use quorate_cli::nodes::{Nodes, denial, with_all_members, worker_row};
 use quorate_cli::terminal::{Pace, View, colours, watch};
 use quorate_server::health::{Cluster, Health, Node, assess};
 use quorate_server::{ClusterStatus, ServicesStatus};
@@ -87,12 +87,10 @@ impl Status {
             watch(view, self.pace, move || self.rows(LIVE_TIMEOUT))?;
             return Ok(Done::Yes);
         }
-        let health = assess(&cluster_of(&rows));
-        print_result(&match self.json {
-            true => as_json(&rows, &health).to_string(),
-            false => tables::text(&rows, &health, detail, colours()),
-        });
-        let passes = if self.strict { health.is_whole() } else { health.is_available };
+        let (health, text) = report(&rows, self.json, detail, colours());
+        print_result(&text);
+        let passes =
+            health.is_some_and(|it| if self.strict { it.is_whole() } else { it.is_available });
         Ok(if passes { Done::Yes } else { Done::No })
     }
 
@@ -103,6 +101,23 @@ impl Status {
             None => self.nodes.ask::<ServicesStatus>(timeout),
         }
     }
+}
+
+/// The cluster's health, unless the nodes deny access, and the command's output.
+fn report(rows: &[Row], json: bool, detail: Detail, colours: bool) -> (Option<Health>, String) {
+    if let Some(failure) = denial(rows, "read the status") {
+        let unknown = Health { is_available: false, tolerance: None, findings: Vec::new() };
+        let mut value = as_json(rows, &unknown);
+        value["error"] = json!(failure.cause());
+        let text = format!("{failure}\n\n{}", tables::of_nodes(rows).text(colours));
+        return (None, if json { value.to_string() } else { text });
+    }
+    let health = assess(&cluster_of(rows));
+    let text = match json {
+        true => as_json(rows, &health).to_string(),
+        false => tables::text(rows, &health, detail, colours),
+    };
+    (Some(health), text)
 }
 
 /// The rows, as the health model takes them.
@@ -138,11 +153,7 @@ impl View for Live {
             // Show the error and keep polling, because the node may come back.
             Err(failure) => return failure.to_string(),
         };
-        let health = assess(&cluster_of(rows));
-        match self.json {
-            true => as_json(rows, &health).to_string(),
-            false => tables::text(rows, &health, self.detail, colours),
-        }
+        report(rows, self.json, self.detail, colours).1
     }
 }
 
@@ -200,4 +211,21 @@ fn as_json(rows: &[Row], health: &Health) -> Value {
         .collect();
     let expiries = BTreeSet::from_iter(cluster_of(rows).answers().flat_map(|it| &it.expiries));
     json!({ "nodes": nodes, "expiries": expiries, "health": health })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_login_is_no_outage() {
+        for json in [false, true] {
+            for closed in [false, true] {
+                let rows = [Row { closed, ..Row::default() }, Row::default()];
+                let (_, text) = report(&rows, json, Detail::default(), false);
+                assert_eq!(text.contains("no_majority"), !closed, "{text}");
+                assert_eq!(text.contains("refuse the login"), closed, "{text}");
+            }
+        }
+    }
 }

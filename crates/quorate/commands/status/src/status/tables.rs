@@ -48,7 +48,7 @@ fn coordination(rows: &[Row]) -> Option<String> {
     Some(format!("ZooKeeper: {znodes}, {sessions}\netcd: {}", counted(etcd.keys, "key")))
 }
 
-fn of_nodes(rows: &[Row]) -> Table<8> {
+pub(super) fn of_nodes(rows: &[Row]) -> Table<8> {
     let mut table = Table::new([
         left("node"),
         left("state"),
