@@ -10,8 +10,9 @@ use quorate_cli::request;
 use quorate_cli::target::{Api, Survey};
 use quorate_cli::terminal::{Table, bytes, colours, counted, left, right};
 use quorate_cli::units::parse_size;
+use quorate_cli::waiting::announce_if_slow;
 use quorate_contracts::NodeId;
-use quorate_runtime::users::check_name;
+use quorate_runtime::users::{Grant, check_name};
 use quorate_server::health::{Shard, shards};
 use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
 use serde::Deserialize;
@@ -156,18 +157,17 @@ impl Redis {
     }
 }
 
-fn create(mut cluster: Cluster, name: &str, options: &Value) -> Output {
+fn create(cluster: Cluster, name: &str, options: &Value) -> Output {
     let what = format!("create {name}");
     let answer = change(&cluster, &what, &format!("POST /redis/instances/{name}"), options)?;
-    let deadline = Instant::now() + START_WAIT;
-    while !has_started(&cluster, &answer.instance) {
-        if Instant::now() >= deadline {
-            let cause = "the instance exists, but does not take writes yet";
-            return Err(Failure::new(Kind::Unknown, what, cause, "`quorate status` says why"));
-        }
-        std::thread::sleep(START_POLL);
-        cluster = Cluster::take(&cluster.admins()).unwrap_or(cluster);
-    }
+    note_grants(&cluster, name, "can already use it");
+    let started = announce_if_slow(&format!("{name} to take writes"), || {
+        await_start(cluster, &answer.instance)
+    });
+    let cluster = started.ok_or_else(|| {
+        let cause = "the instance exists, but does not take writes yet";
+        Failure::new(Kind::Unknown, what, cause, "`quorate status` says why")
+    })?;
     let url = url(&cluster, &answer);
     let next = match (&url, &answer.password) {
         (Some(url), _) => url.clone(),
@@ -180,6 +180,41 @@ fn create(mut cluster: Cluster, name: &str, options: &Value) -> Output {
     };
     let text = format!("created {}\n{next}", describe(&answer.instance));
     Ok((json!({ "instance": answer.instance, "url": url }), text))
+}
+
+/// Names the users with a grant for an instance. Grants outlive it, because a restore creates it again.
+fn note_grants(cluster: &Cluster, name: &str, consequence: &str) {
+    #[derive(Deserialize)]
+    struct User {
+        name: String,
+        grants: Vec<Grant>,
+    }
+    // A cluster without users refuses this.
+    let users: Vec<User> =
+        request::read(cluster.voter(), "list the users", "GET /users").unwrap_or_default();
+    let is_granted =
+        |user: &User| user.grants.iter().any(|it| it.instance_of("redis") == Some(name));
+    let users = Vec::from_iter(users.into_iter().filter(is_granted).map(|user| user.name));
+    if !users.is_empty() {
+        print_message(&format!(
+            "note: these users have a grant for {name}, and {consequence}: {}. \
+             `quorate user revoke USER redis@{name}` ends that",
+            users.join(", ")
+        ));
+    }
+}
+
+/// The cluster's status once the instance has started, unless that takes too long.
+fn await_start(mut cluster: Cluster, instance: &RedisInstance) -> Option<Cluster> {
+    let deadline = Instant::now() + START_WAIT;
+    while !has_started(&cluster, instance) {
+        if Instant::now() >= deadline {
+            return None;
+        }
+        std::thread::sleep(START_POLL);
+        cluster = Cluster::take(&cluster.admins()).unwrap_or(cluster);
+    }
+    Some(cluster)
 }
 
 /// Whether each shard takes writes, and has every replica that it can have.
@@ -330,6 +365,7 @@ fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
         }
     }
     change(cluster, &what, &format!("DELETE /redis/instances/{name}"), &json!({}))?;
+    note_grants(cluster, name, "can use the next instance of that name");
     Ok((json!({ "deleted": name }), format!("deleted {name}")))
 }
 
