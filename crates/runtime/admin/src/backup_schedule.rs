@@ -7,13 +7,13 @@
 //! | `DELETE /backup/schedule` | | removes it with its secrets |
 //! | `POST /backup/schedule/run` | | asks for a run at once, and answers like `GET` |
 //! | `GET /backup/authority` | | the `secret_id` that backups seal the authority to, or `null` |
-//! | `PUT /backup/authority` | `key` | lets backups keep the authority |
+//! | `PUT /backup/authority` | `key` | lets backups keep the authority. Another key than the present one needs `?replace=true` |
 //! | `DELETE /backup/authority` | | ends that |
 //!
 //! All changes need the grant `admin`. So does asking for a run, because it prunes.
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Extension, State};
+use axum::extract::{DefaultBodyLimit, Extension, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -162,6 +162,7 @@ async fn give_authority(State(admin): Admin) -> Response {
 async fn keep_authority(
     State(admin): Admin,
     Extension(node): Extension<Node>,
+    RawQuery(query): RawQuery,
     body: Bytes,
 ) -> Answer {
     #[derive(Deserialize)]
@@ -173,7 +174,14 @@ async fn keep_authority(
     if !node.is_managed {
         return Err(conflict("only a cluster that `quorate init` has made has an authority"));
     }
-    change(&admin, node, |records| Ok(key.edits(records))).await?;
+    let may_replace = query.as_deref() == Some("replace=true");
+    let plan = |records: &Records| match RecoveryKey::id_in_use(records) {
+        Some(id) if id != key.id() && !may_replace => Err(Refused(format!(
+            "backups are sealed to the recovery secret {id}; another one needs the option `replace`"
+        ))),
+        _ => Ok(key.edits(records)),
+    };
+    change(&admin, node, plan).await?;
     Ok((Extension(AuditDetail(key.id())), give_authority(State(admin)).await).into_response())
 }
 

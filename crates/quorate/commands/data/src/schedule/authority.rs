@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::request;
 use quorate_management::authority::RecoveryKey;
@@ -39,6 +40,9 @@ enum Action {
         /// File with the recovery secret. If it does not exist, a new secret is written to it
         #[arg(long, value_name = "FILE")]
         recovery_secret_file: PathBuf,
+        /// Replace the secret that backups are sealed to. Earlier backups still need the earlier one
+        #[arg(long)]
+        replace: bool,
     },
     /// Let further backups leave the authority out
     #[command(after_help = "Example:\n  quorate backup authority omit")]
@@ -68,21 +72,8 @@ impl Authority {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
         let via = self.voter.address()?;
         let answer: Value = match &self.action {
-            Action::Keep { recovery_secret_file } => {
-                let body = json!({ "key": secret_in(recovery_secret_file)? });
-                let answer = request::change(
-                    via,
-                    "keep the authority",
-                    "PUT /backup/authority",
-                    &body,
-                    CHECK,
-                )?;
-                print_message(&format!(
-                    "note: store {} outside the cluster's hosts and apart from the repository's password, and delete \
-                     it here. With both, anyone can pass for the cluster",
-                    recovery_secret_file.display()
-                ));
-                answer
+            Action::Keep { recovery_secret_file, replace } => {
+                keep(via, recovery_secret_file, *replace)?
             }
             Action::Omit => request::change(
                 via,
@@ -100,6 +91,41 @@ impl Authority {
         print(self.voter.json, &answer, &text);
         Ok(Done::Yes)
     }
+}
+
+fn keep(via: Address, path: &Path, may_replace: bool) -> Result<Value, Failure> {
+    let what = "keep the authority";
+    let setting = match request::read::<Value>(via.clone(), what, "GET /backup/authority") {
+        // The change is refused too, and its refusal names the right grant.
+        Err(failure) if failure.is_failed_login() => Value::Null,
+        setting => setting?,
+    };
+    let given = path.exists().then(|| read_recovery_secret(path)).transpose()?;
+    let replaced = setting["secret_id"].as_str();
+    let replaced = replaced.filter(|id| given.as_ref().is_none_or(|key| key.id() != *id));
+    // The node checks this too, but by then a useless secret would be in the file.
+    if let Some(id) = replaced.filter(|_| !may_replace) {
+        let cause = format!(
+            "backups already keep it, sealed to the recovery secret {id}, which is not in {}",
+            path.display()
+        );
+        let help = "nothing was changed; to seal further backups to another secret, pass --replace";
+        return Err(Failure::new(Kind::Refused, what, cause, help));
+    }
+    let key = given.map_or_else(|| secret_in(path), Ok)?;
+    let route = format!("PUT /backup/authority{}", if may_replace { "?replace=true" } else { "" });
+    let answer = request::change(via, what, &route, &json!({ "key": key }), CHECK)?;
+    if let Some(id) = replaced {
+        print_message(&format!(
+            "note: the recovery secret {id} is replaced. Earlier backups still need it"
+        ));
+    }
+    print_message(&format!(
+        "note: store {} outside the cluster's hosts and apart from the repository's password, and delete \
+         it here. With both, anyone can pass for the cluster",
+        path.display()
+    ));
+    Ok(answer)
 }
 
 fn secret_in(path: &Path) -> Result<RecoveryKey, Failure> {
