@@ -87,6 +87,7 @@ ROUTES = {
     "/users/{name}/grant": [("POST", "/users/none/grant", "admin")],
     "/users/{name}/revoke": [("POST", "/users/none/revoke", "admin")],
     "/users/{name}/rotate": [("POST", "/users/none/rotate", "admin")],
+    "/users/{name}/rotated": [("POST", "/users/none/rotated", "admin")],
     "/users/{name}/keep": [("POST", "/users/none/keep", "admin")],
     "/users/{name}/renew": [("POST", "/users/none/renew", "admin")],
     "/users/{name}/renewed": [("POST", "/users/none/renewed", "admin")],

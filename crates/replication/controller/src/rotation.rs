@@ -3,7 +3,7 @@
 
 use quorate_contracts::NodeId;
 use quorate_roster::RecordEdit;
-use quorate_users::User;
+use quorate_users::{Remedy, User};
 
 use crate::Refusal::Refused;
 use crate::joining::{self, Enrolled};
@@ -35,17 +35,32 @@ pub fn may_retire(survey: Survey<'_>, issuers: &Issuers) -> Result<RecordEdit, R
         let nodes = names(&nodes);
         return Err(Refused(format!("these nodes are down or have not renewed yet: {nodes}")));
     }
-    let stale = users(view.records).filter(|user| needs_former(user, &issuers.clients));
-    let stale: Vec<String> = stale.map(|user| user.name).collect();
+    let stale = users_steps(&Vec::from_iter(users(view.records)), &issuers.clients);
     if !stale.is_empty() {
-        let stale = stale.join(", ");
-        return Err(Refused(format!("these users still need `quorate user renew`: {stale}")));
+        return Err(Refused(stale.join("; ")));
     }
     Ok(joining::fence(view.records))
 }
 
+/// Says which users need which command before only `issuer` is trusted.
+fn users_steps(users: &[User], issuer: &str) -> Vec<String> {
+    let commands = [
+        (Remedy::Renew, "renew"),
+        (Remedy::RepeatRotation, "rotate --keep-old"),
+        (Remedy::FinishRotation, "rotate --finish"),
+    ];
+    let step = |(remedy, command): (Remedy, &str)| {
+        let stale = users.iter().filter(|user| needs(user, remedy, issuer));
+        let stale = Vec::from_iter(stale.map(|user| user.name.as_str())).join(", ");
+        (!stale.is_empty())
+            .then(|| format!("these users still need `quorate user {command}`: {stale}"))
+    };
+    commands.into_iter().filter_map(step).collect()
+}
+
 /// A host keeps its previous credential only for the commands that are running.
-fn needs_former(user: &User, issuer: &str) -> bool {
+fn needs(user: &User, remedy: Remedy, issuer: &str) -> bool {
     let in_use = if user.host().is_some() { 1 } else { usize::MAX };
-    user.credentials.iter().rev().take(in_use).any(|credential| credential.issuer != issuer)
+    let mut credentials = user.credentials.iter().rev().take(in_use);
+    credentials.any(|it| it.issuer != issuer && user.remedy(it) == remedy)
 }

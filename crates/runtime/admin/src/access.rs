@@ -52,6 +52,9 @@ impl Access {
         let trusts_everyone = config.admin_trusts_everyone;
         let tokens = rules.as_ref().and_then(|rules| rules.tokens.as_deref());
         let tokens = tokens.map(Tokens::open).transpose()?;
+        if let (Some(users), Some(tokens)) = (&users, &tokens) {
+            users.note_file(tokens.file());
+        }
         Ok(Arc::new(Self { rules, tokens, users, trusts_everyone, records }))
     }
 

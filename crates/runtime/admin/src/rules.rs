@@ -86,6 +86,7 @@ const RULES: &[Rule] = &[
     Rule::any("/invitations*", Need::Grant(MEMBERS)),
     // Users may renew their own credentials.
     Rule::any("/users/{name}/rotate", Need::User),
+    Rule::any("/users/{name}/rotated", Need::User),
     Rule::any("/users/{name}/keep", Need::User),
     Rule::any("/users/{name}/renew", Need::User),
     Rule::any("/users/{name}/renewed", Need::User),

@@ -6,8 +6,9 @@
 //! | `POST /users/NAME` | `grants`, `days` | adds a user, and answers with the secrets |
 //! | `DELETE /users/NAME` | | removes a user, and answers with what the user had |
 //! | `POST /users/NAME/grant`, `.../revoke` | `grants` | changes a user's grants |
-//! | `POST /users/NAME/rotate` | `days` | adds a credential, and answers with its secrets |
-//! | `POST /users/NAME/keep` | `id` | ends all credentials but this one, or but the newest |
+//! | `POST /users/NAME/rotate` | `days`, `token_sha256` | adds a credential, and answers with its secrets. With `?confirm=true`, it ends no other before `rotated` or `keep` |
+//! | `POST /users/NAME/rotated` | `id`, `token_sha256` | says that the user has stored that credential, in place of the one with this token |
+//! | `POST /users/NAME/keep` | `id`, `token_sha256` | ends all credentials but this one, or but the newest, which must be confirmed or have this token |
 //! | `POST /users/NAME/renew` | `days`, `token_sha256` | adds a certificate to the credential with this token, and answers with it |
 //! | `POST /users/NAME/renewed` | `id`, `certificate_sha256` | says that the user has stored that certificate |
 //! | `POST /users/NAME/keys`, `DELETE /users/NAME/keys/ID` | | adds a further access key and answers with it, or ends one |
@@ -15,16 +16,18 @@
 //!
 //! The users that voters keep for their hosts are neither listed nor changed here.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Extension, FromRequest, FromRequestParts, Path, Request};
+use axum::extract::{Extension, FromRequest, FromRequestParts, Path, RawQuery, Request};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use bytes::Bytes;
+use quorate_contracts::NodeId;
 use quorate_runtime::config::Caller;
-use quorate_runtime::level::VERSIONS;
+use quorate_runtime::level::{FIFTH_RELEASE, VERSIONS};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::records::{Issued, RecordError, Section};
 use quorate_runtime::users::{
@@ -49,6 +52,7 @@ pub(crate) fn routes(web: &[&Web], is_enforced: bool) -> Router<AdminHandle> {
         .route("/users/{name}/grant", post(grant))
         .route("/users/{name}/revoke", post(revoke))
         .route("/users/{name}/rotate", post(rotate))
+        .route("/users/{name}/rotated", post(rotated))
         .route("/users/{name}/keep", post(keep))
         .route("/users/{name}/renew", post(renew))
         .route("/users/{name}/renewed", post(renewed))
@@ -177,11 +181,15 @@ impl Call {
         .await
     }
 
+    async fn has_level(&self, wanted: u32) -> bool {
+        let level = self.admin.ask(NODES_TIMEOUT, async |node| node.roles.level().level).await;
+        level.is_ok_and(|it| it >= wanted)
+    }
+
     /// Refuses what an older member would not enforce, or would drop from the user's record.
     async fn require_level(&self, what: &str) -> Result<(), Error> {
-        let level = self.admin.ask(NODES_TIMEOUT, async |node| node.roles.level().level).await;
         let cause = format!("{what} needs all members to run this release; finish the upgrade");
-        level.is_ok_and(|it| it >= VERSIONS).then_some(()).ok_or(Error(StatusCode::CONFLICT, cause))
+        self.has_level(VERSIONS).await.then_some(()).ok_or(Error(StatusCode::CONFLICT, cause))
     }
 
     async fn check_modes(&self) -> Result<(), Error> {
@@ -211,6 +219,24 @@ impl Call {
             )
         })
         .await
+    }
+
+    /// Whether the client has logged in with this credential, or has named its token.
+    fn holds(&self, credential: &Credential) -> bool {
+        credential.token_sha256 == self.body.token_sha256
+            || self.login.as_ref().is_some_and(|it| it.credential().id == credential.id)
+    }
+
+    /// Warns of the credentials that the nodes' files have for the user's name.
+    async fn warn_of_files(&self) -> Option<String> {
+        let name = self.name.clone();
+        let asked = self.admin.ask(NODES_TIMEOUT, async move |node| {
+            node.reporter.client().file_credentials(&name).await
+        });
+        match asked.await {
+            Ok(by_node) => files_warning(&self.name, by_node),
+            Err(_) => Some("the nodes were not checked for files of keys or tokens".into()),
+        }
     }
 
     /// A node that lags may have accepted a credential that has been withdrawn.
@@ -266,8 +292,31 @@ impl Call {
     }
 }
 
+fn files_warning(name: &str, by_node: BTreeMap<NodeId, Option<Vec<String>>>) -> Option<String> {
+    let mut found = BTreeMap::<String, Vec<String>>::new();
+    let mut unanswered = Vec::new();
+    for (node, answer) in by_node {
+        unanswered.extend(answer.is_none().then(|| node.to_string()));
+        for credentials in answer.into_iter().flatten() {
+            found.entry(credentials).or_default().push(node.to_string());
+        }
+    }
+    let mut parts = Vec::from_iter(found.iter().map(|(credentials, nodes)| {
+        let nodes = nodes.join(", ");
+        format!("{name} keeps its access by {credentials} on {nodes}, until you edit that file")
+    }));
+    if !unanswered.is_empty() {
+        let nodes = unanswered.join(", ");
+        parts.push(format!("{nodes} could not be checked for files with keys or tokens of {name}"));
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
 fn describe(User { name, grants, credentials, access_keys, .. }: &User) -> Value {
-    let public = |it: &Credential| json!({ "id": it.id, "expires_unix_s": it.expires_unix_s });
+    let public = |it: &Credential| {
+        let Credential { id, expires_unix_s, is_unconfirmed, .. } = it;
+        json!({ "id": id, "expires_unix_s": expires_unix_s, "is_unconfirmed": is_unconfirmed })
+    };
     let credentials: Value = credentials.iter().map(public).collect();
     let access_keys: Value = access_keys.iter().map(|key| key.access_key.as_str()).collect();
     json!({ "name": name, "grants": grants, "credentials": credentials, "access_keys": access_keys })
@@ -299,9 +348,12 @@ async fn add(call: Call) -> Answer {
 
 async fn remove(call: Call) -> Answer {
     let users = read_users(&call.admin.records().current());
-    call.store(|old, _| old.map(|_| None).ok_or_else(|| call.missing())).await?;
+    let warning = call.warn_of_files().await;
+    // The reply to an earlier removal may have been lost, and the warning with it.
+    let missing = || warning.iter().fold(call.missing(), |cause, it| format!("{cause}; {it}"));
+    call.store(|old, _| old.map(|_| None).ok_or_else(missing)).await?;
     let removed = users.by_name(&call.name).map(|user| describe(user));
-    Ok(json_response(StatusCode::OK, json!({ "removed": removed })))
+    Ok(json_response(StatusCode::OK, json!({ "removed": removed, "warning": warning })))
 }
 
 async fn grant(call: Call) -> Answer {
@@ -312,24 +364,38 @@ async fn grant(call: Call) -> Answer {
 
 async fn revoke(call: Call) -> Answer {
     let user = call.change(|user| user.revoke(&call.body.grants)).await?;
-    call.answer(user.as_ref(), None, None)
+    call.answer(user.as_ref(), None, call.warn_of_files().await)
 }
 
-async fn rotate(call: Call) -> Answer {
+/// The option is in the query, because older builds refuse unknown fields of a body.
+async fn rotate(RawQuery(query): RawQuery, call: Call) -> Answer {
+    let confirms = query.as_deref() == Some("confirm=true") && call.has_level(FIFTH_RELEASE).await;
     let (secrets, credential) = call.issue().await?;
     let in_use = call.login.as_ref().map(|login| login.credential().id.as_str());
     let rotated = call.change(|user| {
         call.check_login(user)?;
-        user.rotate(credential.clone(), in_use);
+        if confirms {
+            user.offer(credential.clone(), |it| call.holds(it));
+        } else {
+            user.rotate(credential.clone(), in_use);
+        }
         Ok(())
     });
     call.answer(rotated.await?.as_ref(), Some(secrets), None)
 }
 
+async fn rotated(call: Call) -> Answer {
+    let confirmed = call.change(|user| {
+        call.check_login(user)?;
+        user.confirm(&call.body.id, |it| call.holds(it))
+    });
+    call.answer(confirmed.await?.as_ref(), None, None)
+}
+
 async fn keep(call: Call) -> Answer {
-    let kept = call.change(|user| {
-        let newest = user.credentials.last().map(|it| it.id.clone()).unwrap_or_default();
-        user.keep_only(if call.body.id.is_empty() { &newest } else { &call.body.id })
+    let kept = call.change(|user| match call.body.id.as_str() {
+        "" => user.keep_newest(|it| call.holds(it)),
+        id => user.keep_only(id),
     });
     let user = kept.await?;
     call.answer(user.as_ref(), None, None)

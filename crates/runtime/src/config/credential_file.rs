@@ -65,6 +65,15 @@ impl CredentialFile {
         Ok(Self { path: path.into(), parse, loaded })
     }
 
+    /// Names the file and the access keys in it, if it has credentials for this name.
+    pub(crate) fn describe(&self, name: &str) -> Option<String> {
+        let users = self.current();
+        users.by_name(name)?;
+        let ids = users.access_keys_of(name);
+        let what = if ids.is_empty() { "a token".into() } else { ids.join(", ") };
+        Some(format!("{what} in the file {}", self.path.display()))
+    }
+
     /// The users in the file. While it is invalid, those that were loaded before stay valid.
     pub fn current(&self) -> Arc<Users> {
         let mut loaded = lock(&self.loaded);

@@ -100,12 +100,17 @@ fn user_of_line(words: &[&str]) -> Result<User, String> {
 
 /// A file of tokens with roles.
 #[derive(Debug)]
-pub struct Tokens(CredentialFile);
+pub struct Tokens(Arc<CredentialFile>);
 
 impl Tokens {
     /// Reads the token file.
     pub fn open(path: &Path) -> Result<Self, ConfigError> {
-        CredentialFile::open(path, user_of_line).map(Self)
+        CredentialFile::open(path, user_of_line).map(Arc::new).map(Self)
+    }
+
+    /// The file.
+    pub fn file(&self) -> Arc<CredentialFile> {
+        self.0.clone()
     }
 
     /// Looks up a token's owner, who is no user of the cluster.

@@ -29,6 +29,7 @@ pub struct UserWatch {
     audit: Audit,
     refusals: Refusals,
     strangers: Arc<Mutex<LogRateLimit<()>>>,
+    files: Arc<Mutex<Vec<Arc<CredentialFile>>>>,
 }
 
 /// How a connection has been admitted.
@@ -50,6 +51,7 @@ impl UserWatch {
             audit,
             refusals: Refusals::default(),
             strangers: Arc::default(),
+            files: Arc::default(),
         }
     }
 
@@ -66,6 +68,17 @@ impl UserWatch {
     /// What this node has lately refused its users.
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
+    }
+
+    /// Notes a file whose credentials a port accepts beside those of the users.
+    pub fn note_file(&self, file: Arc<CredentialFile>) {
+        lock(&self.files).push(file);
+    }
+
+    /// Describes the credentials that this node's files have for a name. They do not follow the
+    /// user of that name.
+    pub fn file_credentials(&self, name: &str) -> Vec<String> {
+        lock(&self.files).iter().filter_map(|file| file.describe(name)).collect()
     }
 
     /// The users as far as this node knows them.
@@ -181,6 +194,7 @@ impl Secrets {
             access_key: access_key.clone(),
             secret_key: secret_key.clone(),
             other_certificates: Vec::new(),
+            is_unconfirmed: false,
         };
         Ok((
             Self { id, token, access_key, secret_key, certificate, key, ca, expires_unix_s },

@@ -20,4 +20,4 @@ pub use grant::{
     ADMIN, BACKUP, Grant, GrantKind, MEMBERS, Mode, NO_GRANT, STATUS, Scope, is_below,
 };
 pub use table::{Login, Users};
-pub use user::{Certificate, Credential, User, check_name, digest, host_user_name};
+pub use user::{Certificate, Credential, Remedy, User, check_name, digest, host_user_name};

@@ -70,6 +70,12 @@ impl Users {
         self.by_token.values()
     }
 
+    /// The ids of the access keys that are valid for this name. A file may list a name many times.
+    pub fn access_keys_of(&self, name: &str) -> Vec<&str> {
+        let own = self.by_access_key.iter().filter(|(_, login)| login.user.name == name);
+        own.map(|(id, _)| id.as_str()).collect()
+    }
+
     /// The user with this name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<User>> {
         self.by_name.get(name)

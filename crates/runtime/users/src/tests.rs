@@ -18,6 +18,7 @@ fn credential(id: &str) -> Credential {
         access_key: format!("key {id}"),
         secret_key: "secret".into(),
         other_certificates: Vec::new(),
+        is_unconfirmed: false,
     }
 }
 
@@ -107,6 +108,79 @@ fn a_rotation_whose_reply_is_lost_locks_nobody_out() {
     ann.rotate(credential("4"), None);
     ann.keep_only("4").unwrap();
     assert_eq!(ids(&ann), "4");
+}
+
+/// The user starts with the credential 1. A step is a verb, an id, and the ids that the client holds.
+#[test]
+fn a_credential_that_nobody_has_stored_displaces_none() {
+    for (why, steps, expected) in [
+        ("a lost reply", "offer 2, offer 3, confirm 3", "1 3"),
+        ("a lost reply during a rotation", "offer 2, confirm 2, offer 3", "1 2 3?"),
+        ("the next rotation", "offer 2, confirm 2, offer 3, confirm 3", "2 3"),
+        ("a repeated confirmation", "offer 2, confirm 2, confirm 2", "1 2"),
+        ("a lost confirmation", "offer 2, offer 3 2, confirm 3 2", "1 2? 3"),
+        ("an old folder in use", "offer 2, confirm 2, offer 3 1, confirm 3 1", "1 2 3"),
+        ("two at once", "offer 2, offer 3, confirm 2", "1 2 3?"),
+        ("a late confirmation", "offer 2, offer 3, confirm 3, confirm 2", "refused 1 3"),
+        ("many lost replies", "offer 2, offer 3, offer 4, offer 5, offer 6", "1 3? 4? 5? 6?"),
+        ("an older client", "offer 2, rotate 3", "1 3"),
+        ("the end", "offer 2, confirm 2, finish -, finish -", "2"),
+        ("the end after a lost reply", "offer 2, finish - 1", "refused 1 2?"),
+        ("the end after a lost confirmation", "offer 2, finish - 2", "2"),
+    ] {
+        let mut ann = user("ann", "", "1");
+        let mut seen = Vec::new();
+        for step in steps.split(", ") {
+            let words = Vec::from_iter(step.split(' '));
+            let is_held = |it: &Credential| words[2..].contains(&it.id.as_str());
+            let mut outcome = Ok(());
+            match words[0] {
+                "offer" => ann.offer(credential(words[1]), is_held),
+                "rotate" => ann.rotate(credential(words[1]), None),
+                "confirm" => outcome = ann.confirm(words[1], is_held),
+                _ => outcome = ann.keep_newest(is_held),
+            }
+            seen.extend(outcome.err().map(|_| "refused".to_owned()));
+        }
+        let shown = |it: &Credential| it.id.clone() + if it.is_unconfirmed { "?" } else { "" };
+        seen.extend(ann.credentials.iter().map(shown));
+        assert_eq!(seen.join(" "), expected, "{why}");
+    }
+}
+
+#[test]
+fn only_the_newest_stored_credential_is_worth_a_renewal() {
+    let remedies = |ann: &User| Vec::from_iter(ann.credentials.iter().map(|it| ann.remedy(it)));
+    let mut ann = user("ann", "", "1");
+    ann.offer(credential("2"), |_| false);
+    assert_eq!(remedies(&ann), [Remedy::Renew, Remedy::RepeatRotation]);
+    ann.confirm("2", |_| false).unwrap();
+    assert_eq!(remedies(&ann), [Remedy::FinishRotation, Remedy::Renew]);
+}
+
+#[test]
+fn lost_renewals_spare_the_previous_certificate() {
+    let mut ann = user("ann", "", "1");
+    ann.credentials[0].offer(certificate("2", 9), 0);
+    ann.credentials[0].adopt(&certificate("2", 9).sha256).unwrap();
+    (0..20).for_each(|_| ann.credentials[0].offer(certificate("lost", 9), 0));
+    assert!(Users::from_iter([ann]).by_certificate(b"certificate 1").is_some());
+}
+
+#[test]
+fn all_access_keys_of_a_repeated_name_are_found() {
+    let users =
+        Users::from_iter([user("ann", "", "1"), user("bob", "", "2"), user("ann", "", "3")]);
+    assert_eq!(users.access_keys_of("ann"), ["key 1", "key 3"]);
+}
+
+/// The fixture of the stored format of level 14.
+#[test]
+fn an_unconfirmed_credential_is_read_and_written_alike() {
+    let stored = r#"{"id":"1","token_sha256":"t","certificate_sha256":"c","expires_unix_s":9,"access_key":"k","secret_key":"s","is_unconfirmed":true}"#;
+    let credential: Credential = serde_json::from_str(stored).unwrap();
+    assert!(credential.is_unconfirmed);
+    assert_eq!(serde_json::to_string(&credential).unwrap(), stored);
 }
 
 #[test]

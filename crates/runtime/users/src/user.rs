@@ -14,6 +14,7 @@ const NAME_BYTES_MAX: usize = 32;
 const GRANTS_MAX: usize = 64;
 const ACCESS_KEYS_MAX: usize = 16;
 const OTHER_CERTIFICATES_MAX: usize = 8;
+const UNCONFIRMED_MAX: usize = 4;
 const HOST_PREFIX: &str = "root@n";
 /// Names to which services or clients give a meaning of their own.
 const RESERVED: [&str; 3] = ["default", "quorate", "anybody"];
@@ -27,7 +28,7 @@ pub struct User {
     pub number: u32,
     /// What the user may do.
     pub grants: BTreeSet<Grant>,
-    /// The valid credentials, oldest first. There are two during a rotation.
+    /// The valid credentials, oldest first. There are several during a rotation.
     pub credentials: Vec<Credential>,
     /// Further credentials that have only an access key. Rotations leave them alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -52,10 +53,24 @@ pub struct Credential {
     pub access_key: String,
     /// The secret half. It is stored, because checking a signature needs it.
     pub secret_key: String,
-    /// Further valid certificates, oldest first: those that a renewal has replaced, and those that
-    /// it has not yet seen stored. Older builds ignore them.
+    /// Further valid certificates: those that a renewal has not yet seen stored, and then those that
+    /// it has replaced, oldest first. Older builds ignore them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_certificates: Vec<Certificate>,
+    /// Whether a rotation has issued it, and has not yet seen it stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
+}
+
+/// The step that ends a user's dependence on a credential's certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Remedy {
+    /// Renew the certificate.
+    Renew,
+    /// Finish the rotation that has kept the credential.
+    FinishRotation,
+    /// Repeat a rotation whose credential may have reached nobody.
+    RepeatRotation,
 }
 
 /// A certificate of a [`Credential`], which describes the fields.
@@ -68,12 +83,13 @@ pub struct Certificate {
 }
 
 impl Credential {
-    /// Begins a renewal: the certificate becomes valid beside those that have not expired.
+    /// Begins a renewal: the certificate becomes valid beside those that have not expired. If
+    /// there are too many, those that nobody has stored end first.
     pub fn offer(&mut self, new: Certificate, now_s: u64) {
         let others = &mut self.other_certificates;
         others.retain(|it| it.expires_unix_s >= now_s);
         others.drain(..others.len().saturating_sub(OTHER_CERTIFICATES_MAX - 1));
-        others.push(new);
+        others.insert(0, new);
     }
 
     /// Ends a renewal, once the user has stored the certificate. The previous one stays valid.
@@ -88,6 +104,7 @@ impl Credential {
             expires_unix_s: replace(&mut self.expires_unix_s, new.expires_unix_s),
             issuer: replace(&mut self.issuer, new.issuer),
         });
+        self.is_unconfirmed = false;
         Ok(())
     }
 }
@@ -218,19 +235,82 @@ impl User {
     }
 
     /// Adds a credential, and keeps one older one: the one with the id `in_use`, or else the newest.
-    /// A user whose reply is lost can therefore try again.
+    /// This is for clients that do not [confirm](Self::confirm) a rotation.
     pub fn rotate(&mut self, new: Credential, in_use: Option<&str>) {
         let used = self.credentials.iter().find(|it| Some(it.id.as_str()) == in_use);
-        let kept = used.or(self.credentials.last()).cloned();
+        let kept = used.or(self.newest_confirmed()).cloned();
         self.credentials = kept.into_iter().chain([new]).collect();
+    }
+
+    /// Begins a rotation. The new credential is valid, but ends no other before it is confirmed.
+    /// `is_held` accepts the credentials that the client is known to have.
+    pub fn offer(&mut self, new: Credential, is_held: impl Fn(&Credential) -> bool) {
+        let is_lost = |it: &Credential| it.is_unconfirmed && !is_held(it);
+        if self.credentials.iter().filter(|it| is_lost(it)).count() >= UNCONFIRMED_MAX
+            && let Some(oldest) = self.credentials.iter().position(is_lost)
+        {
+            self.credentials.remove(oldest);
+        }
+        self.credentials.push(Credential { is_unconfirmed: true, ..new });
+    }
+
+    /// Notes that the client has stored a credential. Of the older ones, the newest confirmed one
+    /// stays valid, and so do those that `is_held` accepts. A repeat changes nothing.
+    pub fn confirm(
+        &mut self,
+        id: &str,
+        is_held: impl Fn(&Credential) -> bool,
+    ) -> Result<(), String> {
+        let at = self.position(id)?;
+        if !replace(&mut self.credentials[at].is_unconfirmed, false) {
+            return Ok(());
+        }
+        let newer = self.credentials.split_off(at);
+        let previous = self.newest_confirmed().map(|it| it.id.clone());
+        self.credentials.retain(|it| is_held(it) || Some(&it.id) == previous.as_ref());
+        self.credentials.extend(newer);
+        Ok(())
+    }
+
+    /// Ends a rotation: only the newest credential stays valid. It must have reached a client.
+    pub fn keep_newest(&mut self, is_held: impl Fn(&Credential) -> bool) -> Result<(), String> {
+        let newest = self.credentials.last();
+        if newest.is_some_and(|it| it.is_unconfirmed && !is_held(it)) {
+            let name = &self.name;
+            return Err(format!(
+                "the newest credentials of {name} may have reached no folder; name their folder \
+                 with --to, or repeat `quorate user rotate {name} --keep-old`"
+            ));
+        }
+        let id = newest.map(|it| it.id.clone()).unwrap_or_default();
+        self.keep_only(&id)
     }
 
     /// Ends a rotation: only the credential with this id stays valid.
     pub fn keep_only(&mut self, id: &str) -> Result<(), String> {
-        if self.credentials.iter().all(|credential| credential.id != id) {
-            return Err(format!("the credential {id:?} of {} is not valid any more", self.name));
-        }
-        self.credentials.retain(|credential| credential.id == id);
+        let at = self.position(id)?;
+        let kept = self.credentials.swap_remove(at);
+        self.credentials = vec![Credential { is_unconfirmed: false, ..kept }];
         Ok(())
+    }
+
+    /// What to do if this credential's certificate expires, or its CA is to be retired.
+    pub fn remedy(&self, credential: &Credential) -> Remedy {
+        if self.newest_confirmed() == Some(credential) {
+            Remedy::Renew
+        } else if self.credentials.last().is_some_and(|it| it.is_unconfirmed) {
+            Remedy::RepeatRotation
+        } else {
+            Remedy::FinishRotation
+        }
+    }
+
+    fn newest_confirmed(&self) -> Option<&Credential> {
+        self.credentials.iter().rfind(|it| !it.is_unconfirmed)
+    }
+
+    fn position(&self, id: &str) -> Result<usize, String> {
+        let found = self.credentials.iter().position(|it| it.id == id);
+        found.ok_or_else(|| format!("the credential {id:?} of {} is not valid any more", self.name))
     }
 }

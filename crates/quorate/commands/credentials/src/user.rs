@@ -5,6 +5,7 @@ mod keys;
 mod reach;
 mod refusals;
 mod renew;
+mod rotation;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -88,11 +89,11 @@ enum Verb {
     Rotate {
         #[command(flatten)]
         issue: Issue,
-        /// Keep the previous credentials valid until --finish or the next rotation
+        /// Keep the previous credentials valid until --finish, or until the next rotation has written its folder
         #[arg(long)]
         keep_old: bool,
         /// Issue nothing, and end the credentials that --keep-old has kept
-        #[arg(long, conflicts_with_all = ["keep_old", "to", "days"])]
+        #[arg(long, conflicts_with_all = ["keep_old", "days"])]
         finish: bool,
     },
     /// Add or end further access keys for S3
@@ -151,6 +152,8 @@ struct Described {
 struct Validity {
     id: String,
     expires_unix_s: u64,
+    #[serde(default)]
+    is_unconfirmed: bool,
 }
 
 #[derive(Deserialize)]
@@ -168,9 +171,13 @@ impl Described {
     }
 
     fn certificate(&self) -> String {
-        let expires = self.credentials.last().map_or(0, |newest| newest.expires_unix_s);
-        let rotating =
-            if self.credentials.len() > 1 { ", old credentials still valid" } else { "" };
+        let stored = self.credentials.iter().rfind(|it| !it.is_unconfirmed);
+        let expires = stored.map_or(0, |newest| newest.expires_unix_s);
+        let rotating = match &self.credentials[..] {
+            [.., newest] if newest.is_unconfirmed => ", new credentials not confirmed",
+            [_, _, ..] => ", old credentials still valid",
+            _ => "",
+        };
         match expires.checked_sub(unix_ms() / 1000) {
             Some(left) => format!("expires in {} days{rotating}", (left + 43_200) / 86_400),
             None => format!("expired{rotating}"),
@@ -198,7 +205,7 @@ impl User {
             }
             Verb::Refusals { name } => refusals::show(&cluster, name)?,
             Verb::Renew(issue) => issue.renew(&cluster)?,
-            Verb::Rotate { issue, finish: true, .. } => keep(&cluster, &issue.name, "")?,
+            Verb::Rotate { issue, finish: true, .. } => issue.finish(&cluster)?,
             Verb::Rotate { issue, keep_old, .. } => issue.run(&cluster, None, !keep_old)?,
             Verb::Key(verb) => verb.run(&cluster)?,
             Verb::Remove { name } => remove(&cluster, name)?,
@@ -247,14 +254,6 @@ fn list(cluster: &Connection) -> Output {
     Ok((json!(users), table.text(quorate_cli::terminal::colours())))
 }
 
-/// Ends all credentials but one. An empty `id` means the newest.
-fn keep(cluster: &Connection, name: &str, id: &str) -> Output {
-    let what = format!("end the old credentials of {name}");
-    let request = format!("POST /users/{name}/keep");
-    let user = change(cluster, &what, &request, json!({ "id": id }))?.user;
-    Ok((json!(user), format!("only the newest credentials of {name} are valid")))
-}
-
 impl Grants {
     fn run(&self, cluster: &Connection, verb: &str) -> Output {
         let Self { name, grants } = self;
@@ -287,20 +286,27 @@ impl Issue {
         let folder = folder.map_err(|error| unwritten(error, "name another folder with --to"))?;
         let (what, request) = match grants {
             Some(_) => (format!("add {name}"), format!("POST /users/{name}")),
-            None => {
-                (format!("rotate the credentials of {name}"), format!("POST /users/{name}/rotate"))
-            }
+            None => (
+                format!("rotate the credentials of {name}"),
+                format!("POST /users/{name}/rotate?confirm=true"),
+            ),
         };
+        let held = rotation::held_token(cluster, path, name);
         let body = json!({ "grants": grants.unwrap_or_default(), "days": days });
+        let body = rotation::with_token(body, held.as_deref());
         let changed = change(cluster, &what, &request, body);
         let changed = changed.inspect_err(|_| _ = is_new.then(|| std::fs::remove_dir(path)))?;
-        let again = "`quorate user rotate` issues new credentials";
+        let again = match grants {
+            Some(_) => "`quorate user rotate` issues new credentials",
+            None => "the previous credentials stay valid; repeat the command",
+        };
         let missing = || Failure::new(Kind::Unknown, &what, "the answer has no credentials", again);
         let (mut user, secrets) = changed.user.zip(changed.secrets).ok_or_else(missing)?;
         folder.write(&secrets, &cluster.ports).map_err(|error| unwritten(error, again))?;
         if ends_old {
-            keep(cluster, name, &secrets.id)?;
-            user.credentials.retain(|credential| credential.id == secrets.id);
+            user = rotation::end_others(cluster, name, &secrets.id)?;
+        } else if user.credentials.last().is_some_and(|it| it.is_unconfirmed) {
+            user = rotation::confirm(cluster, name, &secrets.id, held.as_deref())?.unwrap_or(user);
         }
         let is_granted = |service: &str| {
             user.grants.iter().any(|it| it.service() == service || it.name == ADMIN)

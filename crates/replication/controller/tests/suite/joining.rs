@@ -227,7 +227,11 @@ fn the_former_authority_is_retired_once_nobody_needs_it() {
         ("a node has not started", |it| enrol(it, 7, Some(JoinRole::Auto)), "not renewed yet: n7"),
         ("a node was given up", |it| enrol(it, 7, None), "ok"),
         ("a user has not renewed", |it| add_user(it, 1, "etcd", &["old"]), "renew`: ann"),
-        ("a user has kept the old one", |it| add_user(it, 1, "etcd", &["old", "new"]), "ann"),
+        (
+            "a user has kept the old one",
+            |it| add_user(it, 1, "etcd", &["old", "new"]),
+            "--finish`: ann",
+        ),
         ("an older build has issued it", |it| add_user(it, 1, "etcd", &[""]), "ann"),
     ];
     let issuers = Issuers { members: "new".into(), clients: "new".into() };

@@ -6,7 +6,7 @@ use quorate_contracts::NodeId;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::{Expiry, Holder};
 use quorate_runtime::tls::{CertificateStatus, common_name, fingerprint};
-use quorate_runtime::users::{User, Users};
+use quorate_runtime::users::{Remedy, User, Users};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -85,9 +85,12 @@ fn of_user(user: &User) -> Option<Expiry> {
     let credentials = user.credentials.iter().filter(|_| user.host().is_none());
     let first = credentials.min_by_key(|it| it.expires_unix_s)?;
     let name = user.name.clone();
-    let remedy = match user.credentials.last() == Some(first) {
-        true => format!("run `quorate user renew {name}`"),
-        false => format!("end its old credentials with `quorate user rotate {name} --finish`"),
+    let remedy = match user.remedy(first) {
+        Remedy::Renew => format!("run `quorate user renew {name}`"),
+        Remedy::RepeatRotation => format!("repeat `quorate user rotate {name} --keep-old`"),
+        Remedy::FinishRotation => {
+            format!("end its old credentials with `quorate user rotate {name} --finish`")
+        }
     };
     Some(Expiry { until_unix_s: first.expires_unix_s, kind: Holder::User, name, remedy })
 }

@@ -73,6 +73,8 @@ pub(crate) enum MemberRequest {
     Refusals(String),
     /// Asks a voter to prepare its services for a user, whose record this is in JSON.
     Prepare(Bytes),
+    /// Returns what the receiver's files of credentials have for this name, as JSON.
+    FileCredentials(String),
     /// Returns the newest lines of the audit log that match, as JSON.
     Audit { through_ms: u64, text: String },
     /// Returns the receiver's figures, as JSON.
@@ -121,6 +123,7 @@ wire_format!(enum MemberRequest {
     21 => Records(request),
     30 => Refusals(user),
     31 => Prepare(user),
+    32 => FileCredentials(user),
     50 => Audit { through_ms, text },
     51 => History(range),
 });
@@ -154,6 +157,9 @@ impl MemberRequest {
                 Err(error) => Outcome::Failed(error.to_string()),
             },
             Self::Refusals(user) => in_json(Some(reporter.client().users.refusals().of(&user))),
+            Self::FileCredentials(user) => {
+                in_json(Some(reporter.client().users.file_credentials(&user)))
+            }
             Self::Audit { through_ms, text } => {
                 match reporter.client().users.audit().search(AuditSearch { through_ms, text }).await
                 {
@@ -403,6 +409,7 @@ mod tests {
             MemberRequest::Clients,
             MemberRequest::Watches(Watched { group: GroupId(7), what: Bytes::from_static(b"x") }),
             MemberRequest::AddressOf(NodeId(2)),
+            MemberRequest::FileCredentials("ann".into()),
         ] {
             assert_eq!(MemberRequest::from_bytes(&ask.to_bytes()), Ok(ask));
         }

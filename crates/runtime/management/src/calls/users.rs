@@ -1,4 +1,4 @@
-//! The calls about a user: what each node has refused, and preparing the voters' services.
+//! The calls about a user: what each node has refused or has in its files, and preparing the voters' services.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -38,6 +38,14 @@ impl MemberClient {
             Ok(Err(Failure::Failed(cause))) => Err(format!("{voter}: {cause}")),
             _ => Err(format!("{voter} did not answer")),
         }
+    }
+
+    /// What each node's files of credentials have for a name. A node that is down, or has an older
+    /// build, gives `None`.
+    pub async fn file_credentials(&self, user: &str) -> BTreeMap<NodeId, Option<Vec<String>>> {
+        let mut answers = self.ask_others(&MemberRequest::FileCredentials(user.into())).await;
+        answers.insert(self.own, Some(self.users.file_credentials(user)));
+        answers
     }
 
     /// What each node has refused a user. A node that is down, or has an older build, gives `None`.

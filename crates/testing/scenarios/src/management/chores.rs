@@ -25,6 +25,7 @@ pub(super) fn credential(id: String, trust: Trust, expires_unix_s: u64) -> Crede
         access_key: text(),
         secret_key: text(),
         other_certificates: Vec::new(),
+        is_unconfirmed: false,
     }
 }
 

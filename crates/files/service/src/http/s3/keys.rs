@@ -50,7 +50,11 @@ pub(crate) struct Keyring {
 
 impl Keyring {
     pub(crate) fn open(file: Option<PathBuf>, users: UserWatch) -> Result<Self, ConfigError> {
-        Ok(Self { users, file: file.as_deref().map(read_keys).transpose()?.map(Arc::new) })
+        let file = file.as_deref().map(read_keys).transpose()?.map(Arc::new);
+        if let Some(file) = &file {
+            users.note_file(file.clone());
+        }
+        Ok(Self { users, file })
     }
 
     pub(super) fn get(&self, id: &str) -> Option<AccessKey> {

@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_cli::admin::{self, Address, text_of};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::request;
 use quorate_cli::target::{Survey, Target};
 use quorate_cli::user_folder::Ports;
+use quorate_runtime::level::FIFTH_RELEASE;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -16,6 +18,8 @@ pub(super) struct Connection {
     target: &'static Target,
     via: Address,
     pub(super) ports: Ports,
+    /// Whether all nodes that are up know rotations in two steps.
+    pub(super) confirms_rotations: bool,
 }
 
 impl Connection {
@@ -36,7 +40,8 @@ impl Connection {
         for (name, address) in down.flat_map(|member| &member.clients) {
             ports.clients.entry(name.clone()).or_default().push(address.clone());
         }
-        Ok(Self { target, via: survey.via, ports })
+        let confirms_rotations = survey.nodes().all(|node| node.build_level >= FIFTH_RELEASE);
+        Ok(Self { target, via: survey.via, ports, confirms_rotations })
     }
 
     /// The folder of the user who runs the command.
@@ -51,25 +56,7 @@ impl Connection {
         request: &str,
         body: &Value,
     ) -> Result<T, Failure> {
-        let unknown = |cause: String| {
-            Failure::new(
-                Kind::Unknown,
-                what,
-                cause,
-                "it may have taken effect: see `quorate user list`",
-            )
-        };
-        let answer = admin::send(self.via.clone(), request, body.to_string().as_bytes(), TIMEOUT);
-        let answer = answer.and_then(|answer| Ok((answer.status, answer.text()?)));
-        match answer.map_err(|error| unknown(error.to_string()))? {
-            (200, text) => serde_json::from_str(&text).map_err(|error| unknown(error.to_string())),
-            (..500, text) => Err(Failure::new(
-                Kind::Refused,
-                what,
-                text_of(&text, "error"),
-                "see `quorate user --help`",
-            )),
-            (_, text) => Err(unknown(text_of(&text, "error"))),
-        }
+        request::send(&self.via, request, &body.to_string(), TIMEOUT)
+            .map_err(|error| error.explain(what, "see `quorate user --help`", "quorate user list"))
     }
 }

@@ -36,6 +36,11 @@ function warningsOf({ warning }) {
   return warning ? [make("p", { class: "warning", text: warning })] : [];
 }
 
+/** Keeps a dialog open only for a warning. @param {{ warning?: string }} answer */
+function resultOf(answer) {
+  return answer.warning ? warningsOf(answer) : undefined;
+}
+
 /** @type {Action} */
 const ADD = {
   title: "Add a user",
@@ -60,10 +65,7 @@ function grant({ name }) {
     title: `Give ${name} further grants`,
     fields: [GRANTS],
     commands: ({ grants }) => [["quorate", "user", "grant", name, ...linesOf(grants)]],
-    async run({ grants }) {
-      const warnings = warningsOf(await ask("POST", path`/users/${name}/grant`, { grants: linesOf(grants) }));
-      return warnings.length ? warnings : undefined;
-    },
+    run: async ({ grants }) => resultOf(await ask("POST", path`/users/${name}/grant`, { grants: linesOf(grants) })),
   };
 }
 
@@ -75,7 +77,7 @@ function revoke({ name, grants }) {
     destroys: true,
     fields: [{ name: "grant", label: "Grant", choices: grants }],
     commands: (values) => [["quorate", "user", "revoke", name, values.grant]],
-    run: async (values) => void await ask("POST", path`/users/${name}/revoke`, { grants: [values.grant] }),
+    run: async (values) => resultOf(await ask("POST", path`/users/${name}/revoke`, { grants: [values.grant] })),
   };
 }
 
@@ -109,7 +111,7 @@ function remove({ name }) {
     destroys: true,
     confirmation: name,
     commands: () => [["quorate", "user", "remove", name]],
-    run: async () => void await ask("DELETE", path`/users/${name}`),
+    run: async () => resultOf(await ask("DELETE", path`/users/${name}`)),
   };
 }
 
