@@ -81,6 +81,21 @@ wire_format!(Ordered: enum ErrorKind {
     22 => NoVersion, 23 => DeleteMarker, 24 => Locked, 25 => NoLocks, 26 => OtherPolicy,
 });
 
+/// How the message about a malformed value starts. Older members could not read a kind of its own.
+const MALFORMED: &str = "A stored value is malformed: ";
+
+impl Error {
+    /// The refusal of a request that depends on a stored value which does not decode.
+    pub fn malformed(what: impl fmt::Display) -> Self {
+        Self { kind: ErrorKind::Other, message: format!("{MALFORMED}{what}") }
+    }
+
+    /// Whether this comes from [`Self::malformed`].
+    pub fn is_malformed(&self) -> bool {
+        self.kind == ErrorKind::Other && self.message.starts_with(MALFORMED)
+    }
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)

@@ -5,9 +5,9 @@
 //! bucket became public before cluster level 5, or was created with `bucket_acl_opens_objects`.
 
 use bytes::Bytes;
-use quorate_namespace::objects::{Object, Settings};
+use quorate_namespace::objects::Settings;
 
-use crate::error::{Result, ensure, error};
+use crate::error::{Error, Result, ensure, error};
 use crate::request::Request;
 use crate::xml::Child::{Group, Groups, Text, Unsupported};
 use crate::xml::{Element, Xml, malformed};
@@ -54,13 +54,13 @@ pub(crate) struct BucketAcl {
 }
 
 impl BucketAcl {
-    pub(crate) fn of(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &Settings) -> Result<Self> {
         let value =
-            settings.get(SETTING).and_then(|it| str::from_utf8(it).ok()).unwrap_or_default();
+            settings.get(SETTING).map_or("private".into(), |it| String::from_utf8_lossy(it));
         let name = value.trim_end_matches(LISTING_ONLY);
-        let access = canned(name).unwrap_or(Access::Private);
+        let access = canned(name).map_err(|_| Error::malformed_setting(SETTING))?;
         let is_open = access >= Access::Read && name == value;
-        Self { access, opens_objects: is_open || settings.contains_key(OPENS_OBJECTS) }
+        Ok(Self { access, opens_objects: is_open || settings.contains_key(OPENS_OBJECTS) })
     }
 
     /// The value of [`SETTING`].
@@ -75,12 +75,11 @@ impl BucketAcl {
     }
 }
 
-/// Whether anyone may read an object.
-pub(crate) fn is_public(object: &Object, settings: &Settings) -> bool {
-    object.attributes.is_public.unwrap_or_else(|| {
-        let bucket = BucketAcl::of(settings);
-        bucket.opens_objects && bucket.access >= Access::Read
-    })
+/// Whether the lists let anyone read an object, given what its own list says.
+pub(crate) fn is_public(own: Option<bool>, settings: &Settings) -> Result<bool> {
+    let inherited =
+        || BucketAcl::of(settings).map(|it| it.opens_objects && it.access >= Access::Read);
+    own.map_or_else(inherited, Ok)
 }
 
 fn canned(name: &str) -> Result<Access> {

@@ -57,6 +57,11 @@ pub struct Error {
 }
 
 impl Error {
+    /// Refuses a request that depends on a bucket's setting which does not decode.
+    pub(crate) fn malformed_setting(name: &str) -> Self {
+        quorate_namespace::Error::malformed(name).into()
+    }
+
     /// The body of the response.
     pub fn to_xml(&self, request_id: &str) -> Vec<u8> {
         Xml::bare("Error", |xml| {

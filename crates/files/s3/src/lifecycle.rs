@@ -35,21 +35,19 @@ pub(crate) fn expiration(settings: &Settings, key: &str, object: &Object) -> Opt
 /// Deletes the objects and uploads that have expired, in all buckets. A failure in one bucket does
 /// not hold up the others. The error names all failures, and the rules that are not applied.
 pub async fn expire(store: &impl ObjectStore) -> Result<()> {
-    in_buckets(store, |settings| settings.contains_key(SETTING), async |sweep| sweep.run().await)
-        .await
+    in_buckets(store, SETTING, async |sweep| sweep.run().await).await
 }
 
 /// Advances the steady clocks. They would take a day without this call for a jump of the time.
 pub async fn advance_clocks(store: &impl ObjectStore) -> Result<()> {
-    let is_due = |settings: &Settings| {
-        LockSettings::of(settings).is_some_and(|it| it.needs_tick(store.unix_ms()))
-    };
-    in_buckets(store, is_due, async |sweep| sweep.change(ObjectChange::Tick).await).await
+    in_buckets(store, LockSettings::SETTING, async |sweep| sweep.change(ObjectChange::Tick).await)
+        .await
 }
 
+/// Works in each bucket that has this setting.
 async fn in_buckets<S: ObjectStore>(
     store: &S,
-    has_work: impl Fn(&Settings) -> bool,
+    setting: &str,
     work: impl AsyncFn(Sweep<'_, S>) -> Result<()>,
 ) -> Result<()> {
     let mut page = Some(String::new());
@@ -59,7 +57,7 @@ async fn in_buckets<S: ObjectStore>(
             ObjectAnswer::Buckets { buckets, next } =
                 ask(store, "", ObjectQuery::Buckets { after }).await?
         );
-        for bucket in buckets.iter().filter(|bucket| has_work(&bucket.settings)) {
+        for bucket in buckets.iter().filter(|bucket| bucket.settings.contains_key(setting)) {
             let swept = work(Sweep { store, bucket: &bucket.name }).await;
             failures.extend(swept.err().map(|Error { code, message }| Error {
                 code,
@@ -91,7 +89,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
     async fn run(&self) -> Result<()> {
         let mut settings = bucket(self.store, self.bucket).await?.settings;
         let stored = settings.remove(SETTING);
-        let rules = rules::enabled(stored.as_deref().unwrap_or_default());
+        let rules = stored.as_deref().map(rules::enabled).unwrap_or_default();
         for rule in rules.iter().flatten() {
             let mut page = rule.expires_objects().then(|| rule.first_page());
             while let Some(selection) = page.take() {

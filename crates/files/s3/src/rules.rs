@@ -243,7 +243,9 @@ pub(crate) fn enabled(stored: &[u8]) -> Vec<Result<Rule>> {
             Error { code, message: format!("the lifecycle rule {id:?} is not applied: {message}") }
         })
     };
-    let root = Element::parse(stored, ROOT).unwrap_or_default();
+    let Ok(root) = Element::parse(stored, ROOT) else {
+        return vec![Err(Error::malformed_setting(SETTING))];
+    };
     let knows_versions = root.child(KNOWS_VERSIONS).is_some();
     let as_stored = |rule: Rule| match knows_versions {
         true => rule,

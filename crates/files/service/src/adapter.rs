@@ -179,7 +179,7 @@ impl Inspect<Master> for MasterAdapter {
         let is_down = replica.outage().is_some();
         let state = self.shared.state(self.is_on, is_down || machine.is_used());
         let mut status = Status { state, address: self.address.clone(), ..Status::default() };
-        status.describe_disks(&self.shared.activity());
+        status.add_activity(&self.shared.activity());
         if is_down {
             status.count_own(&self.shared.activity());
             node.groups.push(GroupStatus::new("files", &replica.status()));

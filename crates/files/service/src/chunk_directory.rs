@@ -74,8 +74,13 @@ impl ChunkDirectory {
         was_recovered: bool,
     ) -> Result<Vec<Self>, String> {
         let service_dir = service_dir(data_dir);
-        let earlier = Stamp::read(&service_dir).ok().filter(|_| was_recovered);
-        let cluster = earlier.map_or(cluster, |stamp| stamp.cluster);
+        let cluster = match was_recovered.then(|| Stamp::read(&service_dir)) {
+            Some(Ok(earlier)) => earlier.cluster,
+            Some(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+                return Err(error.to_string());
+            }
+            _ => cluster,
+        };
         let stamp = Stamp { format: FORMAT, cluster, disk: None };
         for path in &paths {
             Stamp::read(path).map_or(Ok(()), |found| stamp.check(found, path))?;
@@ -222,8 +227,9 @@ impl FileId {
 impl Stamp {
     fn read(directory: &Path) -> io::Result<Self> {
         let path = directory.join(STAMP_FILE);
-        serde_json::from_slice(&fs::read(&path)?)
-            .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+        serde_json::from_slice(&fs::read(&path)?).map_err(|error| {
+            io::Error::new(ErrorKind::InvalidData, format!("{}: {error}", path.display()))
+        })
     }
 
     fn write(self, directory: &Path) -> io::Result<()> {

@@ -149,6 +149,15 @@ impl Shared {
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
         lock(&self.activity)
     }
+
+    /// Logs the first refusal that a malformed value has caused, and keeps it for the status.
+    fn note_refusal(&self, error: &quorate_namespace::Error) {
+        if error.is_malformed()
+            && self.activity().malformed_value.replace(error.message.clone()).is_none()
+        {
+            tracing::error!(%error, "the namespace refuses requests that depend on this value");
+        }
+    }
 }
 
 /// The state shared by the data thread's tasks.
@@ -226,7 +235,11 @@ impl DataPath {
         let (caller, reply) = oneshot::channel();
         self.wake().request(caller, request);
         async move {
-            match reply.await.map_err(|_| Error::Unknown)? {
+            let reply = reply.await.map_err(|_| Error::Unknown)?;
+            if let Reply::Changed(_, Err(error)) | Reply::Answered(_, Err(error)) = &reply {
+                self.shared.note_refusal(error);
+            }
+            match reply {
                 Reply::Failed(_, error) => Err(error),
                 reply => Ok(unpack(reply).expect("a reply has the kind of its request")),
             }
@@ -342,7 +355,11 @@ impl TransferHandle {
         if self.outputs.is_empty() {
             self.data_path.wake().input(input(self.id));
         }
-        *self.outputs.recv().await.expect("the driver keeps the sender")
+        let output = *self.outputs.recv().await.expect("the driver keeps the sender");
+        if let Output::Written(_, Ok(Err(error))) = &output {
+            self.data_path.shared.note_refusal(error);
+        }
+        output
     }
 }
 

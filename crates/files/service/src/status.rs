@@ -68,6 +68,8 @@ pub struct Status {
     pub scrub: ScrubStatus,
     /// Whether the namespace has used up its memory.
     pub namespace_full: bool,
+    /// The latest refusal on this node that a malformed value in the namespace has caused.
+    pub malformed_value: Option<String>,
     /// Whether too few chunkservers can take a write. Only the leader reports this.
     pub lacks_chunkservers: bool,
     /// How many chunkservers may fail while writes continue and a file with the default number of
@@ -110,6 +112,7 @@ pub struct Activity {
     pub(super) scrub: ScrubProgress,
     pub(super) scrub_period: Duration,
     pub(super) data_connections: usize,
+    pub(super) malformed_value: Option<String>,
     pub(super) s3: crate::http::s3::metrics::Requests,
 }
 
@@ -136,10 +139,11 @@ impl Status {
     }
 
     /// Adds what only the node's own data thread knows.
-    pub(super) fn describe_disks(&mut self, activity: &Activity) {
+    pub(super) fn add_activity(&mut self, activity: &Activity) {
         let hanging = activity.disks.iter().filter(|disk| disk.hangs && !disk.failed);
         self.hanging_disks = hanging.count() as u64;
         self.disk_problems.clone_from(&activity.disk_problems);
+        self.malformed_value.clone_from(&activity.malformed_value);
         let pass = activity.scrub.pass.unwrap_or_default();
         self.scrub = ScrubStatus {
             period_seconds: activity.scrub_period.as_secs(),

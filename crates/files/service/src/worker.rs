@@ -70,7 +70,7 @@ impl RemoteGroup for Worker {
         let state = self.shared.state(true, self.shared.is_started());
         let mut status = Status { state, address: self.address.clone(), ..Status::default() };
         status.count_own(&self.shared.activity());
-        status.describe_disks(&self.shared.activity());
+        status.add_activity(&self.shared.activity());
         node.services.set(status);
     }
 

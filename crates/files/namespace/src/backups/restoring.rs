@@ -92,7 +92,7 @@ impl Namespace {
         self.reserve_sequence(saved)?;
         let mut inode = saved.clone();
         let parent_modified_ms = parent.modified_ms;
-        keep_etag(&mut inode);
+        keep_etag(&mut inode)?;
         inode.kind = match saved.kind {
             Kind::File(file) => {
                 check_replication(file.replication, trail.path())?;

@@ -76,13 +76,14 @@ impl Namespace {
         let options = CreateOptions { mode, replication, block_size, ..CreateOptions::default() };
         let trail = self.trail(&edit.caller, destination)?;
         trail.check_create(options, file.length)?;
+        let xattrs = match edit.change {
+            Change::Copy { .. } => privacy_of(&source)?,
+            _ => Xattrs::new(),
+        };
         let file = self.copy_of(edit, &[file], is_step)?;
         let parent = trail.parent()?.0;
         let parents_mode = parent.permission.into();
-        let mut inode = self.new_inode(edit, parent, mode, Kind::File(file));
-        if matches!(edit.change, Change::Copy { .. }) {
-            inode.xattrs = privacy_of(&source);
-        }
+        let inode = Inode { xattrs, ..self.new_inode(edit, parent, mode, Kind::File(file)) };
         self.attach(edit, trail, inode, parents_mode)
     }
 

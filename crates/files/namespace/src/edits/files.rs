@@ -8,9 +8,11 @@ use crate::command::{CallId, Caller, DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure};
 use crate::extent::Extent;
 use crate::inode::{File, Kind};
+use crate::objects::without_digest;
 use crate::resolve::ResolvedPath;
 use crate::schema;
 use crate::state::Namespace;
+use crate::xattrs::Xattrs;
 
 /// The maximum total number of path components in the sources of a concatenation. This limits how
 /// long the command can block the state machine.
@@ -51,12 +53,13 @@ impl Namespace {
         }
         trail.check_growth(file, Extent::total(extents), &[])?;
         self.check_open(extents)?;
+        let xattrs = without_digest(trail.existing()?)?;
         if let Some(CallId { client, sequence }) = record {
             let latest = schema::LatestRecord { sequence, offset: file.length };
             self.store.put(&schema::writers(id).number(client), &latest);
         }
         let longer = self.extend_content(file, extents);
-        self.set_content(edit, trail, longer);
+        self.set_content(edit, trail, longer, xattrs);
         Ok(Done::Appended { offset: file.length, duplicate: false })
     }
 
@@ -82,8 +85,9 @@ impl Namespace {
             file.length
         );
         if length < file.length {
+            let xattrs = without_digest(trail.existing()?)?;
             let shorter = self.copy_of(edit, &[File { length, ..file }], is_step)?;
-            self.set_content(edit, trail, shorter);
+            self.set_content(edit, trail, shorter, xattrs);
             self.release_content(file);
         }
         DONE
@@ -99,16 +103,17 @@ impl Namespace {
         let file = trail.file(WRITE)?;
         trail.check_unversioned()?;
         let (sources, files) = self.concat_sources(&edit.caller, trail.path(), paths)?;
+        let xattrs = without_digest(trail.existing()?)?;
         if self.needs_steps(&files, is_step) {
             trail.check_growth(file, files.iter().map(|file| file.length).sum(), &sources)?;
             let longer = self.copy_of(edit, &[&[file], &files[..]].concat(), is_step)?;
-            self.set_content(edit, trail, longer);
+            self.set_content(edit, trail, longer, xattrs);
             self.release_content(file);
         } else {
             let extents = self.all_extents(&files)?;
             trail.check_growth(file, Extent::total(&extents), &sources)?;
             let longer = self.extend_content(file, &extents);
-            self.set_content(edit, trail, longer);
+            self.set_content(edit, trail, longer, xattrs);
         }
         for source in sources {
             self.overwrite(self.follow(source.caller, source.steps), None, edit.unix_ms);
@@ -149,11 +154,11 @@ impl Namespace {
         sources.collect()
     }
 
-    fn set_content(&mut self, edit: &Edit, trail: ResolvedPath<'_>, file: File) {
+    fn set_content(&mut self, edit: &Edit, trail: ResolvedPath<'_>, file: File, xattrs: Xattrs) {
         self.update(trail, |inode| {
             inode.kind = Kind::File(file);
             inode.modified_ms = edit.unix_ms;
-            crate::objects::forget_digest(&mut inode.xattrs);
+            inode.xattrs = xattrs;
         });
     }
 }

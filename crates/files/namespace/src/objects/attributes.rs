@@ -8,8 +8,9 @@ use bytes::Bytes;
 use quorate_contracts::{WireFormat, WireReader, wire_format};
 
 use super::requests::Version;
+use super::stored::decode;
 use crate::codec::{Ordered, encoded};
-use crate::error::{Result, ensure};
+use crate::error::{Error, Result, ensure};
 use crate::inode::Inode;
 use crate::xattrs::{self, Xattrs};
 
@@ -129,14 +130,15 @@ pub(super) struct Stored {
 wire_format!(Ordered: struct Stored { digest, headers, tags, is_public });
 
 impl Stored {
-    pub(super) fn of(xattrs: &Xattrs) -> Self {
-        xattrs.get(SYSTEM).and_then(|bytes| Self::from_slice(bytes).ok()).unwrap_or_default()
+    pub(super) fn of(xattrs: &Xattrs) -> Result<Self> {
+        decode(SYSTEM, xattrs.get(SYSTEM)).map(Option::unwrap_or_default)
     }
 
     /// Decodes only the first field.
-    fn digest_of(xattrs: &Xattrs) -> Option<Digest> {
-        let mut input = WireReader::from_slice(xattrs.get(SYSTEM)?);
-        <Option<Digest> as WireFormat<Ordered>>::decode(&mut input).ok()?
+    fn digest_of(xattrs: &Xattrs) -> Result<Option<Digest>> {
+        let Some(bytes) = xattrs.get(SYSTEM) else { return Ok(None) };
+        <Option<Digest> as WireFormat<Ordered>>::decode(&mut WireReader::from_slice(bytes))
+            .map_err(|why| Error::malformed(format_args!("{SYSTEM} ({why})")))
     }
 
     pub(super) fn store(&self, xattrs: &mut Xattrs) -> Result<()> {
@@ -148,13 +150,13 @@ impl Stored {
 }
 
 impl Attributes {
-    pub(super) fn of(xattrs: &Xattrs) -> (Self, Option<Digest>) {
-        let Stored { digest, headers, tags, is_public } = Stored::of(xattrs);
+    pub(super) fn of(xattrs: &Xattrs) -> Result<(Self, Option<Digest>)> {
+        let Stored { digest, headers, tags, is_public } = Stored::of(xattrs)?;
         let of_user = |(name, value): (&String, &Bytes)| {
             Some((name.strip_prefix(USER)?.to_owned(), value.clone()))
         };
         let metadata = xattrs.iter().filter_map(of_user).collect();
-        (Self { headers, metadata, tags, is_public }, digest)
+        Ok((Self { headers, metadata, tags, is_public }, digest))
     }
 
     pub(super) fn to_xattrs(&self, digest: Digest) -> Result<Xattrs> {
@@ -166,27 +168,29 @@ impl Attributes {
     }
 }
 
-/// Drops what describes the former content of a file.
-pub(crate) fn forget_digest(xattrs: &mut Xattrs) {
-    if xattrs.contains_key(SYSTEM) {
-        let stored = Stored { digest: None, ..Stored::of(xattrs) };
-        xattrs.insert(SYSTEM.into(), encoded(&stored).into());
+/// A file's attributes, without those that describe its content.
+pub(crate) fn without_digest(file: &Inode) -> Result<Xattrs> {
+    let mut xattrs = file.xattrs.clone();
+    if let Some(value) = xattrs.get_mut(SYSTEM) {
+        *value = encoded(&Stored { digest: None, ..Stored::of(&file.xattrs)? }).into();
     }
+    Ok(xattrs)
 }
 
 /// The attributes that keep a copy of a file private, if the file's own ACL is `private`.
-pub(crate) fn privacy_of(source: &Inode) -> Xattrs {
-    let is_public = Stored::of(&source.xattrs).is_public.filter(|is_public| !is_public);
+pub(crate) fn privacy_of(source: &Inode) -> Result<Xattrs> {
+    let is_public = Stored::of(&source.xattrs)?.is_public.filter(|is_public| !is_public);
     let stored = is_public.map(|_| Stored { is_public, ..Stored::default() });
-    stored.iter().map(|stored| (SYSTEM.into(), encoded(stored).into())).collect()
+    Ok(stored.iter().map(|stored| (SYSTEM.into(), encoded(stored).into())).collect())
 }
 
 /// Stores a file's ETag, so that it stays the same if the content gets another id.
-pub(crate) fn keep_etag(inode: &mut Inode) {
-    if let Some(Object { digest, .. }) = Object::of(inode) {
-        let stored = Stored { digest: Some(digest), ..Stored::of(&inode.xattrs) };
+pub(crate) fn keep_etag(inode: &mut Inode) -> Result<()> {
+    if let Some(Object { digest, .. }) = Object::of(inode)? {
+        let stored = Stored { digest: Some(digest), ..Stored::of(&inode.xattrs)? };
         inode.xattrs.insert(SYSTEM.into(), encoded(&stored).into());
     }
+    Ok(())
 }
 
 /// An object, or a part of an upload.
@@ -209,9 +213,9 @@ wire_format!(Ordered: struct Object { id, version, modified_ms, owner, digest, a
 
 impl Object {
     /// Returns `None` for a directory.
-    pub(super) fn of(inode: &Inode) -> Option<Self> {
-        let (attributes, digest) = Attributes::of(&inode.xattrs);
-        Self::with(inode, attributes, digest)
+    pub(super) fn of(inode: &Inode) -> Result<Option<Self>> {
+        let (attributes, digest) = Attributes::of(&inode.xattrs)?;
+        Ok(Self::with(inode, attributes, digest))
     }
 
     fn with(inode: &Inode, attributes: Attributes, digest: Option<Digest>) -> Option<Self> {
@@ -223,8 +227,8 @@ impl Object {
         Some(Self { id, version, modified_ms, owner, digest, attributes })
     }
 
-    pub(super) fn listed(inode: &Inode) -> Option<Self> {
-        let digest = Stored::digest_of(&inode.xattrs).map(|it| Digest { parts: None, ..it });
-        Self::with(inode, Attributes::default(), digest)
+    pub(super) fn listed(inode: &Inode) -> Result<Option<Self>> {
+        let digest = Stored::digest_of(&inode.xattrs)?.map(|it| Digest { parts: None, ..it });
+        Ok(Self::with(inode, Attributes::default(), digest))
     }
 }

@@ -48,13 +48,13 @@ fn path_in_history(bucket: &str, key: &str, id: VersionId) -> String {
     format!("{bucket}/{HISTORY}/{}", name(key, id))
 }
 
-fn stamped(inode: Inode) -> Option<(Stamp, Inode)> {
-    inode.file().map(|_| (Stamp::of(&inode), inode))
+fn stamped(inode: Inode) -> Option<Result<(Stamp, Inode)>> {
+    inode.file().map(|_| Stamp::of(&inode).map(|stamp| (stamp, inode)))
 }
 
 /// The stamp of a key's file. A restore can put a stamped file into a bucket without versions.
-pub(super) fn stamp_in(bucket: &Inode, file: &Inode) -> Stamp {
-    bucket.versioning().map(|_| Stamp::of(file)).unwrap_or_default()
+pub(super) fn stamp_in(bucket: &Inode, file: &Inode) -> Result<Stamp> {
+    if bucket.has_versioning() { Stamp::of(file) } else { Ok(Stamp::default()) }
 }
 
 fn done(stamp: Stamp) -> Outcome {
@@ -74,19 +74,22 @@ impl Namespace {
         history: Option<&Inode>,
         key: &str,
         below: u64,
-    ) -> impl Iterator<Item = (Stamp, Inode)> + use<'a> {
+    ) -> Result<impl Iterator<Item = Result<(Stamp, Inode)>> + use<'a>> {
         let null = history.and_then(|history| self.entry(history, &name(key, VersionId::Null)));
-        let mut null = null.and_then(stamped).filter(|(stamp, _)| stamp.sequence < below);
+        let mut null =
+            null.and_then(stamped).transpose()?.filter(|(stamp, _)| stamp.sequence < below);
         let rows = history.zip(below.checked_sub(1)).map(|(history, first)| {
             let of_key = schema::entries(history.id).bytes(escape(key)).bytes(SEPARATOR);
             self.store.scan(of_key, suffix(VersionId::Numbered(first)).as_bytes())
         });
         let rows = rows.into_iter().flatten().take_while(|row| row.name() != NULL);
         let mut numbered = rows.filter_map(|row| stamped(row.value())).peekable();
-        std::iter::from_fn(move || {
+        Ok(std::iter::from_fn(move || {
             let null_sequence = null.as_ref().map_or(0, |(stamp, _)| stamp.sequence);
-            numbered.next_if(|(stamp, _)| stamp.sequence >= null_sequence).or_else(|| null.take())
-        })
+            let next = numbered
+                .next_if(|it| !matches!(it, Ok((stamp, _)) if stamp.sequence < null_sequence));
+            next.or_else(|| null.take().map(Ok))
+        }))
     }
 
     /// The version with this id, or else the newest one.
@@ -99,16 +102,17 @@ impl Namespace {
     ) -> Result<Option<Located>> {
         let paths = Paths::of(path, key)?;
         if let Some((path, inode)) = self.files_at(&paths).next() {
-            let stamp = stamp_in(bucket, &inode);
+            let stamp = stamp_in(bucket, &inode)?;
             if id.is_none_or(|id| id == stamp.id()) {
                 return Ok(Some(Located { path: path.clone(), inode, stamp, is_file: true }));
             }
         }
         let Some(history) = self.history(bucket) else { return Ok(None) };
         let found = match id {
-            Some(id) => self.entry(&history, &name(key, id)).and_then(stamped),
+            Some(id) => self.entry(&history, &name(key, id)).and_then(stamped).transpose()?,
             None => {
-                self.old_versions(Some(&history), key, u64::MAX).next().filter(|it| it.0.is_marker)
+                let newest = self.old_versions(Some(&history), key, u64::MAX)?.next();
+                newest.transpose()?.filter(|it| it.0.is_marker)
             }
         };
         Ok(found.map(|(stamp, inode)| {
@@ -133,7 +137,7 @@ impl Namespace {
     }
 
     pub(super) fn history(&self, bucket: &Inode) -> Option<Inode> {
-        bucket.versioning().and_then(|_| self.entry(bucket, HISTORY))
+        bucket.has_versioning().then(|| self.entry(bucket, HISTORY))?
     }
 
     /// Checks the quotas of a bucket for one more version of a key. The files at `leaving` are deleted.
@@ -145,7 +149,7 @@ impl Namespace {
         file: File,
         leaving: Option<&str>,
     ) -> Result<()> {
-        let Some(versioning) = bucket.versioning() else { return Ok(()) };
+        let Some(versioning) = bucket.versioning()? else { return Ok(()) };
         let has_quota = |inode: &Inode| {
             inode.directory().is_some_and(|it| it.name_quota.or(it.space_quota).is_some())
         };
@@ -173,14 +177,15 @@ impl Namespace {
         current: Option<Inode>,
         lock: Lock,
     ) -> Result<Stamp> {
-        let is_numbered = bucket.versioning().is_some_and(|it| it.is_enabled);
+        let is_numbered = bucket.versioning()?.is_some_and(|it| it.is_enabled);
+        let old = current.as_ref().map(Stamp::of).transpose()?.unwrap_or_default();
         let null = (!is_numbered).then(|| path_in_history(&edit.path, key, VersionId::Null));
         if let Some(replaced) = null.filter(|path| self.inode_at(path).is_some()) {
             self.remove(edit, &replaced)?;
         }
         if let Some(inode) = current
             && let Some(file) = inode.file()
-            && (is_numbered || Stamp::of(&inode).is_numbered)
+            && (is_numbered || old.is_numbered)
         {
             self.share_content(file);
             self.put_in_history(edit, key, inode)?;
@@ -189,7 +194,7 @@ impl Namespace {
     }
 
     fn put_in_history(&mut self, edit: &Edit, key: &str, inode: Inode) -> Outcome {
-        let path = path_in_history(&edit.path, key, Stamp::of(&inode).id());
+        let path = path_in_history(&edit.path, key, Stamp::of(&inode)?.id());
         self.attach_implying(edit, self.at(&edit.caller, &path)?, inode)
     }
 
@@ -219,13 +224,14 @@ impl Namespace {
         let Some(doomed) = self.locate(&edit.path, &bucket, key, Some(id))? else {
             return Ok(Done::Bool(false));
         };
-        check_conditions(conditions, Object::of(&doomed.inode).as_ref())?;
+        check_conditions(conditions, Object::of(&doomed.inode)?.as_ref())?;
         ensure!(!(terms.spares_current && doomed.is_file), Precondition, "The version is current");
         locks::check_deletable(&bucket, edit, doomed.stamp.lock, terms)?;
         let keeps_file = !doomed.is_file && self.object(&edit.path, key).is_ok();
         let newest = self
-            .old_versions(self.history(&bucket).as_ref(), key, u64::MAX)
-            .find(|(_, inode)| inode.id != doomed.inode.id);
+            .old_versions(self.history(&bucket).as_ref(), key, u64::MAX)?
+            .find(|it| !matches!(it, Ok((_, inode)) if inode.id == doomed.inode.id))
+            .transpose()?;
         match newest.filter(|(stamp, _)| !keeps_file && !stamp.is_marker) {
             Some((stamp, inode)) => self.promote(edit, key, stamp, inode)?,
             None if doomed.is_file => self.remove_files(edit, key)?,
@@ -278,6 +284,6 @@ impl Namespace {
             self.locate_object(&edit.path, key, terms.version)?;
         change(&mut inode)?;
         self.update(self.at(&edit.caller, &path)?, |stored| stored.xattrs = inode.xattrs);
-        if self.bucket(&edit.path)?.versioning().is_some() { done(stamp) } else { DONE }
+        if self.bucket(&edit.path)?.has_versioning() { done(stamp) } else { DONE }
     }
 }

@@ -261,10 +261,12 @@ impl Namespace {
             // Where each directory has one key, looking for a run would double the work.
             let has_sibling = entries.last().is_some_and(|(last, _)| parent(last) == parent(&key));
             let run = has_sibling.then(|| search.run_after(bucket, &key)).into_iter().flatten();
-            entries.push((key, Object::listed(&inode)));
+            entries.push((key, Object::listed(&inode)?));
             let run = run.take(selection.limit() - entries.len());
             let run = run.take_while(|(key, _)| selection.lists_alone(key));
-            entries.extend(run.map(|(key, inode)| (key, Object::listed(&inode))));
+            for (key, inode) in run {
+                entries.push((key, Object::listed(&inode)?));
+            }
             bound = entries.last().map(|(key, _)| format!("{key}\0"));
         };
         Ok(ObjectAnswer::Objects { entries, has_more })

@@ -4,9 +4,10 @@
 //! Compliance mode must also outlast a jump of a majority's clocks. Each bucket therefore has a
 //! *steady clock*, which the leader advances regularly, and which counts no step of more than a day.
 
-use quorate_contracts::{WireFormat, wire_format};
+use quorate_contracts::wire_format;
 
 use super::requests::{Settings, Terms};
+use super::stored::decode;
 use super::versioning::{Stamp, Versioning};
 use crate::codec::{Ordered, encoded};
 use crate::command::{DONE, Edit, Outcome};
@@ -17,8 +18,6 @@ use crate::state::Namespace;
 const DAY_MS: i64 = 86_400_000;
 /// A step of the time that is longer is a jump.
 const STEP_MS_MAX: u64 = DAY_MS.unsigned_abs();
-/// The steady clock is advanced when it is this old.
-const TICK_MS: u64 = STEP_MS_MAX / 48;
 
 /// The retention mode, which decides whether a retention can be bypassed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,8 +104,8 @@ impl LockSettings {
     pub const SETTING: &str = "object-lock";
 
     /// Reads a bucket's settings.
-    pub fn of(settings: &Settings) -> Option<Self> {
-        settings.get(Self::SETTING).map(|it| Self::from_slice(it).unwrap_or_default())
+    pub fn of(settings: &Settings) -> Result<Option<Self>> {
+        decode(Self::SETTING, settings.get(Self::SETTING))
     }
 
     /// The settings of a bucket that has object lock from its creation.
@@ -119,22 +118,19 @@ impl LockSettings {
         ])
     }
 
-    /// Whether the leader must send [`ObjectChange::Tick`](super::ObjectChange::Tick).
-    pub fn needs_tick(&self, unix_ms: i64) -> bool {
-        unix_ms.abs_diff(self.ticked_ms) >= TICK_MS
-    }
-
     /// A bucket's settings, with the steady clock advanced to the time of an edit.
-    fn at(bucket: &Inode, edit: &Edit) -> Option<Self> {
-        let stored = Self::from_slice(bucket.setting(Self::SETTING)?).unwrap_or_default();
+    fn at(bucket: &Inode, edit: &Edit) -> Result<Option<Self>> {
+        let Some(stored) = decode::<Self>(Self::SETTING, bucket.setting(Self::SETTING))? else {
+            return Ok(None);
+        };
         let step_ms = edit.unix_ms.saturating_sub(stored.ticked_ms);
         let jump_ms = if step_ms.unsigned_abs() > STEP_MS_MAX { step_ms } else { 0 };
         let jumped_ms = stored.jumped_ms.saturating_add(jump_ms);
-        Some(Self { ticked_ms: edit.unix_ms, jumped_ms, ..stored })
+        Ok(Some(Self { ticked_ms: edit.unix_ms, jumped_ms, ..stored }))
     }
 
     fn required(bucket: &Inode, edit: &Edit) -> Result<Self> {
-        Self::at(bucket, edit)
+        Self::at(bucket, edit)?
             .ok_or_else(|| error!(NoLocks, "The bucket does not have object lock"))
     }
 
@@ -191,7 +187,7 @@ pub(super) fn check_deletable(
     lock: Lock,
     terms: &Terms,
 ) -> Result<()> {
-    let Some(settings) = LockSettings::at(bucket, edit) else { return Ok(()) };
+    let Some(settings) = LockSettings::at(bucket, edit)? else { return Ok(()) };
     ensure!(lock.legal_hold != Some(true), Locked, "The version is protected by a legal hold");
     lock.retention.map_or(Ok(()), |retention| settings.check_ended(retention, terms))
 }
@@ -203,10 +199,11 @@ impl Namespace {
         default: Option<DefaultRetention>,
     ) -> Outcome {
         let bucket = self.bucket(&edit.path)?;
-        let is_enabled = bucket.versioning().is_some_and(|it| it.is_enabled);
+        let is_enabled = bucket.versioning()?.is_some_and(|it| it.is_enabled);
         ensure!(is_enabled, Other, "Object lock needs versioning to be enabled");
         let first = LockSettings { ticked_ms: edit.unix_ms, ..LockSettings::default() };
-        let settings = LockSettings { default, ..LockSettings::at(&bucket, edit).unwrap_or(first) };
+        let settings =
+            LockSettings { default, ..LockSettings::at(&bucket, edit)?.unwrap_or(first) };
         self.store_setting(edit, LockSettings::SETTING, encoded(&settings).into())?;
         DONE
     }
@@ -227,7 +224,7 @@ impl Namespace {
     ) -> Outcome {
         let settings = LockSettings::required(&self.bucket(&edit.path)?, edit)?;
         self.amend_version(edit, key, terms, |inode| {
-            let mut stamp = Stamp::of(inode);
+            let mut stamp = Stamp::of(inode)?;
             let mut new = retention.map(|it| settings.begin(it));
             match (stamp.lock.retention, &mut new) {
                 (Some(old), Some(new)) if new.mode == old.mode && new.until_ms >= old.until_ms => {
@@ -251,7 +248,7 @@ impl Namespace {
     ) -> Outcome {
         LockSettings::required(&self.bucket(&edit.path)?, edit)?;
         self.amend_version(edit, key, terms, |inode| {
-            let mut stamp = Stamp::of(inode);
+            let mut stamp = Stamp::of(inode)?;
             stamp.lock.legal_hold = Some(is_on);
             stamp.store(&mut inode.xattrs);
             Ok(())

@@ -8,6 +8,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `requests`, `attributes` | changes and queries, and what is stored with an object |
+//! | `stored` | decodes what is stored |
 //! | `keys` | the path of each key |
 //! | `buckets`, `writing`, `uploads` | the edits |
 //! | `reading`, `listing` | the queries |
@@ -26,13 +27,14 @@ mod model_tests;
 mod reading;
 mod requests;
 mod rewinding;
+mod stored;
 mod uploads;
 mod version_listing;
 mod versioning;
 mod writing;
 
 pub use attributes::{Algorithm, Attributes, Checksum, Digest, Etag, Object, Parts, Tags};
-pub(crate) use attributes::{forget_digest, keep_etag, privacy_of};
+pub(crate) use attributes::{keep_etag, privacy_of, without_digest};
 pub use buckets::POLICY_SETTING;
 pub(crate) use keys::is_hidden;
 pub use keys::{KEY_BYTES_MAX, is_bucket_name, key_start};

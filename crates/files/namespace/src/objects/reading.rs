@@ -64,7 +64,7 @@ impl Namespace {
             ObjectQuery::Open { key, span } => self.open_object(path, key, *span),
             ObjectQuery::List(selection) => self.list_objects(&self.bucket(path)?, selection),
             ObjectQuery::Uploads { selection, after_upload } => {
-                Ok(self.uploads(&self.bucket(path)?, selection, after_upload.as_deref()))
+                self.uploads(&self.bucket(path)?, selection, after_upload.as_deref())
             }
             ObjectQuery::Parts { key, upload, after, count } => {
                 self.parts(path, key, upload, *after, *count)
@@ -114,7 +114,7 @@ impl Namespace {
         span: Span,
         settings: Settings,
     ) -> Result<Box<Opened>> {
-        let found = Object::of(inode).zip(inode.file());
+        let found = Object::of(inode)?.zip(inode.file());
         let (object, file) = found.ok_or_else(|| error!(NotFound, "The key does not exist"))?;
         let (offset, length) = span.within(&object);
         let slice = self.slice(inode.id, file, offset, length);

@@ -58,7 +58,7 @@ impl RewindStep {
 
 /// With versioning suspended, a new version would replace the null version.
 pub(super) fn check_enabled(bucket: &Inode) -> Result<()> {
-    let is_enabled = bucket.versioning().is_some_and(|it| it.is_enabled);
+    let is_enabled = bucket.versioning()?.is_some_and(|it| it.is_enabled);
     ensure!(is_enabled, Other, "Versioning is not enabled in the bucket");
     Ok(())
 }
@@ -75,7 +75,7 @@ impl Namespace {
         caller.check_owner(&bucket, path)?;
         check_enabled(&bucket)?;
         let has_history =
-            bucket.versioning().and_then(|it| it.since_ms).is_some_and(|it| it <= *to_ms);
+            bucket.versioning()?.and_then(|it| it.since_ms).is_some_and(|it| it <= *to_ms);
         ensure!(has_history, Other, "The bucket's versioning was enabled only after that time");
         let mut keys = Keys::new(self, &bucket);
         let mut bound = from.key.clone().max(prefix.clone());
@@ -89,7 +89,8 @@ impl Namespace {
             let current = file.as_ref().and_then(Inode::file);
             let below = from.below.filter(|_| key == from.key).unwrap_or(u64::MAX);
             let mut wanted = None;
-            for (stamp, inode) in keys.versions(&key, file, below) {
+            for version in keys.versions(&key, file, below)? {
+                let (stamp, inode) = version?;
                 visited += 1;
                 if inode.modified_ms <= *to_ms {
                     wanted =

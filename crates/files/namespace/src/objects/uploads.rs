@@ -31,12 +31,12 @@ fn key_of(inode: &Inode) -> Option<&str> {
     str::from_utf8(inode.xattrs.get(KEY)?).ok()
 }
 
-fn describe(id: &str, inode: &Inode) -> Upload {
-    let (attributes, digest) = Attributes::of(&inode.xattrs);
+fn describe(id: &str, inode: &Inode) -> Result<Upload> {
+    let (attributes, digest) = Attributes::of(&inode.xattrs)?;
     let id = id.to_owned();
     let owner = inode.owner.to_string();
     let checksum = digest.and_then(|digest| digest.checksum);
-    Upload { id, owner, begun_ms: inode.accessed_ms, checksum, attributes }
+    Ok(Upload { id, owner, begun_ms: inode.accessed_ms, checksum, attributes })
 }
 
 impl Namespace {
@@ -99,7 +99,7 @@ impl Namespace {
 
     pub(super) fn keep_upload_private(&mut self, edit: &Edit, key: &str, id: &str) -> Outcome {
         let mut xattrs = self.upload(&edit.path, key, id)?.xattrs;
-        let mut stored = Stored::of(&xattrs);
+        let mut stored = Stored::of(&xattrs)?;
         stored.is_public.get_or_insert(false);
         stored.store(&mut xattrs)?;
         let path = upload_path(&edit.path, id);
@@ -146,11 +146,12 @@ impl Namespace {
         let entries = self.children(upload.id, CURRENT, &part_name(after)).take(u16::MAX.into());
         let mut all = entries.filter_map(|(name, (inode, _))| {
             let number = name.parse().ok().filter(|number| part_name(*number) == name)?;
-            Some((number, Object::listed(&inode)?))
+            Some(Object::listed(&inode).transpose()?.map(|part| (number, part)))
         });
-        let parts = all.by_ref().take(usize::from(count).min(PAGE_ENTRIES)).collect();
+        let parts =
+            all.by_ref().take(usize::from(count).min(PAGE_ENTRIES)).collect::<Result<_>>()?;
         Ok(ObjectAnswer::Parts {
-            upload: describe(id, &upload).into(),
+            upload: describe(id, &upload)?.into(),
             parts,
             has_more: all.next().is_some(),
         })
@@ -161,23 +162,25 @@ impl Namespace {
         bucket: &Inode,
         selection: &Selection,
         after_id: Option<&str>,
-    ) -> ObjectAnswer {
+    ) -> Result<ObjectAnswer> {
         let directory = self.entry(bucket, UPLOADS).map(|uploads| uploads.id);
         let all = directory.into_iter().flat_map(|id| self.children(id, CURRENT, ""));
         let selected = all.take(UPLOADS_MAX as usize).filter_map(|(id, (inode, _))| {
             let key = key_of(&inode).filter(|key| key.starts_with(&selection.prefix))?;
             if let Some(group) = selection.group(key) {
-                return (*group > *selection.after).then(|| (group.to_owned(), None));
+                return (*group > *selection.after).then(|| Ok((group.to_owned(), None)));
             }
             let is_later = key == selection.after && after_id.is_some_and(|after| *id > *after);
-            let upload = || Upload { attributes: Attributes::default(), ..describe(&id, &inode) };
-            (is_later || *key > *selection.after).then(|| (key.to_owned(), Some(upload())))
+            (is_later || *key > *selection.after).then(|| {
+                let upload = Upload { attributes: Attributes::default(), ..describe(&id, &inode)? };
+                Ok((key.to_owned(), Some(upload)))
+            })
         });
-        let mut entries = Vec::from_iter(selected);
+        let mut entries = selected.collect::<Result<Vec<_>>>()?;
         entries.sort_by(|a, b| a.0.cmp(&b.0));
         entries.dedup();
         let has_more = entries.len() > selection.limit();
         entries.truncate(selection.limit());
-        ObjectAnswer::Uploads { entries, has_more }
+        Ok(ObjectAnswer::Uploads { entries, has_more })
     }
 }

@@ -48,10 +48,10 @@ impl<'a> Keys<'a> {
         key: &str,
         file: Option<Inode>,
         below: u64,
-    ) -> impl Iterator<Item = (Stamp, Inode)> + use<'a> {
-        let file = file.map(|inode| (stamp_in(self.bucket, &inode), inode));
-        let old = self.names.old_versions(self.history.as_ref(), key, below);
-        file.filter(|(stamp, _)| stamp.sequence < below).into_iter().chain(old)
+    ) -> Result<impl Iterator<Item = Result<(Stamp, Inode)>> + use<'a>> {
+        let stamp = file.as_ref().map(|inode| stamp_in(self.bucket, inode)).transpose()?;
+        let old = self.names.old_versions(self.history.as_ref(), key, below)?;
+        Ok(stamp.filter(|it| it.sequence < below).zip(file).map(Ok).into_iter().chain(old))
     }
 }
 
@@ -86,14 +86,19 @@ impl Namespace {
                 continue;
             }
             let below = resumes_below.filter(|_| key == selection.after).unwrap_or(u64::MAX);
-            let newest = keys.versions(&key, file.clone(), u64::MAX).next().map(|(_, it)| it.id);
-            for (stamp, inode) in keys.versions(&key, file, below) {
+            let newest = keys.versions(&key, file.clone(), u64::MAX)?.next().transpose()?;
+            let newest = newest.map(|(_, it)| it.id);
+            for version in keys.versions(&key, file, below)? {
+                let (stamp, inode) = version?;
                 if entries.len() >= limit {
                     break 'page true;
                 }
                 let is_latest = Some(inode.id) == newest;
-                let listed =
-                    Object::listed(&inode).map(|object| ListedVersion { object, stamp, is_latest });
+                let listed = Object::listed(&inode)?.map(|object| ListedVersion {
+                    object,
+                    stamp,
+                    is_latest,
+                });
                 entries.extend(listed.map(|it| (key.clone(), Some(it))));
             }
         };

@@ -2,10 +2,11 @@
 
 use std::fmt;
 
-use quorate_contracts::{WireFormat, wire_format};
+use quorate_contracts::wire_format;
 
 use super::locks::{Lock, LockSettings};
 use super::requests::Settings;
+use super::stored::decode;
 use crate::codec::{Ordered, encoded};
 use crate::command::{DONE, Edit, Outcome};
 use crate::error::{Result, ensure};
@@ -67,8 +68,8 @@ impl Stamp {
         if self.is_numbered { VersionId::Numbered(self.sequence) } else { VersionId::Null }
     }
 
-    pub(super) fn of(inode: &Inode) -> Self {
-        inode.xattrs.get(STAMP).and_then(|it| Self::from_slice(it).ok()).unwrap_or_default()
+    pub(super) fn of(inode: &Inode) -> Result<Self> {
+        decode(STAMP, inode.xattrs.get(STAMP)).map(Option::unwrap_or_default)
     }
 
     pub(super) fn store(&self, xattrs: &mut Xattrs) {
@@ -91,21 +92,26 @@ impl Versioning {
     pub const SETTING: &str = "versioning";
 
     /// Reads a bucket's settings.
-    pub fn of(settings: &Settings) -> Option<Self> {
-        settings.get(Self::SETTING).map(|it| Self::from_slice(it).unwrap_or_default())
+    pub fn of(settings: &Settings) -> Result<Option<Self>> {
+        decode(Self::SETTING, settings.get(Self::SETTING))
     }
 }
 
 impl Inode {
     /// The versioning state, if this is a bucket's directory that has one.
-    pub fn versioning(&self) -> Option<Versioning> {
-        self.xattrs.get(VERSIONING).map(|it| Versioning::from_slice(it).unwrap_or_default())
+    pub(super) fn versioning(&self) -> Result<Option<Versioning>> {
+        decode(Versioning::SETTING, self.xattrs.get(VERSIONING))
+    }
+
+    /// Whether this is a bucket's directory with versioning, enabled or suspended.
+    pub fn has_versioning(&self) -> bool {
+        self.xattrs.contains_key(VERSIONING)
     }
 
     /// Whether only a cluster with level 12 can hold this entry.
     pub fn has_versions_or_policy(&self) -> bool {
         self.xattrs.contains_key(STAMP)
-            || self.versioning().is_some()
+            || self.has_versioning()
             || self.setting(super::POLICY_SETTING).is_some()
     }
 }
@@ -115,7 +121,7 @@ impl ResolvedPath<'_> {
     pub(crate) fn check_unversioned(&self) -> Result<()> {
         let Some(top) = self.inodes.get(1) else { return Ok(()) };
         ensure!(
-            top.versioning().is_none() || !super::is_bucket_name(self.steps[1].name),
+            !top.has_versioning() || !super::is_bucket_name(self.steps[1].name),
             Denied,
             "Permission denied: {} is a bucket with versioning, which only S3 can change",
             self.steps[1].path
@@ -132,7 +138,7 @@ impl Namespace {
             Other,
             "Versioning cannot be suspended in a bucket with object lock"
         );
-        let since_ms = bucket.versioning().and_then(|it| it.since_ms);
+        let since_ms = bucket.versioning()?.and_then(|it| it.since_ms);
         let since_ms = since_ms.or(is_enabled.then_some(edit.unix_ms));
         let value = encoded(&Versioning { is_enabled, since_ms });
         self.store_setting(edit, Versioning::SETTING, value.into())?;
@@ -141,7 +147,7 @@ impl Namespace {
 
     /// Makes sure that new versions follow one that is restored from another cluster.
     pub(crate) fn reserve_sequence(&mut self, restored: &Inode) -> Result<()> {
-        let Stamp { sequence, .. } = Stamp::of(restored);
+        let Stamp { sequence, .. } = Stamp::of(restored)?;
         ensure!(sequence < SEQUENCE_MAX, InvalidArgument, "The version's id is out of range");
         self.counters.id = self.counters.id.max(sequence);
         Ok(())

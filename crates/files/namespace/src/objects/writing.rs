@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::attributes::{Attributes, Object, Stored};
+use super::history::stamp_in;
 use super::keys::{Paths, escape, is_plain};
 use super::locks;
 use super::requests::{Condition, Content, ObjectChange, Target, Terms, Version, Write};
@@ -189,7 +190,7 @@ impl Namespace {
             matches!(&edit.change, Change::ObjectWith { terms, .. } if terms.version.is_some());
         matches!(edit.change.object(), Some(ObjectChange::Delete { .. }))
             && !names_version
-            && self.bucket(&edit.path).is_ok_and(|bucket| bucket.versioning().is_some())
+            && self.bucket(&edit.path).is_ok_and(|bucket| bucket.has_versioning())
     }
 
     pub(super) fn inode_at(&self, path: &str) -> Option<Inode> {
@@ -239,7 +240,10 @@ impl Namespace {
         let directory = self.bucket(bucket)?;
         let paths = Paths::of(bucket, key)?;
         let files = Vec::from_iter(self.files_at(&paths));
-        check_conditions(conditions, files.first().and_then(|(_, it)| Object::of(it)).as_ref())?;
+        let current = files.first().map(|(_, inode)| inode);
+        // `begin_version` reads the stamp only after the new content has been stored.
+        current.map(|file| stamp_in(&directory, file)).transpose()?;
+        check_conditions(conditions, current.map_or(Ok(None), Object::of)?.as_ref())?;
         let is_free = |path: &&String| !self.inode_at(path).is_some_and(|it| it.is_directory());
         let path = paths.iter().find(is_free);
         let path = path.ok_or_else(|| error!(Other, "{} is a directory", paths.escaped))?.clone();
@@ -292,7 +296,7 @@ impl Namespace {
         let mut lock = terms.lock;
         let completed = match (&write.content, &write.target) {
             (Content::Parts { upload, .. }, Target::Object { .. }) => {
-                lock = Stamp::of(&self.upload(&edit.path, &write.key, upload)?).lock;
+                lock = Stamp::of(&self.upload(&edit.path, &write.key, upload)?)?.lock;
                 Some(upload_path(&edit.path, upload))
             }
             (Content::Parts { .. }, _) => {
@@ -311,8 +315,7 @@ impl Namespace {
             to.bucket.as_ref().map(|it| locks::of_new_version(it, edit, lock)).transpose()?;
         let file = self.gather(edit, write, terms, like, is_step)?;
         let mut outcome = DONE;
-        if let Some((bucket, lock)) =
-            to.bucket.as_ref().filter(|it| it.versioning().is_some()).zip(lock)
+        if let Some((bucket, lock)) = to.bucket.as_ref().filter(|it| it.has_versioning()).zip(lock)
         {
             let stamp = self.begin_version(edit, bucket, &write.key, to.replaced.take(), lock)?;
             stamp.store(&mut xattrs);
@@ -435,11 +438,11 @@ impl Namespace {
 
     fn delete_object(&mut self, edit: &Edit, key: &str, conditions: &[Condition]) -> Outcome {
         let bucket = self.bucket(&edit.path)?;
-        let is_versioned = bucket.versioning().is_some();
+        let is_versioned = bucket.has_versioning();
         let paths = Paths::of(&edit.path, key)?;
         let files = Vec::from_iter(self.files_at(&paths));
         match files.first() {
-            Some((_, inode)) => check_conditions(conditions, Object::of(inode).as_ref())?,
+            Some((_, inode)) => check_conditions(conditions, Object::of(inode)?.as_ref())?,
             None if is_versioned && conditions.is_empty() => {}
             None => return Ok(Done::Bool(false)),
         }
@@ -459,7 +462,7 @@ impl Namespace {
         change: impl FnOnce(&mut Stored),
     ) -> Outcome {
         self.amend_version(edit, key, terms, |inode| {
-            let mut stored = Stored::of(&inode.xattrs);
+            let mut stored = Stored::of(&inode.xattrs)?;
             change(&mut stored);
             stored.store(&mut inode.xattrs)
         })

@@ -121,13 +121,13 @@ impl Rules<'_> {
     }
 
     fn acl_allows(self, question: &AccessRequest<'_>) -> bool {
-        let access = BucketAcl::of(self.settings).access;
+        let Ok(BucketAcl { access, .. }) = BucketAcl::of(self.settings) else { return false };
         let least_to_read =
             if question.client.key.is_some() { Access::ReadWithKey } else { Access::Read };
         match question.action {
-            Action::GetObject => {
-                question.existing.is_some_and(|it| acl::is_public(it, self.settings))
-            }
+            Action::GetObject => question.existing.is_some_and(|it| {
+                acl::is_public(it.attributes.is_public, self.settings) == Ok(true)
+            }),
             // A bucket's ACL never opens what has been replaced or deleted.
             Action::GetObjectVersion => {
                 question.existing.is_some_and(|it| it.attributes.is_public == Some(true))

@@ -12,12 +12,12 @@ use crate::response::{Response, empty, xml_bytes};
 impl<E: Exchange> Call<'_, E> {
     pub(super) async fn bucket_acl(&self) -> Result<Response> {
         let bucket = self.bucket().await?;
-        Ok(xml_bytes(200, acl::document(&bucket.owner, BucketAcl::of(&bucket.settings).access)))
+        Ok(xml_bytes(200, acl::document(&bucket.owner, BucketAcl::of(&bucket.settings)?.access)))
     }
 
     pub(super) async fn object_acl(&self) -> Result<Response> {
         let (opened, _) = self.open(Span::NOTHING).await?;
-        let access = if acl::is_public(&opened.object, &opened.settings) {
+        let access = if acl::is_public(opened.object.attributes.is_public, &opened.settings)? {
             Access::Read
         } else {
             Access::Private
@@ -39,7 +39,8 @@ impl<E: Exchange> Call<'_, E> {
         let body = self.body(SMALL_BODY_BYTES).await?;
         let bucket = self.bucket().await?;
         let access = self.requested_access(&body, &bucket.owner)?;
-        let opens_objects = BucketAcl::of(&bucket.settings).opens_objects || !self.has_safeguards();
+        let opens_objects =
+            BucketAcl::of(&bucket.settings)?.opens_objects || !self.has_safeguards();
         let value = Some(BucketAcl { access, opens_objects }.to_setting());
         self.change(ObjectChange::Configure { name: acl::SETTING.into(), value }).await?;
         Ok(empty(200))
@@ -51,8 +52,9 @@ impl<E: Exchange> Call<'_, E> {
         let is_public = self.requested_access(&body, &opened.object.owner)?.of_object()?;
         // Clients write back the list that they have read. An object that is public only through its
         // bucket must still become private with that bucket.
-        let is_written_back =
-            !body.is_empty() && is_public && acl::is_public(&opened.object, &opened.settings);
+        let is_written_back = !body.is_empty()
+            && is_public
+            && acl::is_public(opened.object.attributes.is_public, &opened.settings)?;
         if !is_written_back {
             let terms = Terms { version: self.version, ..Terms::default() };
             self.change_with(ObjectChange::SetPublic { key: self.key(), is_public }, terms).await?;

@@ -107,7 +107,7 @@ impl<E: Exchange> Call<'_, E> {
             bucket => Some(bucket?),
         };
         let agrees = |Bucket { settings, .. }: Bucket| {
-            access.is_none_or(|it| it == BucketAcl::of(&settings).access)
+            access.is_none_or(|it| BucketAcl::of(&settings).is_ok_and(|acl| acl.access == it))
                 && tags.is_none_or(|it| settings.get(TAGGING) == Some(&it))
                 && (!has_locks || settings.contains_key(LockSettings::SETTING))
         };

@@ -66,7 +66,10 @@ impl Source {
             && self.opened.object.attributes.is_public.is_none();
         let is_public = match self.version {
             Some(_) => self.opened.object.attributes.is_public == Some(true),
-            None => acl::is_public(&self.opened.object, &self.opened.settings),
+            None => {
+                acl::is_public(self.opened.object.attributes.is_public, &self.opened.settings)
+                    == Ok(true)
+            }
         };
         !shares_fate && !is_public
     }
@@ -142,7 +145,7 @@ impl<E: Exchange> Call<'_, E> {
 
     /// Runs before the part is written, so a completion that sees the part also sees this change.
     async fn keep_upload_private(&self) -> Result<()> {
-        if !BucketAcl::of(&self.bucket().await?.settings).opens_objects {
+        if !BucketAcl::of(&self.bucket().await?.settings)?.opens_objects {
             return Ok(());
         }
         ensure!(

@@ -51,7 +51,7 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn policy_status(&self) -> Result<Response> {
-        let is_public = BucketAcl::of(&self.bucket().await?.settings).access > Access::Private
+        let is_public = BucketAcl::of(&self.bucket().await?.settings)?.access > Access::Private
             || self.rules.policy.as_ref().is_some_and(|it| it.is_public());
         Ok(document("PolicyStatus", |xml| xml.leaf("IsPublic", is_public)))
     }

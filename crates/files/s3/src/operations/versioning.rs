@@ -36,7 +36,7 @@ fn parse(body: &[u8]) -> Result<bool> {
 
 impl<E: Exchange> Call<'_, E> {
     pub(super) async fn versioning(&self) -> Result<Response> {
-        let versioning = Versioning::of(&self.bucket().await?.settings);
+        let versioning = Versioning::of(&self.bucket().await?.settings)?;
         let status = versioning.map(|it| if it.is_enabled { "Enabled" } else { "Suspended" });
         Ok(document(ROOT, |xml| xml.optional("Status", status)))
     }
@@ -56,7 +56,7 @@ impl<E: Exchange> Call<'_, E> {
     }
 
     pub(super) async fn lock_configuration(&self) -> Result<Response> {
-        let settings = LockSettings::of(&self.bucket().await?.settings);
+        let settings = LockSettings::of(&self.bucket().await?.settings)?;
         let response = settings.map(|it| locks::configuration_document(it.default));
         response.ok_or_else(|| {
             error!(ObjectLockConfigurationNotFoundError, "The bucket does not have object lock")

@@ -183,3 +183,17 @@ fn a_restore_into_a_bucket_pauses_only_the_rules_that_reach_its_path() {
     server.expire_a_week_later().unwrap();
     server.expect(&[("all GET /one/logs/a", 200, ""), ("all GET /one/tmp/a", 404, "")]);
 }
+
+#[test]
+fn a_malformed_setting_is_an_error() {
+    let mut server = Server::with_objects();
+    for name in ["lifecycle", "acl"] {
+        server.change(ObjectChange::Configure { name: name.into(), value: Some("?".into()) });
+    }
+    assert!(server.expire_a_week_later().unwrap_err().message.contains("malformed: lifecycle"));
+    server.expect(&[
+        ("all GET /one?acl", 409, "malformed: acl"),
+        ("- GET /one/tmp/a", 403, ""),
+        ("all GET /one/tmp/a", 200, ""),
+    ]);
+}

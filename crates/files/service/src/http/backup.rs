@@ -114,8 +114,8 @@ async fn check_restores(api: &Api, change: &Change) -> Result<(), Refusal> {
                 "versions and policies need all members to run this release; finish the upgrade";
             Err(Refusal(StatusCode::CONFLICT, cause.into()))
         }
+        Change::Import { inode, .. } => Ok(inode.check_stored()?),
         Change::Refill { .. }
-        | Change::Import { .. }
         | Change::MakeDirectory { .. }
         | Change::Rename { .. }
         | Change::Delete { .. } => Ok(()),

@@ -18,6 +18,7 @@ pub(super) fn examine(cluster: &Cluster<'_>, found: &mut Findings) {
     for node in cluster.answers() {
         examine_disks(node, found);
         examine_scrub(node, found);
+        examine_objects(node, found);
     }
     let Some(files) = newest(cluster) else { return };
     match (files.missing, files.under_replicated) {
@@ -63,6 +64,17 @@ fn examine_disks(node: &NodeStatus, found: &mut Findings) {
     if files.full_disks > 0 {
         let next = "add a disk, or delete files and run `quorate fs trash --empty`";
         add(Name::DiskFull, "has a full disk for chunks", next);
+    }
+}
+
+fn examine_objects(node: &NodeStatus, found: &mut Findings) {
+    let files = &node.services.files;
+    if let Some(cause) = &files.malformed_value {
+        found.add(
+            Name::DataUnavailable,
+            format!("{} has refused a request for files. {cause}", node.id),
+            "run the release that wrote the value, and report this as a bug",
+        );
     }
 }
 

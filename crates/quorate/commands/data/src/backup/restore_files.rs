@@ -365,7 +365,8 @@ fn check_destination(live: &Namespace, to: &str) -> Result<(), Failure> {
     let find = |path: &str| live.subtree(&format!("{path}/")).ok()?.next();
     let parent = to.rsplit_once('/').unwrap_or_default().0;
     let bucket = to.split('/').nth(1).filter(|name| is_bucket_name(name));
-    let is_versioned = bucket.and_then(|name| find(&format!("/{name}"))?.1.versioning()).is_some();
+    let is_versioned =
+        bucket.and_then(|name| find(&format!("/{name}"))).is_some_and(|it| it.1.has_versioning());
     let (cause, help) = match (find(to), find(parent)) {
         _ if is_versioned => (
             "only S3 can change a bucket with versioning",
