@@ -39,7 +39,7 @@ groups:
           summary: "{{ $labels.job }} has the finding {{ $labels.finding }}"
           description: "`quorate status` shows the cause and the next step (docs/running/health.md)."
       - alert: QuorateAdvice
-        expr: max by (job, finding) (quorate_findings{finding=~"certificate_expires|backup_old|scrub_late"}) > 0
+        expr: max by (job, finding) (quorate_findings{finding=~"certificate_expires|backup_old|scrub_late|lifecycle_failing"}) > 0
         for: 1d
         labels: {severity: warning}
         annotations:

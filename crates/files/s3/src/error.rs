@@ -62,6 +62,11 @@ impl Error {
         quorate_namespace::Error::malformed(name).into()
     }
 
+    /// Whether the cluster could not answer, so that other requests would fail too.
+    pub fn is_outage(&self) -> bool {
+        matches!(self.code.status(), 500 | 503)
+    }
+
     /// The body of the response.
     pub fn to_xml(&self, request_id: &str) -> Vec<u8> {
         Xml::bare("Error", |xml| {

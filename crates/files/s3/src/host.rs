@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_namespace::objects::{Bucket, ObjectAnswer, ObjectChange, ObjectQuery, Terms};
+use quorate_namespace::objects::{
+    Bucket, Condition, ObjectAnswer, ObjectChange, ObjectQuery, Terms,
+};
 use quorate_namespace::{Answer, Caller, Change, Done, Edit, Query, QueryKind};
 
 use crate::access::{KeyGrant, PolicyCache, Verbs};
@@ -82,6 +84,8 @@ pub trait ObjectStore {
     fn unix_ms(&self) -> i64;
     /// Whether a majority has agreed on that time, and it has not jumped.
     fn is_time_agreed(&self) -> bool;
+    /// Whether all members are known to have cluster level 14.
+    fn has_fifth_release(&self) -> bool;
     /// Reads the namespace linearizably.
     async fn query(&self, query: Query) -> Result<Answer>;
     /// Applies an edit once.
@@ -163,6 +167,18 @@ pub(crate) fn edit(
         caller,
         path,
         change: Change::of_object(change, terms),
+    }
+}
+
+/// A deletion, in the newest form that all members understand.
+pub(crate) fn deletion(
+    store: &impl ObjectStore,
+    key: String,
+    conditions: Vec<Condition>,
+) -> ObjectChange {
+    match store.has_fifth_release() {
+        true => ObjectChange::Remove { key, conditions },
+        false => ObjectChange::Delete { key, conditions },
     }
 }
 

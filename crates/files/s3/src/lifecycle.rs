@@ -1,6 +1,8 @@
 //! Deletes the objects, old versions and abandoned uploads that a bucket's lifecycle rules select. A
 //! search of its own advances the steady clocks of the buckets with object lock.
 
+use std::cell::OnceCell;
+
 use futures_util::future::join_all;
 use quorate_namespace::objects::{
     Condition, ListedVersion, LockSettings, Object, ObjectAnswer, ObjectChange, ObjectQuery,
@@ -9,7 +11,7 @@ use quorate_namespace::objects::{
 
 use crate::dates;
 use crate::error::{Code, Error, Result, ensure};
-use crate::host::{ObjectStore, answer, ask, bucket, edit};
+use crate::host::{ObjectStore, answer, ask, bucket, deletion, edit};
 use crate::request::encode;
 use crate::rules::{self, Rule, SETTING, after_days};
 
@@ -32,8 +34,8 @@ pub(crate) fn expiration(settings: &Settings, key: &str, object: &Object) -> Opt
     Some(format!("expiry-date=\"{}\", rule-id=\"{}\"", dates::http(due_ms), encode(&id)))
 }
 
-/// Deletes the objects and uploads that have expired, in all buckets. A failure in one bucket does
-/// not hold up the others. The error names all failures, and the rules that are not applied.
+/// Deletes the objects and uploads that have expired, in all buckets. A failure holds up no other
+/// object, rule or bucket. The error names each bucket's first one, and the rules that are not applied.
 pub async fn expire(store: &impl ObjectStore) -> Result<()> {
     in_buckets(store, SETTING, async |sweep| sweep.run().await).await
 }
@@ -58,7 +60,7 @@ async fn in_buckets<S: ObjectStore>(
                 ask(store, "", ObjectQuery::Buckets { after }).await?
         );
         for bucket in buckets.iter().filter(|bucket| bucket.settings.contains_key(setting)) {
-            let swept = work(Sweep { store, bucket: &bucket.name }).await;
+            let swept = work(Sweep { store, bucket: &bucket.name, failure: OnceCell::new() }).await;
             failures.extend(swept.err().map(|Error { code, message }| Error {
                 code,
                 message: format!("bucket {}: {message}", bucket.name),
@@ -78,6 +80,8 @@ fn all_of(failures: Vec<Error>) -> Result<()> {
 struct Sweep<'a, S> {
     store: &'a S,
     bucket: &'a str,
+    /// The first failure that the sweep has passed over.
+    failure: OnceCell<Error>,
 }
 
 impl<S: ObjectStore> Sweep<'_, S> {
@@ -89,29 +93,55 @@ impl<S: ObjectStore> Sweep<'_, S> {
     async fn run(&self) -> Result<()> {
         let mut settings = bucket(self.store, self.bucket).await?.settings;
         let stored = settings.remove(SETTING);
+        let is_versioned = settings.contains_key(Versioning::SETTING);
         let rules = stored.as_deref().map(rules::enabled).unwrap_or_default();
         for rule in rules.iter().flatten() {
-            let mut page = rule.expires_objects().then(|| rule.first_page());
-            while let Some(selection) = page.take() {
-                if self.rules().await? == stored {
-                    page = self.expire_page(rule, selection).await?;
-                }
-            }
-            let has_versions =
-                rule.expires_versions() && settings.contains_key(Versioning::SETTING);
-            let mut walk = has_versions.then(VersionWalk::default);
-            while let Some(position) = walk.take() {
-                if self.rules().await? == stored {
-                    walk = self.expire_versions(rule, position).await?;
-                }
-            }
-            if let Some(days) = rule.abort_days
-                && self.rules().await? == stored
-            {
-                self.abort_uploads(rule, days).await?;
+            self.pass_over(self.apply(rule, &stored, is_versioned).await)?;
+        }
+        let invalid = rules.into_iter().filter_map(Result::err);
+        all_of(invalid.chain(self.failure.get().cloned()).collect())
+    }
+
+    /// Notes a failure, unless a client has changed or locked what was listed. Only an outage ends the sweep.
+    fn pass_over(&self, result: Result<()>) -> Result<()> {
+        let Err(error) = result else { return Ok(()) };
+        match error.code {
+            _ if error.is_outage() => return Err(error),
+            Code::PreconditionFailed
+            | Code::NoSuchKey
+            | Code::NoSuchUpload
+            | Code::NoSuchBucket
+            | Code::AccessDenied => {}
+            _ => _ = self.failure.set(error),
+        }
+        Ok(())
+    }
+
+    async fn apply(
+        &self,
+        rule: &Rule,
+        stored: &Option<bytes::Bytes>,
+        is_versioned: bool,
+    ) -> Result<()> {
+        let mut page = rule.expires_objects().then(|| rule.first_page());
+        while let Some(selection) = page.take() {
+            if self.rules().await? == *stored {
+                page = self.expire_page(rule, selection).await?;
             }
         }
-        all_of(rules.into_iter().filter_map(Result::err).collect())
+        let has_versions = rule.expires_versions() && is_versioned;
+        let mut walk = has_versions.then(VersionWalk::default);
+        while let Some(position) = walk.take() {
+            if self.rules().await? == *stored {
+                walk = self.expire_versions(rule, position).await?;
+            }
+        }
+        if let Some(days) = rule.abort_days
+            && self.rules().await? == *stored
+        {
+            self.abort_uploads(rule, days).await?;
+        }
+        Ok(())
     }
 
     async fn expire_page(&self, rule: &Rule, selection: Selection) -> Result<Option<Selection>> {
@@ -126,7 +156,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
         join_all(due.map(|(key, object)| self.delete(rule, key, object)))
             .await
             .into_iter()
-            .try_for_each(unless_overtaken)?;
+            .try_for_each(|result| self.pass_over(result))?;
         Ok(entries
             .last()
             .filter(|_| has_more)
@@ -144,7 +174,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
             Condition::Id(object.id),
             Condition::ModifiedSecond(object.modified_ms.div_euclid(1_000)),
         ];
-        self.change(ObjectChange::Delete { key: key.into(), conditions }).await
+        self.change(deletion(self.store, key.into(), conditions)).await
     }
 
     async fn expire_versions(
@@ -173,7 +203,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
         let results =
             join_all(due.iter().map(|(key, version)| self.delete_version(rule, key, version)))
                 .await;
-        results.into_iter().try_for_each(unless_overtaken)?;
+        results.into_iter().try_for_each(|result| self.pass_over(result))?;
         Ok(has_more.then_some(walk))
     }
 
@@ -213,7 +243,7 @@ impl<S: ObjectStore> Sweep<'_, S> {
                 selection.after = key.clone();
                 after_upload = Some(upload.id.clone());
                 if after_days(upload.begun_ms, days) <= self.store.unix_ms() {
-                    unless_overtaken(
+                    self.pass_over(
                         self.change(ObjectChange::AbortUpload { key, upload: upload.id }).await,
                     )?;
                 }
@@ -266,15 +296,4 @@ impl VersionWalk {
         // It is the latest if its successor has been deleted since the previous page.
         (due_ms? <= unix_ms && !is_locked && !version.is_latest).then_some((key, version))
     }
-}
-
-/// Ignores that a client has changed or locked what was listed.
-fn unless_overtaken(result: Result<()>) -> Result<()> {
-    let is_overtaken = |code| {
-        matches!(
-            code,
-            Code::PreconditionFailed | Code::NoSuchKey | Code::NoSuchUpload | Code::AccessDenied
-        )
-    };
-    result.or_else(|error| if is_overtaken(error.code) { Ok(()) } else { Err(error) })
 }

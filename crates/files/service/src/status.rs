@@ -68,6 +68,8 @@ pub struct Status {
     pub scrub: ScrubStatus,
     /// Whether the namespace has used up its memory.
     pub namespace_full: bool,
+    /// Whether this node leads, and its latest search could not apply some lifecycle rule.
+    pub expiry_fails: bool,
     /// The latest refusal on this node that a malformed value in the namespace has caused.
     pub malformed_value: Option<String>,
     /// Whether too few chunkservers can take a write. Only the leader reports this.
@@ -112,6 +114,7 @@ pub struct Activity {
     pub(super) scrub: ScrubProgress,
     pub(super) scrub_period: Duration,
     pub(super) data_connections: usize,
+    pub(super) expiry_fails: bool,
     pub(super) malformed_value: Option<String>,
     pub(super) s3: crate::http::s3::metrics::Requests,
 }
@@ -144,6 +147,7 @@ impl Status {
         self.hanging_disks = hanging.count() as u64;
         self.disk_problems.clone_from(&activity.disk_problems);
         self.malformed_value.clone_from(&activity.malformed_value);
+        self.expiry_fails = activity.expiry_fails;
         let pass = activity.scrub.pass.unwrap_or_default();
         self.scrub = ScrubStatus {
             period_seconds: activity.scrub_period.as_secs(),

@@ -86,6 +86,7 @@ names! {
     Advice CertificateExpires "certificate_expires",
     Advice BackupOld "backup_old",
     Advice ScrubLate "scrub_late",
+    Advice LifecycleFailing "lifecycle_failing",
     Advice RecentFailure "recent_failure",
     Advice LevelHeld "level_held",
     Advice NotStarted "not_started",

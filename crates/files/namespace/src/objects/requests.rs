@@ -61,6 +61,11 @@ pub enum ObjectChange {
     Reinstate { key: String, version: Option<VersionId> },
     /// Replaces the bucket's policy, or removes it if the document is empty.
     SetPolicy { digest: Bytes, document: Bytes },
+    /// Like `Delete`, but a delete marker that hides an object may exceed the quotas. This and the
+    /// following change need cluster level 14.
+    Remove { key: String, conditions: Vec<Condition> },
+    /// Turns suspended versioning off. Returns false and changes nothing if that could lose a version.
+    EndVersioning,
 }
 wire_format!(Ordered: enum ObjectChange {
     1 => CreateBucket { settings }, 2 => DeleteBucket, 3 => Configure { name, value }, 4 => Write(write),
@@ -69,7 +74,7 @@ wire_format!(Ordered: enum ObjectChange {
     10 => CreateMissingBucket { settings }, 11 => KeepUploadPrivate { key, upload },
     12 => SetVersioning { is_enabled }, 13 => EnableLocks { default }, 14 => Tick,
     15 => SetRetention { key, retention }, 16 => SetLegalHold { key, is_on }, 17 => Reinstate { key, version },
-    18 => SetPolicy { digest, document },
+    18 => SetPolicy { digest, document }, 19 => Remove { key, conditions }, 20 => EndVersioning,
 });
 
 /// Qualifies an [`ObjectChange`].

@@ -4,11 +4,12 @@ use std::fmt;
 
 use quorate_contracts::wire_format;
 
+use super::keys::HISTORY;
 use super::locks::{Lock, LockSettings};
 use super::requests::Settings;
 use super::stored::decode;
 use crate::codec::{Ordered, encoded};
-use crate::command::{DONE, Edit, Outcome};
+use crate::command::{DONE, Done, Edit, Outcome};
 use crate::error::{Result, ensure};
 use crate::inode::Inode;
 use crate::resolve::ResolvedPath;
@@ -77,7 +78,7 @@ impl Stamp {
     }
 }
 
-/// A bucket's versioning state. Once set, versioning can be suspended but not turned off.
+/// A bucket's versioning state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Versioning {
     /// Whether new versions get ids. Otherwise versioning is suspended.
@@ -142,6 +143,23 @@ impl Namespace {
         let since_ms = since_ms.or(is_enabled.then_some(edit.unix_ms));
         let value = encoded(&Versioning { is_enabled, since_ms });
         self.store_setting(edit, Versioning::SETTING, value.into())?;
+        DONE
+    }
+
+    pub(super) fn end_versioning(&mut self, edit: &Edit) -> Outcome {
+        let bucket = self.bucket(&edit.path)?;
+        let has_history = self.history(&bucket).is_some();
+        // If versioning was never enabled, the history has only markers, which hide nothing.
+        let can_end = |it: Versioning| !it.is_enabled && (it.since_ms.is_none() || !has_history);
+        if !bucket.versioning()?.is_some_and(can_end) {
+            return Ok(Done::Bool(false));
+        }
+        if has_history {
+            self.remove(edit, &format!("{}/{HISTORY}", edit.path))?;
+        }
+        self.update(self.at(&edit.caller, &edit.path)?, |inode| {
+            _ = inode.xattrs.remove(VERSIONING)
+        });
         DONE
     }
 

@@ -80,9 +80,11 @@ impl ObjectChange {
             | Self::SetVersioning { .. }
             | Self::EnableLocks { .. }
             | Self::Tick
+            | Self::EndVersioning
             | Self::SetPolicy { .. } => "",
             Self::Write(write) => &write.key,
             Self::Delete { key, .. }
+            | Self::Remove { key, .. }
             | Self::SetTags { key, .. }
             | Self::SetPublic { key, .. }
             | Self::BeginUpload { key, .. }
@@ -100,7 +102,13 @@ impl ObjectChange {
     }
 
     pub(crate) fn deletes(&self) -> bool {
-        matches!(self, Self::Delete { .. } | Self::AbortUpload { .. } | Self::DeleteBucket)
+        matches!(
+            self,
+            Self::Delete { .. }
+                | Self::Remove { .. }
+                | Self::AbortUpload { .. }
+                | Self::DeleteBucket
+        )
     }
 
     pub(crate) fn set_extents(&mut self, uploaded: Vec<Extent>) {
@@ -138,10 +146,15 @@ impl Namespace {
             ObjectChange::DeleteBucket => self.delete_bucket(edit),
             ObjectChange::Configure { name, value } => self.configure(edit, name, value.clone()),
             ObjectChange::Write(write) => self.write_object(edit, write, terms, is_step),
-            ObjectChange::Delete { key, conditions } => match terms.version {
-                Some(id) => self.delete_version(edit, key, id, conditions, terms),
-                None => self.delete_object(edit, key, conditions),
-            },
+            ObjectChange::Delete { key, conditions } | ObjectChange::Remove { key, conditions } => {
+                match terms.version {
+                    Some(id) => self.delete_version(edit, key, id, conditions, terms),
+                    None => {
+                        let may_exceed = matches!(change, ObjectChange::Remove { .. });
+                        self.delete_object(edit, key, conditions, may_exceed)
+                    }
+                }
+            }
             ObjectChange::SetTags { key, tags } => {
                 self.amend(edit, key, terms, |it| it.tags = tags.clone())
             }
@@ -161,6 +174,7 @@ impl Namespace {
             }
             ObjectChange::SetVersioning { is_enabled } => self.set_versioning(edit, *is_enabled),
             ObjectChange::EnableLocks { default } => self.enable_locks(edit, *default),
+            ObjectChange::EndVersioning => self.end_versioning(edit),
             ObjectChange::Tick => self.tick(edit),
             ObjectChange::SetRetention { key, retention } => {
                 self.set_retention(edit, key, *retention, terms)
@@ -188,8 +202,10 @@ impl Namespace {
     pub(crate) fn adds_marker(&self, edit: &Edit) -> bool {
         let names_version =
             matches!(&edit.change, Change::ObjectWith { terms, .. } if terms.version.is_some());
-        matches!(edit.change.object(), Some(ObjectChange::Delete { .. }))
-            && !names_version
+        matches!(
+            edit.change.object(),
+            Some(ObjectChange::Delete { .. } | ObjectChange::Remove { .. })
+        ) && !names_version
             && self.bucket(&edit.path).is_ok_and(|bucket| bucket.has_versioning())
     }
 
@@ -436,7 +452,13 @@ impl Namespace {
         files.iter().try_for_each(|(path, _)| self.remove(edit, path))
     }
 
-    fn delete_object(&mut self, edit: &Edit, key: &str, conditions: &[Condition]) -> Outcome {
+    fn delete_object(
+        &mut self,
+        edit: &Edit,
+        key: &str,
+        conditions: &[Condition],
+        may_exceed_quota: bool,
+    ) -> Outcome {
         let bucket = self.bucket(&edit.path)?;
         let is_versioned = bucket.has_versioning();
         let paths = Paths::of(&edit.path, key)?;
@@ -447,7 +469,10 @@ impl Namespace {
             None => return Ok(Done::Bool(false)),
         }
         if is_versioned {
-            self.check_room_for_version(&edit.path, &bucket, key, new_file(0, 1), None)?;
+            // Each object can be hidden once, so its marker adds a bounded excess.
+            if !may_exceed_quota || files.is_empty() {
+                self.check_room_for_version(&edit.path, &bucket, key, new_file(0, 1), None)?;
+            }
             return self.add_marker(edit, &bucket, key);
         }
         files.iter().try_for_each(|(path, _)| self.remove(edit, path))?;

@@ -272,3 +272,15 @@ fn the_log_and_the_snapshot_of_versions_keep_their_meaning() {
     let refusal = files.apply_on(deletion("a/10:30"), on(VersionId::Null)).unwrap_err();
     assert_eq!(refusal.kind, ErrorKind::Locked);
 }
+
+#[test]
+fn the_changes_of_level_14_keep_their_encoding() {
+    let remove = ObjectChange::Remove { key: "k".into(), conditions: Vec::new() };
+    for (change, end) in [
+        (remove, &b"/bucket\x16\x13\x01k\0"[..]),
+        (ObjectChange::EndVersioning, b"/bucket\x16\x14"),
+    ] {
+        let bytes = Command::from(edit(BUCKET, Change::Object(change.into()))).to_versioned();
+        assert!(bytes.ends_with(end), "{bytes:?}");
+    }
+}

@@ -93,6 +93,7 @@ impl<E: Exchange> Call<'_, E> {
         let has_locks = locks::flag(&self.request, "x-amz-bucket-object-lock-enabled")?;
         if has_locks {
             self.require_versions("Object lock")?;
+            self.check_not_homes()?;
         }
         let existing = match self.bucket().await {
             Err(error) if error.code == Code::NoSuchBucket => {

@@ -1,5 +1,6 @@
 //! A bucket's versioning and object lock, and the locks of single versions.
 
+use bytes::Bytes;
 use quorate_namespace::objects::{Lock, LockSettings, ObjectChange, Span, Terms, Versioning};
 
 use crate::access::{AccessRequest, Action};
@@ -12,6 +13,11 @@ use crate::xml::{Element, malformed};
 use crate::{locks, rules};
 
 const ROOT: &str = "VersioningConfiguration";
+/// The empty setting of a bucket that was suspended while it had no versions. Such a bucket reports
+/// that status, and otherwise works as one without versioning.
+const SUSPENDED: &str = "versioning-suspended";
+/// The directory of the users' homes, in which jobs stage their files.
+const HOMES: &str = "user";
 
 /// Whether a document enables versioning, or else suspends it.
 fn parse(body: &[u8]) -> Result<bool> {
@@ -36,16 +42,25 @@ fn parse(body: &[u8]) -> Result<bool> {
 
 impl<E: Exchange> Call<'_, E> {
     pub(super) async fn versioning(&self) -> Result<Response> {
-        let versioning = Versioning::of(&self.bucket().await?.settings)?;
-        let status = versioning.map(|it| if it.is_enabled { "Enabled" } else { "Suspended" });
+        let settings = self.bucket().await?.settings;
+        let is_enabled = Versioning::of(&settings)?.map(|it| it.is_enabled);
+        let is_enabled = is_enabled.or(settings.contains_key(SUSPENDED).then_some(false));
+        let status = is_enabled.map(|it| if it { "Enabled" } else { "Suspended" });
         Ok(document(ROOT, |xml| xml.optional("Status", status)))
     }
 
     pub(super) async fn put_versioning(&mut self) -> Result<Response> {
         let is_enabled = parse(&self.body(SMALL_BODY_BYTES).await?)?;
         self.require_versions("Versioning")?;
+        let old = Versioning::of(&self.bucket().await?.settings)?;
+        if !is_enabled {
+            return self.suspend_versioning(old).await.map(|()| empty(200));
+        }
+        if old.is_none() {
+            self.check_not_homes()?;
+        }
         let dormant = self.rules.settings.get(rules::SETTING).and_then(|it| rules::dormant(it));
-        if let Some(id) = dormant.filter(|_| is_enabled) {
+        if let Some(id) = dormant {
             return Err(error!(
                 InvalidBucketState,
                 "The lifecycle rule {id:?} deletes old versions, and was stored when it had no effect; \
@@ -53,6 +68,28 @@ impl<E: Exchange> Call<'_, E> {
             ));
         }
         self.change(ObjectChange::SetVersioning { is_enabled }).await.map(|()| empty(200))
+    }
+
+    /// Only S3 can change a bucket with versioning, so that ends where no version needs it.
+    async fn suspend_versioning(&self, old: Option<Versioning>) -> Result<()> {
+        let mark = ObjectChange::Configure { name: SUSPENDED.into(), value: Some(Bytes::new()) };
+        let Some(old) = old else { return self.change(mark).await };
+        self.change(ObjectChange::SetVersioning { is_enabled: false }).await?;
+        let should_end = old.since_ms.is_none() || self.request.bucket == HOMES;
+        if should_end && self.exchange.has_fifth_release() {
+            self.change(mark).await?;
+            self.change(ObjectChange::EndVersioning).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_not_homes(&self) -> Result<()> {
+        ensure!(
+            self.request.bucket != HOMES,
+            InvalidBucketState,
+            "The bucket {HOMES} holds the users' homes, which versioning would close to jobs and WebHDFS"
+        );
+        Ok(())
     }
 
     pub(super) async fn lock_configuration(&self) -> Result<Response> {
@@ -66,6 +103,9 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn put_lock_configuration(&mut self) -> Result<Response> {
         let default = locks::parse_configuration(&self.body(SMALL_BODY_BYTES).await?)?;
         self.require_versions("Object lock")?;
+        if !self.rules.settings.contains_key(LockSettings::SETTING) {
+            self.check_not_homes()?;
+        }
         self.change(ObjectChange::EnableLocks { default }).await.map(|()| empty(200))
     }
 

@@ -1,8 +1,8 @@
 //! Which lifecycle rules are accepted, and which ones delete nothing.
 
 use futures_util::FutureExt;
+use quorate_namespace::Change;
 use quorate_namespace::objects::ObjectChange;
-use quorate_namespace::{Caller, Change, Edit};
 use quorate_s3::{Paused, Result, pause_all, pause_rules_for};
 
 use crate::script::expect;
@@ -31,10 +31,7 @@ impl Server {
     }
 
     fn change(&mut self, change: ObjectChange) {
-        let change = Change::Object(change.into());
-        let edit =
-            Edit { id: None, unix_ms: 0, caller: Caller::default(), path: "/one".into(), change };
-        self.names.get_mut().execute(&edit.into()).unwrap();
+        self.apply("/one", Change::Object(change.into())).unwrap();
     }
 
     fn expire_a_week_later(&mut self) -> Result<()> {

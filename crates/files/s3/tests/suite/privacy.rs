@@ -1,7 +1,7 @@
 //! What anonymous clients can read, in new buckets and in those whose ACL opens their objects.
 
 use quorate_namespace::objects::{ObjectAnswer, ObjectQuery};
-use quorate_namespace::{Answer, Caller, Change, Edit, Query, QueryKind, RenameMode};
+use quorate_namespace::{Answer, Caller, Change, Query, QueryKind, RenameMode};
 
 use crate::script::{Script, expect};
 use crate::server::Server;
@@ -182,14 +182,7 @@ fn a_private_object_stays_private_when_it_is_cloned_or_renamed_as_a_file() {
             Change::Rename { destination: "/site/moved".into(), mode: RenameMode::Exact },
         ),
     ] {
-        let edit = Edit {
-            id: None,
-            unix_ms: 0,
-            caller: Caller::superuser("hdfs"),
-            path: path.into(),
-            change,
-        };
-        server.names.get_mut().execute(&edit.into()).unwrap();
+        server.apply(path, change).unwrap();
     }
     server.expect(&[
         ("- GET /site/twin", 200, ""),

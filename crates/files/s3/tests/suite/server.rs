@@ -6,7 +6,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use quorate_namespace::{Answer, ChunkId, Command, Done, Edit, Extent, Namespace, Query};
+use quorate_namespace::{
+    Answer, Caller, Change, ChunkId, Command, Done, Edit, Extent, Namespace, Outcome, Query,
+};
 use quorate_s3::{
     AccessKey, Body, Digests, Download, Exchange, KeyGrant, ObjectStore, PolicyCache, Refusal,
     Result, Settings, Verbs,
@@ -14,10 +16,15 @@ use quorate_s3::{
 
 const SECRET: &str = "secret";
 
+pub(crate) fn edit(path: &str, change: Change) -> Edit {
+    Edit { id: None, unix_ms: 0, caller: Caller::superuser("hdfs"), path: path.into(), change }
+}
+
 pub(crate) struct Server {
     pub(crate) settings: Settings,
     pub(crate) unix_ms: i64,
     pub(crate) is_time_agreed: bool,
+    level: u32,
     pub(crate) refusals: RefCell<Vec<String>>,
     /// The ids of versions, in the order in which responses have named them.
     versions: Vec<String>,
@@ -50,6 +57,7 @@ impl Server {
             settings,
             unix_ms: 1_800_000_000_000,
             is_time_agreed: true,
+            level: 14,
             refusals: RefCell::default(),
             versions: Vec::new(),
             names,
@@ -64,7 +72,13 @@ impl Server {
         server
     }
 
+    /// Applies a change without the gateway.
+    pub(crate) fn apply(&mut self, path: &str, change: Change) -> Outcome {
+        self.names.get_mut().execute(&edit(path, change).into())
+    }
+
     pub(crate) fn set_level(&mut self, level: u32) {
+        self.level = level;
         self.settings.has_safeguards = Rc::new(move || level >= 5);
         self.settings.has_versions = Rc::new(move || level >= 12);
     }
@@ -151,6 +165,10 @@ impl ObjectStore for Server {
 
     fn is_time_agreed(&self) -> bool {
         self.is_time_agreed
+    }
+
+    fn has_fifth_release(&self) -> bool {
+        self.level >= 14
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {

@@ -2,6 +2,8 @@
 //! the order in which responses have first named them.
 
 use futures_util::FutureExt;
+use quorate_namespace::Change;
+use quorate_namespace::objects::ObjectChange;
 
 use crate::script::{Script, expect};
 use crate::server::Server;
@@ -246,4 +248,103 @@ fn a_rule_for_old_versions_from_before_the_upgrade_must_be_confirmed() {
         (ENABLE, 200, ""),
         ("all GET /one?lifecycle", 200, "</Rule></LifecycleConfiguration>"),
     ]);
+}
+
+impl Server {
+    fn takes_files(&mut self, bucket: &str) -> bool {
+        self.apply(&format!("{bucket}/new"), Change::MakeDirectory { mode: 0o755.into() }).is_ok()
+    }
+
+    /// Sets the versioning as an older release's gateway does.
+    fn force_versioning(&mut self, bucket: &str, is_enabled: bool) {
+        let change = ObjectChange::SetVersioning { is_enabled };
+        self.apply(bucket, Change::Object(change.into())).unwrap();
+    }
+}
+
+#[test]
+fn a_suspended_bucket_takes_files_unless_it_has_kept_versions() {
+    const SUSPENDS: Script<'_> =
+        &[(SUSPEND, 200, ""), ("all GET /one?versioning", 200, "Suspended")];
+    let mut server = expect(SUSPENDS);
+    assert!(server.takes_files("/one"));
+
+    let mut server = expect(SUSPENDS);
+    server.expect(&[(ENABLE, 200, ""), ("all GET /one?versioning", 200, "Enabled")]);
+    server.expect(SUSPENDS);
+    assert!(!server.takes_files("/one"));
+
+    let mut server = Server::new();
+    server.force_versioning("/one", false);
+    server.expect(&[("all PUT /one/k||x", 200, ""), ("all DELETE /one/gone", 204, "marker")]);
+    for level in [13, 14] {
+        server.set_level(level);
+        server.expect(SUSPENDS);
+        assert_eq!(server.takes_files("/one"), level == 14);
+    }
+    server.expect(&[
+        ("all GET /one/k", 200, "||x"),
+        ("all DELETE /one/k", 204, ""),
+        ("all DELETE /one", 204, ""),
+    ]);
+}
+
+#[test]
+fn the_homes_get_no_versioning_and_can_lose_it() {
+    let [enable, suspend, lock] = [ENABLE, SUSPEND, LOCK].map(|it| it.replace("/one", "/user"));
+    let mut server = expect(&[
+        ("all PUT /user|x-amz-bucket-object-lock-enabled: true", 409, "homes"),
+        ("all PUT /user", 200, ""),
+        (&enable, 409, "homes"),
+    ]);
+    server.force_versioning("/user", true);
+    server.expect(&[
+        (&lock, 409, "homes"),
+        ("all PUT /user/k||old", 200, "V1"),
+        ("all PUT /user/k||new", 200, "V2"),
+        (&suspend, 200, ""),
+        ("all GET /user/k?versionId=V1", 200, "||old"),
+    ]);
+    assert!(!server.takes_files("/user"));
+    server.expect(&[
+        ("all DELETE /user/k?versionId=V1", 204, ""),
+        (&suspend, 200, ""),
+        ("all GET /user/k", 200, "||new"),
+    ]);
+    assert!(server.takes_files("/user"));
+}
+
+/// Has two versions of `k`, and no room for another name.
+fn at_name_quota() -> Server {
+    let mut server = expect(&[
+        (ENABLE, 200, ""),
+        ("all PUT /one/k||x", 200, "V1"),
+        ("all PUT /one/k||y", 200, "V2"),
+    ]);
+    server.apply("/one", Change::SetQuota { names: Some(Some(1)), space: None }).unwrap();
+    server
+}
+
+#[test]
+fn only_a_marker_that_hides_an_object_may_exceed_a_quota() {
+    at_name_quota().expect(&[
+        ("all DELETE /one/k", 204, "V3"),
+        ("all DELETE /one/k", 403, "QuotaExceeded"),
+        ("all PUT /one/k||z", 403, "QuotaExceeded"),
+    ]);
+}
+
+#[test]
+fn expiry_continues_after_a_refusal_and_works_in_a_full_bucket() {
+    let mut server = at_name_quota();
+    let actions = format!("<Expiration><Days>1</Days></Expiration>{}", noncurrent(""));
+    server.expect(&[(&rule(&actions), 200, "")]);
+    server.unix_ms += 72 * HOUR_MS;
+    server.set_level(13);
+    let error = quorate_s3::expire(&server).now_or_never().unwrap().unwrap_err();
+    assert_eq!(error.code, quorate_s3::Code::QuotaExceeded);
+    assert_eq!(server.listed_versions(), "2");
+    server.set_level(14);
+    server.pass_hours(1);
+    server.expect(&[("all GET /one/k", 404, "")]);
 }

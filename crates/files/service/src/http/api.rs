@@ -141,6 +141,10 @@ impl Api {
         self.apply(edit).await.map_err(|error| self.refusal(error))
     }
 
+    pub(super) fn has_level(&self, level: u32) -> bool {
+        self.level.get() >= level
+    }
+
     /// Whether the cluster has a level, or gets it soon.
     pub(super) async fn reaches(&self, level: u32) -> bool {
         let wait = || Box::pin(tokio::time::timeout(LEVEL_TIME_MAX, self.level.reached(level)));

@@ -69,6 +69,13 @@ fn examine_disks(node: &NodeStatus, found: &mut Findings) {
 
 fn examine_objects(node: &NodeStatus, found: &mut Findings) {
     let files = &node.services.files;
+    if files.expiry_fails {
+        found.add(
+            Name::LifecycleFailing,
+            format!("{} cannot apply some lifecycle rules of S3", node.id),
+            "its log names the buckets and the causes",
+        );
+    }
     if let Some(cause) = &files.malformed_value {
         found.add(
             Name::DataUnavailable,

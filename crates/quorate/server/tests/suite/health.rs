@@ -141,6 +141,7 @@ fn faults_of_services() -> Vec<Fault> {
         (&[2], json!({ "files": { "failed_disks": 1, "disk_problems": ["/a is empty"] } }), 1, "disk_failed: n2 has a failed disk for chunks: /a is empty"),
         (&[2], json!({ "files": { "disk_problems": ["/a hangs"] } }), 1, "disk_hangs: n2 avoids a disk for chunks: /a hangs"),
         (&[2], json!({ "files": { "scrub": { "period_seconds": 60, "age_seconds": 121 } } }), 1, "scrub_late: "),
+        (&[2], json!({ "files": { "expiry_fails": true } }), 1, "lifecycle_failing: n2 "),
         (&[2], json!({ "files": { "malformed_value": "x" } }), 1, "data_unavailable: n2 has refused"),
     ]
 }

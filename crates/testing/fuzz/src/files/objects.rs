@@ -74,6 +74,7 @@ pub(super) fn edit(c: &mut Choices<'_>, names: &Namespace) -> (String, Change) {
         "configure" => ObjectChange::Configure { name: c.text(), value: c.option(Choices::data) },
         "put" => write(key, object(c), Content::Uploaded(extents(c, names)), c),
         "copy object" => write(key, object(c), content(c, names), c),
+        "delete object" if c.flag() => ObjectChange::Remove { key, conditions: conditions(c) },
         "delete object" => ObjectChange::Delete { key, conditions: conditions(c) },
         "set tags" => ObjectChange::SetTags { key, tags: c.list(2, |c| (c.text(), c.text())) },
         "set public" => ObjectChange::SetPublic { key, is_public: c.flag() },
@@ -89,6 +90,7 @@ pub(super) fn edit(c: &mut Choices<'_>, names: &Namespace) -> (String, Change) {
             write(key, object(c), parts, c)
         }
         "abort upload" => ObjectChange::AbortUpload { key, upload: upload(c) },
+        "set versioning" if c.one_in(8) => ObjectChange::EndVersioning,
         "set versioning" => ObjectChange::SetVersioning { is_enabled: !c.one_in(4) },
         "enable locks" => {
             let default = |c: &mut Choices<'_>| DefaultRetention {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use quorate_files::PIECE_BYTES_MAX;
 use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
-use quorate_runtime::level::USERS_AND_OBJECTS;
+use quorate_runtime::level::{FIFTH_RELEASE, USERS_AND_OBJECTS};
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_s3::{
@@ -79,6 +79,10 @@ impl ObjectStore for Names<'_> {
 
     fn is_time_agreed(&self) -> bool {
         file_expiry_ms().is_some()
+    }
+
+    fn has_fifth_release(&self) -> bool {
+        self.api.has_level(FIFTH_RELEASE)
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {
@@ -202,6 +206,10 @@ impl ObjectStore for Connected<'_> {
 
     fn is_time_agreed(&self) -> bool {
         self.names.is_time_agreed()
+    }
+
+    fn has_fifth_release(&self) -> bool {
+        self.names.has_fifth_release()
     }
 
     fn query(&self, query: Query) -> impl Future<Output = Result<Answer>> {

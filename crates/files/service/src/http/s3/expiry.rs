@@ -20,7 +20,12 @@ const FIRST_PAUSE_MAX: Duration = Duration::from_secs(300);
 const CLOCK_PAUSE: Duration = Duration::from_secs(3_600);
 
 pub(crate) async fn expire_regularly(api: Rc<Api>, node: NodeId, pause: Duration) {
-    let expire = async |names: Expiring<'_>| quorate_s3::expire(&names).await;
+    let expire = async |names: Expiring<'_>| {
+        let result = quorate_s3::expire(&names).await;
+        api.data_path.shared.activity().expiry_fails =
+            result.as_ref().is_err_and(|it| !it.is_outage());
+        result
+    };
     let advance = async |names: Expiring<'_>| quorate_s3::advance_clocks(&names).await;
     tokio::join!(
         repeat(&api, node, pause, expire, "some expired objects remain until the next search"),
@@ -39,6 +44,7 @@ async fn repeat(
     loop {
         tokio::time::sleep(next_pause).await;
         let is_leader = api.data_path.shared.activity().leader == Some(node);
+        api.data_path.shared.activity().expiry_fails &= is_leader;
         if !(is_leader && file_expiry_ms().is_some() && api.reaches(USERS_AND_OBJECTS).await) {
             continue;
         }
@@ -60,6 +66,10 @@ impl ObjectStore for Expiring<'_> {
 
     fn is_time_agreed(&self) -> bool {
         self.0.is_time_agreed()
+    }
+
+    fn has_fifth_release(&self) -> bool {
+        self.0.has_fifth_release()
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {
