@@ -167,6 +167,7 @@ def a_rewind_loses_nothing_and_can_be_undone(cluster: SecureCluster, _: argparse
         client.put_object(Bucket=BUCKET, Key=key, Body=b"bad")
     bad, before = moment(), history(client, "a")
     assert rewind(f"/{BUCKET}", "--to", good, "--dry-run") == (len(keys), 1) and current(client, "a") == b"bad"
+    assert "deleted for good" in cluster.run(cluster.admin, f"quorate fs rewind /{BUCKET} --to '{good}' --dry-run").stderr
     assert rewind(f"/{BUCKET}/null", "--to", good) == (1, 0)
     assert [rewind(f"/{BUCKET}", "--to", good) for _ in range(2)] == [(len(keys) - 1, 1), (0, 0)]
     assert [current(client, key) for key in ("a", "many/299", "ransom note")] == [b"good", b"good", None] and history(client, "a")[1:] == before

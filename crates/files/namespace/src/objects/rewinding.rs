@@ -42,7 +42,8 @@ wire_format!(Ordered: struct Position { key, below });
 pub struct RewindStep {
     /// The key.
     pub key: String,
-    /// The version that becomes current, or `None` if the key did not exist.
+    /// The version that becomes current, or `None` if the key had a delete marker then, or has
+    /// no version that old.
     pub version: Option<VersionId>,
     /// The length of that version.
     pub length: u64,

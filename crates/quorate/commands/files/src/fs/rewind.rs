@@ -1,11 +1,17 @@
 //! `quorate fs rewind`: makes the versions of an earlier time current again.
 
+use quorate_cli::failure::print_message;
 use quorate_cli::terminal::{bar, bytes, counted, printable, redraw, second};
 use quorate_client::files::{Result, Rewound};
 use serde::Serialize;
 use serde_json::json;
 
 use super::session::{Session, invalid};
+
+/// A version that is deleted for good leaves no trace, so the bucket cannot tell the two cases apart.
+const HIDING_WARNING: &str = "\
+warning: a key without a version of that time is either newer, or that version has expired or was deleted for good.
+The rewind hides both kinds. --dry-run lists them beforehand, and a rewind to just before this one brings them back.";
 
 #[derive(Default, Serialize)]
 struct Totals {
@@ -46,6 +52,10 @@ pub(super) fn rewind(session: &Session, path: &str, to_ms: i64, is_dry_run: bool
             .for_each(|step| session.print(&json!(step), &describe(step)));
         redraw(&format!("{} to change so far", counted(totals.keys(), "key")));
     }
+    if totals.hidden > 0 {
+        redraw("");
+        print_message(HIDING_WARNING);
+    }
     if !is_dry_run {
         let planned = std::mem::take(&mut totals).keys();
         for page in session.files.rewind(bucket, prefix, to_ms) {
@@ -56,7 +66,7 @@ pub(super) fn rewind(session: &Session, path: &str, to_ms: i64, is_dry_run: bool
     redraw("");
     let (restore, hide) = if is_dry_run { ("would restore", "hide") } else { ("restored", "hid") };
     let text = format!(
-        "{restore} {} ({}) as of {} UTC, and {hide} {} that did not exist then",
+        "{restore} {} ({}) as of {} UTC, and {hide} {} without a version of that time",
         counted(totals.restored, "object"),
         bytes(totals.bytes),
         second(to_ms.unsigned_abs()),
