@@ -228,11 +228,11 @@ impl<E: Exchange> Call<'_, E> {
     /// Notes a refusal for the key's user, and returns its error.
     fn refuse(&self, question: &AccessRequest<'_>, denial: &Denial) -> Error {
         let Some(key) = &self.identity.key else { return denied() };
-        let AccessRequest { bucket, action, .. } = question;
+        let bucket = question.bucket;
         let is_insider = key.reaches(bucket);
         let cause = match denial {
             Denial::Ungranted => None,
-            Denial::Statement(name) => {
+            Denial::Statement(name, action) => {
                 Some(format!("statement {name} of the bucket's policy denies s3:{}", action.name()))
             }
             Denial::Blocked => Some("the bucket blocks public access".into()),
@@ -244,7 +244,7 @@ impl<E: Exchange> Call<'_, E> {
             bucket,
             key: if is_insider { question.key } else { "" },
             cause: cause.as_deref(),
-            is_final: is_insider && matches!(denial, Denial::Statement(_)),
+            is_final: is_insider && matches!(denial, Denial::Statement(..)),
         });
         cause.map_or_else(denied, |cause| error!(AccessDenied, "Access Denied: {cause}"))
     }

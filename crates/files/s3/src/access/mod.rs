@@ -73,8 +73,8 @@ impl AccessRequest<'_> {
 pub(crate) enum Denial {
     /// Nothing allows it.
     Ungranted,
-    /// The statement with this name denies it.
-    Statement(String),
+    /// The statement with this name denies this action.
+    Statement(String, Action),
     /// Only the block on public access keeps a policy or an ACL from allowing it.
     Blocked,
 }
@@ -103,8 +103,12 @@ impl Rules<'_> {
     pub(crate) fn decide(self, question: &AccessRequest<'_>) -> Result<(), Denial> {
         let repairs = question.action.manages_policy()
             && question.client.key.is_some_and(AccessKey::is_administrator);
-        if let Some(name) = self.policy.filter(|_| !repairs).and_then(|it| it.denial(question)) {
-            return Err(Denial::Statement(name.into()));
+        if let Some(policy) = self.policy.filter(|_| !repairs) {
+            for action in std::iter::once(question.action).chain(self.implied_action(question)) {
+                if let Some(name) = policy.denial(&AccessRequest { action, ..*question }) {
+                    return Err(Denial::Statement(name.into(), action));
+                }
+            }
         }
         if question.is_granted() {
             return Ok(());
@@ -118,6 +122,20 @@ impl Rules<'_> {
             return Ok(());
         }
         Err(if by_policy.is_some() || by_acl { Denial::Blocked } else { Denial::Ungranted })
+    }
+
+    /// A further action whose effect the request has. It needs no permission, but its denial counts.
+    fn implied_action(self, question: &AccessRequest<'_>) -> Option<Action> {
+        let has_tags = question.new_tags.is_some_and(|tags| !tags.is_empty());
+        match question.action {
+            Action::PutObject | Action::CopyObject if has_tags => Some(Action::PutObjectTagging),
+            Action::GetObjectAttributes => Some(Action::GetObject),
+            Action::GetObjectVersionAttributes => Some(Action::GetObjectVersion),
+            Action::DeleteObject if !self.settings.contains_key(Versioning::SETTING) => {
+                Some(Action::DeleteObjectVersion)
+            }
+            _ => None,
+        }
     }
 
     fn acl_allows(self, question: &AccessRequest<'_>) -> bool {

@@ -152,6 +152,16 @@ impl Statement {
         check_all_taken(&fields, "a statement").map(|()| statement)
     }
 
+    /// Whether one of the actions fits one of the resources, which must all be in this bucket.
+    fn has_effect_in(&self, bucket: &str) -> bool {
+        let Listed { values, is_negated } = &self.resources;
+        let names_bucket = self.resources.has(|pattern| matches(pattern, bucket));
+        let has_key = |pattern: &str| pattern.split_once('/').is_some_and(|it| !it.1.is_empty());
+        let names_objects = *is_negated || values.iter().any(|it| it.contains('*') || has_key(it));
+        let mut actions = Action::ALL.iter().filter(|action| self.actions & action.bit() != 0);
+        actions.any(|action| if action.is_on_object() { names_objects } else { names_bucket })
+    }
+
     fn is_public(&self) -> bool {
         self.allows
             && self.principals.has(|it| it == EVERYONE)
@@ -206,7 +216,7 @@ impl Policy {
         Self { digest, bytes: document.len(), statements }
     }
 
-    /// Refuses a resource in another bucket, which is probably a mistake and would have no effect.
+    /// Refuses a new policy with a resource or a statement that could have no effect in its bucket.
     pub(crate) fn check_bucket(&self, bucket: &str) -> Result<()> {
         for pattern in self.statements.iter().flat_map(|it| &it.resources.values) {
             // A star can stand for the rest of the bucket's name and for the start of a key.
@@ -216,6 +226,15 @@ impl Policy {
                 matches(head, bucket),
                 MalformedPolicy,
                 "The resource {BUCKET_ARN}{pattern} is not in this bucket"
+            );
+        }
+        for statement in &self.statements {
+            ensure!(
+                statement.has_effect_in(bucket),
+                MalformedPolicy,
+                "Action does not apply to any resource(s) in statement {}: the bucket is {BUCKET_ARN}{bucket}, \
+                 and its objects are {BUCKET_ARN}{bucket}/*",
+                statement.name
             );
         }
         Ok(())

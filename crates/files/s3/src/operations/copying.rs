@@ -225,6 +225,11 @@ impl<E: Exchange> Call<'_, E> {
         until_fresh(async || {
             let source = self.open_source(Span::ALL).await?;
             let attributes = self.attributes_of_copy(&source)?;
+            if !attributes.tags.is_empty() {
+                // The policy has not seen the tags that come from the source.
+                self.permit_write(&self.rules, Action::CopyObject, request, &attributes.tags)
+                    .await?;
+            }
             let target = Target::Object { attributes, conditions: conditions::of_write(request)? };
             let digest =
                 self.with_checksum_of(&source, source.opened.object.digest.clone(), wanted).await?;

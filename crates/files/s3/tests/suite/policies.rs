@@ -1,6 +1,8 @@
 //! Narrow grants, policies and the block on public access. A key such as `read:one/a` has that grant.
 
 use quorate_contracts::Random;
+use quorate_namespace::Change;
+use quorate_namespace::objects::ObjectChange;
 use quorate_s3::PolicyCache;
 
 use crate::script::expect;
@@ -203,6 +205,9 @@ fn a_policy_that_could_not_be_enforced_is_refused() {
     for (request, cause) in [
         (policy(&["Deny * GetObjects one/*"]), "s3:GetObjects is unknown"),
         (policy(&["Deny * GetObject two/*"]), "is not in this bucket"),
+        (policy(&["Deny * DeleteObject one"]), "does not apply"),
+        (policy(&["Deny * DeleteObject one/"]), "does not apply"),
+        (policy(&["Deny * ListBucket one/*"]), "does not apply"),
         (policy(&["Deny 123456789012 GetObject one/*"]), "principal"),
         (policy(&["Deny * GetObject one/${aws:username}/*"]), "Variables"),
         (
@@ -320,4 +325,58 @@ fn mutated_policies_are_refused_or_work() {
         ]);
     }
     assert!(stored > 100, "only {stored} policies were valid");
+}
+
+#[test]
+fn a_stored_policy_may_have_a_useless_statement() {
+    let request = policy(&["Deny * DeleteObject one", "Allow * GetObject one/*"]);
+    let document = request.split_once("||").unwrap().1.to_owned().into();
+    let change = ObjectChange::SetPolicy { digest: "1".into(), document };
+    let mut server = with_objects();
+    server.apply("/one", Change::Object(change.into())).unwrap();
+    server.expect(&[("- GET /one/in/a", 200, ""), ("all DELETE /one/in/a", 204, "")]);
+}
+
+#[test]
+fn a_denial_covers_each_request_with_that_effect() {
+    const TAGGING: &str = "PutObjectTagging one/*";
+    for (denied, refused, allowed) in [
+        (TAGGING, "PUT /one/k|x-amz-tagging: a=b||x", "PUT /one/k||x"),
+        (TAGGING, "POST /one/k?uploads|x-amz-tagging: a=b", "POST /one/k?uploads"),
+        (
+            TAGGING,
+            "PUT /one/k|x-amz-copy-source: one/in/a",
+            "PUT /one/k|x-amz-copy-source: one/out/a",
+        ),
+        (
+            r#"PutObject one/* {"StringEquals":{"s3:RequestObjectTag/open":"yes"}}"#,
+            "PUT /one/k|x-amz-copy-source: one/in/a",
+            "PUT /one/k|x-amz-copy-source: one/in/a|x-amz-tagging-directive: REPLACE",
+        ),
+        (
+            "GetObject one/in/*",
+            "GET /one/in/a?attributes|x-amz-object-attributes: ETag",
+            "GET /one/out/a?attributes|x-amz-object-attributes: ETag",
+        ),
+        ("DeleteObjectVersion one/in/*", "DELETE /one/in/a", "DELETE /one/out/a"),
+        (
+            "DeleteObjectVersion one/in/*",
+            "POST /one?delete||<Delete><Object><Key>in/a</Key></Object></Delete>",
+            "DELETE /one/out/a?versionId=null",
+        ),
+    ] {
+        let mut server = with_objects();
+        server.expect(&[(&policy(&[&format!("Deny * {denied}")]), 204, "")]);
+        let cause = format!("denies s3:{}<", denied.split_once(' ').unwrap().0);
+        // The second request finds the policy in the cache.
+        for _ in 0..2 {
+            assert!(server.send(&format!("all {refused}")).unwrap().contains(&cause), "{refused}");
+        }
+        assert!(server.send(&format!("all {allowed}")).unwrap().starts_with('2'), "{allowed}");
+    }
+    with_objects().expect(&[
+        (&policy(&["Deny * DeleteObjectVersion one/*"]), 204, ""),
+        (crate::versions::ENABLE, 200, ""),
+        ("all DELETE /one/in/a", 204, "marker"),
+    ]);
 }

@@ -8,7 +8,7 @@ use quorate_namespace::objects::ObjectChange;
 use crate::script::{Script, expect};
 use crate::server::Server;
 
-const ENABLE: &str = "all PUT /one?versioning||<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+pub(crate) const ENABLE: &str = "all PUT /one?versioning||<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 const SUSPEND: &str = "all PUT /one?versioning||<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
 const LOCK: &str = "all PUT /one?object-lock||<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 /// An hour after the server's time, and a day after it.
