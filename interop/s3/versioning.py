@@ -207,6 +207,18 @@ def restores_keep_versions_locks_and_policies(cluster: SecureCluster, _: argpars
             node.terminate()
 
 
+def a_blocked_object_stays_closed_at_another_path(cluster: SecureCluster, _: argparse.Namespace) -> None:
+    client = connect(cluster.admin, S3)
+    client.create_bucket(Bucket="blocked")
+    client.put_object(Bucket="blocked", Key="scans/a", Body=b"x", ACL="public-read")
+    client.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration={"IgnorePublicAcls": True})
+    cluster.refused(cluster.admin, "quorate fs mv /blocked/scans /scans", "would become public")
+    cluster.quorate("fs", "mv", "/blocked/scans", "/blocked/kept")
+    repository = "--repository backups --password-file password"
+    cluster.shell(cluster.admin, f"quorate backup {repository}; quorate restore {repository} --path /blocked/kept --as /scans")
+    assert [it["Permission"] for it in client.get_object_acl(Bucket="scans", Key="a")["Grants"]] == ["FULL_CONTROL"]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
@@ -216,7 +228,7 @@ def main() -> int:
     namespaces.enter()
     with SecureCluster(args.quorate) as cluster:
         cluster.add("app", f"s3:{BUCKET}")
-        for case in (versions_match_a_model_under_kills, a_rewind_loses_nothing_and_can_be_undone, restores_keep_versions_locks_and_policies):
+        for case in (versions_match_a_model_under_kills, a_rewind_loses_nothing_and_can_be_undone, restores_keep_versions_locks_and_policies, a_blocked_object_stays_closed_at_another_path):
             record.case(case.__name__.replace("_", " "), case, cluster, args)
     return int(record.close())
 

@@ -17,7 +17,7 @@
 //! | `auth/` | signatures, and the policies of forms |
 //! | `payload`, `chunks`, `checksums` | decode and verify bodies |
 //! | `attributes`, `conditions` | the headers of objects |
-//! | `acl` | what is public |
+//! | `acl`, `moving` | what is public, and what would become so if it were moved as a file |
 //! | `operations/` | the operations |
 //! | `cors`, `rules` | a bucket's CORS rules and lifecycle rules |
 //! | `lifecycle`, `pausing` | the expiry of objects, and its pause after a restore |
@@ -41,6 +41,7 @@ mod host;
 mod lifecycle;
 mod locks;
 mod lookup;
+mod moving;
 mod operations;
 mod pausing;
 mod payload;
@@ -58,6 +59,7 @@ pub use dates::parse_zoned;
 pub use error::{Code, Error, Result};
 pub use host::{AccessKey, Exchange, ObjectStore, Refusal, Settings};
 pub use lifecycle::{advance_clocks, expire};
+pub use moving::{Exposure, PublicAccess, bucket_of, check_move};
 pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};
 pub use request::encode;
 pub use response::{Body, Download, Response};

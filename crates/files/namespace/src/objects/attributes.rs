@@ -193,6 +193,18 @@ pub(crate) fn keep_etag(inode: &mut Inode) -> Result<()> {
     Ok(())
 }
 
+impl Inode {
+    /// Whether anyone may read the object, if it has an ACL of its own.
+    pub fn is_public(&self) -> Result<Option<bool>> {
+        Ok(Stored::of(&self.xattrs)?.is_public)
+    }
+
+    /// Gives the object the ACL `private`.
+    pub fn make_private(&mut self) -> Result<()> {
+        Stored { is_public: Some(false), ..Stored::of(&self.xattrs)? }.store(&mut self.xattrs)
+    }
+}
+
 /// An object, or a part of an upload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Object {

@@ -83,6 +83,11 @@ impl Namespace {
         }
     }
 
+    /// The policy of a bucket's directory, which may be in a snapshot.
+    pub fn policy_document(&self, path: &str) -> Option<Bytes> {
+        self.subtree(&format!("{path}/{POLICY}")).ok()?.next()?.1.xattrs.remove(POLICY_DOCUMENT)
+    }
+
     /// Resolves a path without checking permissions or names.
     pub(super) fn at<'a>(&self, caller: &'a Caller, path: &'a str) -> Result<ResolvedPath<'a>> {
         Ok(self.follow(caller, steps(path)?))

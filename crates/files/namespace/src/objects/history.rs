@@ -8,7 +8,7 @@
 //! 2. Otherwise its newest version is a delete marker, or it has none.
 
 use super::attributes::Object;
-use super::keys::{HISTORY, Paths, check_key, escape, unescape_key};
+use super::keys::{HISTORY, Paths, SEPARATOR, check_key, escape, unescape_key};
 use super::locks::{self, Lock};
 use super::requests::{Condition, Terms};
 use super::versioning::{Stamp, VersionId};
@@ -19,8 +19,6 @@ use crate::inode::{File, Inode, Kind};
 use crate::schema;
 use crate::state::Namespace;
 
-/// Ends the key in a name of the history. It sorts before everything that can continue a key.
-const SEPARATOR: &str = "\u{1} ";
 const NULL: &str = "null";
 
 /// One version of a key.

@@ -26,6 +26,8 @@ pub(super) const MARKER: &str = ".s3-directory";
 pub(super) const UPLOADS: &str = ".s3-uploads";
 /// The directory of a bucket's old versions and delete markers.
 pub(super) const HISTORY: &str = ".s3:versions";
+/// Ends the key in a name of the history. It sorts before everything that can continue a key.
+pub(super) const SEPARATOR: &str = "\u{1} ";
 /// An empty directory that stores the bucket's policy in an extended attribute.
 pub(super) const POLICY: &str = ".s3:policy";
 
@@ -47,6 +49,16 @@ pub fn is_bucket_name(name: &str) -> bool {
 pub fn key_start(path: &str) -> &str {
     let is_literal = |segment: &&str| is_plain(segment.trim_end_matches('/'));
     &path[..path.split_inclusive('/').take_while(is_literal).map(str::len).sum()]
+}
+
+/// The key of the object or the old version at a path, which is relative to its bucket.
+pub fn key_at(path: &str) -> String {
+    let (parent, name) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
+    match name.split_once(SEPARATOR) {
+        Some((key, _)) if parent.starts_with(HISTORY) => unescape_key(key).unwrap_or(path.into()),
+        _ if name == MARKER => parent.into(),
+        _ => unescape(name).map_or(path.into(), |rest| format!("{parent}{rest}")),
+    }
 }
 
 /// Whether an entry of a bucket belongs to S3 alone. No key and no other edit can create such a name,

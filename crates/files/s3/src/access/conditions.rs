@@ -272,6 +272,12 @@ impl Condition {
             || self.tests.iter().any(|test| test.passes(found.as_deref())) != self.is_negated
     }
 
+    /// Whether it holds for a client with TLS, if nothing else matters to it.
+    pub(super) fn holds_with_tls(&self) -> Option<bool> {
+        let passes = || self.tests.iter().any(|test| test.passes(Some("true")));
+        (self.fact == Fact::HasTls).then(|| passes() != self.is_negated)
+    }
+
     pub(super) fn reads_tags(&self) -> bool {
         matches!(self.fact, Fact::ExistingTag(_))
     }

@@ -10,12 +10,14 @@
 //! | `actions` | the actions, and the grants that allow each |
 //! | `policy`, `conditions`, `json` | a bucket's policy |
 //! | `block` | the block on public access |
+//! | `exposure` | whether an object would be more public in another place |
 //! | `cache` | the policies that a node has read |
 
 mod actions;
 mod block;
 mod cache;
 mod conditions;
+mod exposure;
 mod json;
 mod policy;
 
@@ -26,6 +28,7 @@ pub(crate) use actions::Action;
 pub use actions::{KeyGrant, Verbs};
 pub(crate) use block::Block;
 pub use cache::PolicyCache;
+pub(crate) use exposure::Place;
 pub(crate) use policy::Policy;
 use quorate_namespace::objects::{Lock, Object, Settings, Tags, VersionId, Versioning};
 

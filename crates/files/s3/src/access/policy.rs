@@ -25,6 +25,21 @@ pub(crate) struct Policy {
     statements: Vec<Statement>,
 }
 
+/// What a policy says about reading one object, over all possible requests.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Reading {
+    /// A bit for each statement that applies.
+    pub(super) statements: u128,
+    /// Whether it denies some clients.
+    pub(super) may_close: bool,
+    /// Whether it denies all anonymous clients.
+    pub(super) closes: bool,
+    /// Whether it allows some anonymous clients.
+    pub(super) may_open: bool,
+    /// Whether it allows all of them.
+    pub(super) opens: bool,
+}
+
 struct Statement {
     /// The `Sid`, or else the statement's position.
     name: String,
@@ -102,6 +117,13 @@ fn resources(json: Json) -> Result<Vec<String>> {
     json.into_texts("Resource")?.into_iter().map(pattern).collect()
 }
 
+/// The start of a resource that must fit its bucket's name. A star can stand for the rest of that name
+/// and for the start of a key.
+fn bucket_part(pattern: &str) -> &str {
+    let head = pattern.split_inclusive('*').next().unwrap_or_default();
+    head.split('/').next().unwrap_or_default()
+}
+
 fn actions(listed: &Listed) -> Result<u64> {
     let names = Vec::from_iter(
         Action::ALL.iter().map(|it| (it.bit(), format!("s3:{}", it.name()).to_ascii_lowercase())),
@@ -150,6 +172,31 @@ impl Statement {
             "NotPrincipal needs the effect Deny"
         );
         check_all_taken(&fields, "a statement").map(|()| statement)
+    }
+
+    /// Whether a resource in this bucket is meant. Each pattern has named its own bucket when it was
+    /// stored, so another name is a former one. Under a new name, a statement denies what it did, and
+    /// allows no more.
+    fn covers(&self, bucket: &str, resource: &str) -> bool {
+        let under_former_name = |pattern: &str| match bucket_part(pattern) {
+            name if matches(name, bucket) => matches(pattern, resource),
+            name => {
+                matches(pattern, &[name.trim_end_matches('*'), &resource[bucket.len()..]].concat())
+            }
+        };
+        self.resources.has(under_former_name)
+            && (!self.allows || self.resources.has(|pattern| matches(pattern, resource)))
+    }
+
+    fn is_about_reading(&self) -> bool {
+        self.actions & (Action::GetObject.bit() | Action::GetObjectVersion.bit()) != 0
+    }
+
+    /// Whether it can keep a client that uses TLS from reading.
+    fn may_close(&self) -> bool {
+        !self.allows
+            && self.is_about_reading()
+            && self.conditions.iter().all(|it| it.holds_with_tls() != Some(false))
     }
 
     /// Whether one of the actions fits one of the resources, which must all be in this bucket.
@@ -219,11 +266,8 @@ impl Policy {
     /// Refuses a new policy with a resource or a statement that could have no effect in its bucket.
     pub(crate) fn check_bucket(&self, bucket: &str) -> Result<()> {
         for pattern in self.statements.iter().flat_map(|it| &it.resources.values) {
-            // A star can stand for the rest of the bucket's name and for the start of a key.
-            let head = pattern.split_inclusive('*').next().unwrap_or_default();
-            let head = head.split('/').next().unwrap_or_default();
             ensure!(
-                matches(head, bucket),
+                matches(bucket_part(pattern), bucket),
                 MalformedPolicy,
                 "The resource {BUCKET_ARN}{pattern} is not in this bucket"
             );
@@ -250,6 +294,31 @@ impl Policy {
         self.statements.iter().flat_map(|it| &it.conditions).any(Condition::reads_tags)
     }
 
+    /// Whether it can keep some client from reading some object.
+    pub(super) fn may_close(&self) -> bool {
+        self.statements.iter().any(Statement::may_close)
+    }
+
+    pub(super) fn reading(&self, bucket: &str, key: &str) -> Reading {
+        const { assert!(STATEMENTS_MAX <= 128) };
+        let resource = [bucket, "/", key].concat();
+        let mut reading = Reading::default();
+        let all = self.statements.iter().enumerate();
+        for (at, it) in all.filter(|(_, it)| it.is_about_reading() && it.covers(bucket, &resource))
+        {
+            let has_anonymous = it.principals.has(|name| name == EVERYONE);
+            let is_certain = has_anonymous && it.actions & Action::GetObject.bit() != 0;
+            reading.statements |= 1 << at;
+            reading.may_close |= it.may_close();
+            reading.closes |= !it.allows && is_certain && it.conditions.is_empty();
+            reading.may_open |= it.allows && has_anonymous;
+            reading.opens |= it.allows
+                && is_certain
+                && it.conditions.iter().all(|it| it.holds_with_tls().is_some());
+        }
+        reading
+    }
+
     /// The name of the first statement that denies a request.
     pub(super) fn denial(&self, question: &AccessRequest<'_>) -> Option<&str> {
         self.find(false, question).map(|statement| &*statement.name)
@@ -268,7 +337,7 @@ impl Policy {
             statement.allows == allows
                 && statement.actions & action.bit() != 0
                 && statement.principals.has(|name| name == EVERYONE || Some(name) == user)
-                && statement.resources.has(|pattern| matches(pattern, &resource))
+                && statement.covers(bucket, &resource)
                 && statement.conditions.iter().all(|condition| condition.holds(question))
         })
     }

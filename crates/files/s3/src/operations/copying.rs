@@ -43,6 +43,8 @@ struct Source {
     opened: Opened,
     /// Whether the client may read the source's tags.
     shows_tags: bool,
+    /// Whether the source's public ACL is overridden by a rule that does not reach the copy.
+    is_held_back: bool,
 }
 
 impl Source {
@@ -71,7 +73,7 @@ impl Source {
                     == Ok(true)
             }
         };
-        !shares_fate && !is_public
+        self.is_held_back || (!shares_fate && !is_public)
     }
 
     fn is_whole(&self) -> bool {
@@ -173,7 +175,12 @@ impl<E: Exchange> Call<'_, E> {
             .is_ok();
         let holds = is_modified(&self.request, "x-amz-copy-source-", &opened.object)?;
         ensure!(holds, PreconditionFailed, "At least one of the preconditions did not hold");
-        Ok(Source { bucket, key, version, opened, shows_tags })
+        let own = opened.object.attributes.is_public;
+        let place = rules.place(&bucket, &key);
+        let is_held_back = place.holds_back(own)
+            && (bucket != self.request.bucket
+                || place.is_exposed_by_acl(&rules.place(&bucket, &self.request.key), own));
+        Ok(Source { bucket, key, version, opened, shows_tags, is_held_back })
     }
 
     /// Reads the source if the copy needs a checksum that `known` lacks.

@@ -1,6 +1,7 @@
 //! Tests of the protocol on a namespace in memory. `interop/s3/` runs real clients.
 
 mod lifecycle;
+mod moving;
 mod policies;
 mod privacy;
 mod requests;

@@ -9,7 +9,7 @@ use crate::script::expect;
 use crate::server::Server;
 
 /// A request that stores statements of the form `EFFECT PRINCIPAL ACTION RESOURCE [CONDITION]`.
-fn policy(statements: &[&str]) -> String {
+pub(crate) fn policy(statements: &[&str]) -> String {
     let statement = |text: &&str| {
         let words = Vec::from_iter(text.splitn(5, ' '));
         let condition = words.get(4).map(|it| format!(r#","Condition":{it}"#)).unwrap_or_default();
@@ -22,7 +22,7 @@ fn policy(statements: &[&str]) -> String {
     format!(r#"all PUT /one?policy||{{"Version":"2012-10-17","Statement":[{statements}]}}"#)
 }
 
-fn block(switch: &str) -> String {
+pub(crate) fn block(switch: &str) -> String {
     format!(
         "all PUT /one?publicAccessBlock||<PublicAccessBlockConfiguration><{switch}>true</{switch}></PublicAccessBlockConfiguration>"
     )

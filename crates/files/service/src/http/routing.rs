@@ -27,7 +27,10 @@ pub(super) async fn execute(
             let (answer, reserved) = api.query_reserving(query).await?;
             return Ok(buffered_until_read(form.reply(answer), user_agent, reserved, &body.client));
         }
-        Operation::Edit(edit, form) => form.reply(api.edit(edit).await?),
+        Operation::Edit(edit, form) => {
+            Box::pin(super::s3::check_move(api, &edit)).await?;
+            form.reply(api.edit(edit).await?)
+        }
         Operation::Upload(edit, form) => {
             form.reply(Box::pin(upload::stream(api, edit, body)).await?)
         }

@@ -22,14 +22,16 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
-use exchange::{Connected, unavailable};
+use exchange::{Connected, Names, unavailable};
 pub(crate) use expiry::expire_regularly;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 pub(crate) use keys::{GRANT, Keyring, READ_GRANT, WRITE_GRANT};
 pub(crate) use passing::DashboardUser;
+use quorate_namespace::Edit;
 use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, VERSIONS};
 use quorate_s3::{Body, Download, PolicyCache, Served, Settings, SigningKeys};
+use quorate_webhdfs::Response;
 use small_objects::{Key, SmallObjects};
 
 use super::access::Peer;
@@ -129,6 +131,17 @@ impl Gateway {
         );
         (reply, served)
     }
+}
+
+/// Refuses an edit from WebHDFS that would make closed objects public.
+pub(super) async fn check_move(api: &Rc<Api>, edit: &Edit) -> HandlerResult<()> {
+    if !api.has_level(VERSIONS) {
+        return Ok(());
+    }
+    quorate_s3::check_move(&Names::new(api), edit).await.map_err(|error| match error.is_outage() {
+        true => Response::unavailable(&error.message),
+        false => Response::denied(&format!("Permission denied: {}", error.message)),
+    })
 }
 
 fn failure(error: &quorate_s3::Error) -> Reply {

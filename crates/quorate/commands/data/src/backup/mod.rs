@@ -12,6 +12,7 @@
 //! | `restore_files`, `restore_keys` | writes to a running cluster |
 //! | `instances` | restores the named Redis instances |
 //! | `paused` | reports the lifecycle rules that a restore has paused |
+//! | `privacy` | keeps a restored path as closed as its source |
 //! | `nodes` | requests that move on to another node |
 
 mod file_writer;
@@ -23,6 +24,7 @@ mod nodes;
 mod options;
 mod paths;
 mod paused;
+mod privacy;
 mod prune;
 mod restore;
 mod restore_files;

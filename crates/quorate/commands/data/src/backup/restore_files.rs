@@ -23,6 +23,7 @@ use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 
 use super::nodes::{RequestError, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
 use super::options::unreadable;
+use super::privacy::Privacy;
 use super::restore::{Report, Restoring, not_in_backup};
 use super::saved::{namespace_of, not_loaded};
 use super::{FILES, paused};
@@ -175,8 +176,13 @@ impl Restoring {
     pub(super) fn restore_path(&self, from: &str, to: &str) -> Result<Report, Failure> {
         let saved = namespace_of(&self.repository, &self.manifest)?;
         let entries = || saved.subtree(&format!("{from}/")).map_err(|_| not_in_backup(from));
-        let staging =
-            format!("/.restoring-{}-{:08x}", self.manifest.name(), crc32c::crc32c(from.as_bytes()));
+        // What is staged is only as closed as its destination needs.
+        let paths = if from == to { from.into() } else { format!("{from}:{to}") };
+        let staging = format!(
+            "/.restoring-{}-{:08x}",
+            self.manifest.name(),
+            crc32c::crc32c(paths.as_bytes())
+        );
         let top = format!("{staging}/top");
         let damaged = Damaged::default();
         let mut paused_around = Vec::new();
@@ -185,6 +191,7 @@ impl Restoring {
             let live = self.live_namespace()?;
             let index = self.index(&damaged);
             check_destination(&live, to)?;
+            let mut privacy = Privacy::check(&saved, &live, from, to)?;
             paused_around.extend(self.pause_rules_around(&live, to)?);
             let resumes = live.subtree(&top).is_ok();
             let staged = resumes.then_some(live);
@@ -202,7 +209,14 @@ impl Restoring {
                     report.left_out.push(left_out(format!("{from}{rest}")));
                     continue;
                 };
-                count += 1;
+                match privacy.protect(&rest, &mut inode) {
+                    Err(error) if file.is_some() => {
+                        report.left_out.push(format!("{from}{rest}: {error}"));
+                        continue;
+                    }
+                    // The cluster refuses a malformed directory.
+                    _ => count += 1,
+                }
                 let path = format!("{top}{rest}");
                 if staged.as_ref().is_none_or(|live| live.subtree(&path).is_err()) {
                     let round = if file.is_some() { usize::MAX } else { rest.matches('/').count() };
@@ -219,6 +233,7 @@ impl Restoring {
             self.send_imports(batch, &damaged)?;
             if lock(&damaged).len() == known {
                 self.publish(&staging, (count > 0).then_some(&top), to)?;
+                privacy.announce();
                 break Report { restored: vec![("path", count)], ..report };
             }
         };

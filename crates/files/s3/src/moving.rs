@@ -1,0 +1,235 @@
+//! Keeps objects closed that are restored, moved or copied as files. Their ACLs go with them, but the
+//! policy and the block that have overridden those ACLs stay behind.
+
+use std::rc::Rc;
+
+use quorate_namespace::objects::{
+    ObjectAnswer, ObjectQuery, POLICY_SETTING, is_bucket_name, key_at,
+};
+use quorate_namespace::{
+    Answer, Caller, Change, Edit, Inode, Namespace, Query, QueryKind, RenameMode,
+};
+
+use crate::access::{Block, BucketRules, Place, Policy};
+use crate::acl;
+use crate::error::{Code, Result, ensure};
+use crate::host::{self, ObjectStore, answer};
+
+/// The names in a path, without those that lead into a snapshot.
+fn names_in(path: &str) -> impl Iterator<Item = &str> {
+    let mut names = path.split('/').filter(|name| !name.is_empty());
+    std::iter::from_fn(move || match names.next()? {
+        ".snapshot" => names.nth(1),
+        name => Some(name),
+    })
+}
+
+/// The name of the directory in the root that a path is in. The path may lead through a snapshot.
+pub fn bucket_of(path: &str) -> &str {
+    names_in(path).next().unwrap_or_default()
+}
+
+/// The rules that decide which objects of a bucket are public. Methods take whole paths.
+#[derive(Default)]
+pub struct PublicAccess(BucketRules);
+
+/// What opens an object at its new path for clients that cannot read it at the old one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Exposure {
+    /// Whether its own ACL or that of its new bucket does.
+    pub by_acl: bool,
+    /// Whether that is because a policy or a block has stayed behind.
+    pub by_lost_rule: bool,
+    /// Whether the policy of its new bucket does.
+    pub by_policy: bool,
+}
+
+impl PublicAccess {
+    /// The rules that a directory holds. A missing one has none.
+    pub fn of_directory(names: &Namespace, path: &str) -> Self {
+        let found = names.subtree(path).ok().and_then(|mut all| all.next());
+        let settings = found.map(|(_, inode)| inode.settings()).unwrap_or_default();
+        let policy = settings.get(POLICY_SETTING).map(|digest| {
+            Rc::new(Policy::load(digest.clone(), &names.policy_document(path).unwrap_or_default()))
+        });
+        Self(BucketRules { settings, policy })
+    }
+
+    /// The rules of the bucket around a path. In a snapshot of the bucket, they are that snapshot's.
+    pub fn around(names: &Namespace, path: &str) -> Self {
+        let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
+        let top = ends.map(|end| &path[..end]).take_while(|it| names_in(it).count() <= 1).last();
+        Self::of_directory(names, top.unwrap_or_default())
+    }
+
+    async fn ask(store: &impl ObjectStore, path: &str) -> Result<Self> {
+        let name = bucket_of(path);
+        let settings = match host::bucket(store, name).await {
+            Err(error) if error.code == Code::NoSuchBucket => return Ok(Self::default()),
+            bucket => bucket?.settings,
+        };
+        let mut policy = None;
+        if settings.contains_key(POLICY_SETTING) {
+            answer!(
+                ObjectAnswer::Policy { digest, document } =
+                    host::ask(store, name, ObjectQuery::Policy).await?
+            );
+            policy = (!digest.is_empty()).then(|| Rc::new(Policy::load(digest, &document)));
+        }
+        Ok(Self(BucketRules { settings, policy }))
+    }
+
+    /// Whether the bucket has a policy.
+    pub fn has_policy(&self) -> bool {
+        self.0.policy.is_some()
+    }
+
+    fn place(&self, path: &str) -> Place<'_> {
+        let rest = Vec::from_iter(names_in(path).skip(1)).join("/");
+        self.0.get().place(bucket_of(path), &key_at(&rest))
+    }
+
+    /// Compares a file under these rules with its copy under `target`. `own` is what its own ACL says.
+    pub fn exposure(&self, from: &str, target: &Self, to: &str, own: Option<bool>) -> Exposure {
+        let from = self.place(from);
+        let to = target.place(to);
+        let by_acl = from.is_exposed_by_acl(&to, own);
+        Exposure {
+            by_acl,
+            by_lost_rule: by_acl && from.holds_back(own),
+            by_policy: from.is_exposed_by_policy(&to, own),
+        }
+    }
+}
+
+/// Refuses a rename, a copy or a return from the trash that would put an overridden ACL into force.
+/// An edit whose source the caller cannot see passes, because the namespace refuses it.
+pub async fn check_move(store: &impl ObjectStore, edit: &Edit) -> Result<()> {
+    let mut from = edit.path.trim_end_matches('/').to_owned();
+    let mut trashed = None;
+    let mut to = match &edit.change {
+        Change::Rename { destination, .. }
+        | Change::Clone { destination }
+        | Change::Copy { destination } => destination.clone(),
+        Change::Undelete { id, destination: Some(destination) } => {
+            // An id selects an entry whatever the edit's path is.
+            let below = if id.is_some() { "/" } else { &edit.path };
+            let Some(Answer::Trash(all)) = look(store, edit, below, QueryKind::Trash).await? else {
+                return Ok(());
+            };
+            let entry = all.into_iter().find(|it| id.map_or(it.path == from, |id| it.id == id));
+            let Some(entry) = entry.filter(|it| it.path != *destination) else { return Ok(()) };
+            from = entry.path;
+            trashed = Some(entry.inode);
+            destination.clone()
+        }
+        _ => return Ok(()),
+    };
+    if !is_bucket_name(bucket_of(&from)) {
+        return Ok(());
+    }
+    let source = PublicAccess::ask(store, &from).await?;
+    // A bucket in the trash has taken its rules there.
+    let has_own_rules = trashed
+        .as_ref()
+        .map(Inode::settings)
+        .is_some_and(|it| it.contains_key(POLICY_SETTING) || it.contains_key(Block::SETTING));
+    if !has_own_rules && !source.0.get().may_override_acls() {
+        return Ok(());
+    }
+    if matches!(edit.change, Change::Rename { mode: RenameMode::Into, .. })
+        && status(store, edit, &to).await?.is_some_and(|it| it.is_directory())
+    {
+        to = format!("{to}/{}", names_in(&from).last().unwrap_or_default());
+    }
+    let target = PublicAccess::ask(store, &to).await?;
+    let takes_rules_along = [&from, &to].iter().all(|path| names_in(path).count() == 1);
+    if takes_rules_along || target.0.get().ignores_acls() {
+        return Ok(());
+    }
+    let moving = Move { from, to, source, target };
+    if let Some(inode) = trashed {
+        ensure!(
+            inode.usage().names() == 1,
+            AccessDenied,
+            "{} may hold objects that only its bucket keeps closed; restore it to that path, and then move it",
+            moving.from
+        );
+        return moving.check_file("", inode.is_public()?);
+    }
+    let Some(inode) = status(store, edit, &moving.from).await? else { return Ok(()) };
+    match edit.change {
+        Change::Rename { .. } if inode.is_directory() => moving.check_directory(store).await,
+        Change::Rename { .. } => moving.check_file("", inode.is_public()?),
+        // A copy does not inherit a public ACL, so only that of its new bucket can open it.
+        _ if acl::is_public(None, &moving.target.0.settings)? => {
+            moving.check_file("", inode.is_public()?)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns `None` if the namespace refuses the query to the edit's caller.
+async fn look(
+    store: &impl ObjectStore,
+    edit: &Edit,
+    path: &str,
+    ask: QueryKind,
+) -> Result<Option<Answer>> {
+    match store.query(Query { caller: edit.caller.clone(), path: path.into(), ask }).await {
+        Err(error) if error.is_outage() => Err(error),
+        answer => Ok(answer.ok()),
+    }
+}
+
+async fn status(store: &impl ObjectStore, edit: &Edit, path: &str) -> Result<Option<Inode>> {
+    let answer = look(store, edit, path, QueryKind::Status).await?;
+    Ok(if let Some(Answer::Status(inode)) = answer { Some(inode) } else { None })
+}
+
+struct Move {
+    from: String,
+    to: String,
+    source: PublicAccess,
+    target: PublicAccess,
+}
+
+impl Move {
+    /// The error leaves out the rest of the path, which the caller may be unable to list.
+    fn check_file(&self, rest: &str, own: Option<bool>) -> Result<()> {
+        let Self { from, to, source, target } = self;
+        let exposure =
+            source.exposure(&format!("{from}{rest}"), target, &format!("{to}{rest}"), own);
+        ensure!(
+            !exposure.by_lost_rule,
+            AccessDenied,
+            "{from} would become public: only its bucket's policy or block overrides a public ACL there; \
+             give the objects the ACL private, or copy them with an S3 client"
+        );
+        Ok(())
+    }
+
+    async fn check_directory(&self, store: &impl ObjectStore) -> Result<()> {
+        let mut pages = vec![(String::new(), String::new())];
+        while let Some((rest, after)) = pages.pop() {
+            let path = format!("{}{rest}", self.from);
+            let query =
+                Query { caller: Caller::superuser(""), path, ask: QueryKind::List { after } };
+            let listing = match store.query(query).await {
+                Err(error) if error.code == Code::NoSuchKey => continue,
+                listing => listing?,
+            };
+            answer!(Answer::Listing { entries, remaining } = listing);
+            let last = entries.last().filter(|_| remaining > 0);
+            pages.extend(last.map(|(name, _)| (rest.clone(), name.clone())));
+            for (name, inode) in entries {
+                let rest = format!("{rest}/{name}");
+                match inode.is_directory() {
+                    true => pages.push((rest, String::new())),
+                    false => self.check_file(&rest, inode.is_public()?)?,
+                }
+            }
+        }
+        Ok(())
+    }
+}
