@@ -196,7 +196,8 @@ impl StateMachine for Jobs {
         events: &mut Vec<AttemptId>,
     ) -> Self::Outcome {
         self.totals.applied = at.0;
-        let (now, command) = Command::decode(command)?;
+        let (now, command) = Command::decode(command)
+            .unwrap_or_else(|| panic!("entry {at} is not a command for jobs"));
         let outcome = self.execute(now, command);
         events.append(&mut self.changed_outputs);
         outcome

@@ -271,3 +271,11 @@ fn the_commands_and_the_snapshot_of_format_1_are_read() {
     assert!(restored.all().eq(replayed.all()) && restored.totals == replayed.totals);
     assert_eq!(restored.job(2).unwrap().state, JobState::Killed);
 }
+
+/// The panic fails the replica. Skipping the entry would let it differ from those that can read it.
+#[test]
+#[should_panic(expected = "is not a command for jobs")]
+fn an_entry_that_does_not_decode_is_not_skipped() {
+    let entry = [&[1][..], &[0; 8], br#"{"Kill":"all"}"#].concat();
+    Jobs::with(spec("a", 3, 0)).apply(LogIndex(2), &entry, &mut Vec::new());
+}
