@@ -18,8 +18,11 @@ pub fn read_state<S: StateMachine>(content: &mut dyn Read) -> io::Result<S> {
     Ok(state)
 }
 
-/// The voters in a snapshot's membership.
-pub fn voters_of(membership: &[u8]) -> Vec<NodeId> {
-    let Ok(members) = Membership::from_slice(membership) else { return Vec::new() };
-    members.everyone().into_iter().filter(|node| members.is_voter(*node)).collect()
+/// The voters in a snapshot's membership, if it has one.
+pub fn voters_of(membership: &[u8]) -> io::Result<Vec<NodeId>> {
+    if membership.is_empty() {
+        return Ok(Vec::new());
+    }
+    let members = Membership::from_slice(membership).map_err(io::Error::other)?;
+    Ok(members.everyone().into_iter().filter(|node| members.is_voter(*node)).collect())
 }

@@ -76,11 +76,12 @@ impl Directory {
         self.0.exists()
     }
 
-    /// Says what kind of build has created the directory, if it exists.
+    /// Says what kind of build has created the directory, if it exists. A damaged identity counts
+    /// as inherited, so that the chain is not placed elsewhere without this data. Opening it fails.
     pub(super) fn stored(&self) -> Option<StoredReplica> {
-        let file: IdentityFile =
-            serde_json::from_slice(&fs::read(self.identity_path()).ok()?).ok()?;
-        Some(if file.is_placed { StoredReplica::Placed } else { StoredReplica::Inherited })
+        let file = serde_json::from_slice::<IdentityFile>(&fs::read(self.identity_path()).ok()?);
+        let is_placed = file.is_ok_and(|it| it.is_placed);
+        Some(if is_placed { StoredReplica::Placed } else { StoredReplica::Inherited })
     }
 
     /// The directory that holds the segments and snapshots.
@@ -212,6 +213,10 @@ mod tests {
             directory.delete().unwrap();
             assert_eq!((directory.stored(), fs::read_dir(&root).unwrap().count()), (None, 0));
         }
-        fs::remove_dir(root).unwrap();
+        fs::create_dir_all(directory.log()).unwrap();
+        fs::write(directory.identity_path(), "{").unwrap();
+        assert!(directory.open(node).is_err());
+        assert_eq!(directory.stored(), Some(StoredReplica::Inherited));
+        fs::remove_dir_all(root).unwrap();
     }
 }

@@ -215,7 +215,7 @@ fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
                 return match file.fill_buf()? {
                     [] => Ok(Contents {
                         records,
-                        voters: voters_of(&meta.membership),
+                        voters: voters_of(&meta.membership)?,
                         tree,
                         store,
                         redis,
