@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use quorate_roster::{Record, RecordEdit, Records, Section};
+pub use quorate_roster::{MalformedRecord, Record, RecordEdit, Records, Section};
 
 /// How often [`ClusterRecords::update`] tries.
 const ATTEMPTS: usize = 16;
@@ -37,6 +37,12 @@ impl From<NotChanged> for RecordError {
             NotChanged::Unknown => Self::Unknown(reason.to_string()),
             _ => Self::Refused(reason.to_string()),
         }
+    }
+}
+
+impl From<MalformedRecord> for RecordError {
+    fn from(record: MalformedRecord) -> Self {
+        Self::Refused(record.to_string())
     }
 }
 

@@ -67,7 +67,7 @@ pub fn serve(
     stop: impl Future<Output = Stop>,
 ) -> Result<Ended, ServeError> {
     config.check()?;
-    let (config, cluster_settings) = settings::apply_stored(config);
+    let (config, cluster_settings) = settings::apply_stored(config)?;
     let mut config = config.with_one_rack();
     config.take_stored_role();
     let names = AddressFiles::of(&config).into_iter().flat_map(|files| files.admin_names());

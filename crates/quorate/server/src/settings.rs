@@ -108,9 +108,12 @@ impl InUse {
 }
 
 /// Applies the cluster's values, as the node has last seen them, to its file.
-pub(crate) fn apply_stored(file: &ServeConfig) -> (ServeConfig, Settings) {
+pub(crate) fn apply_stored(file: &ServeConfig) -> std::io::Result<(ServeConfig, Settings)> {
+    let facts = settings::stored(file).map_err(|cause| {
+        std::io::Error::other(format!("{cause}, which holds settings; run the build that wrote it"))
+    })?;
     let mut in_use = InUse { file: file.clone(), values: Values::new() };
-    let (config, _) = in_use.take_up(&settings::stored(file), |_| true);
+    let (config, _) = in_use.take_up(&facts, |_| true);
     let file = file.clone();
     let in_use = Mutex::new(in_use);
     let check = Arc::new(move |before: &Values, after: &Values| check_change(&file, before, after));
@@ -119,7 +122,7 @@ pub(crate) fn apply_stored(file: &ServeConfig) -> (ServeConfig, Settings) {
         Update { status, tables: config.with_one_rack().services.into_tables() }
     });
     let parse = |key: &str, text: &str| cluster_key(key)?.parse(text);
-    (config, Settings { check, need_restart, parse, describe, update })
+    Ok((config, Settings { check, need_restart, parse, describe, update }))
 }
 
 fn describe(stored: &Values, node: &SettingsStatus) -> Value {

@@ -87,8 +87,7 @@ impl AcceptorSetup {
     }
 
     fn must_accept(&self) -> bool {
-        !self.node.route.borrow().is_local
-            || !self.node.instances.borrow().instances.live.is_empty()
+        !self.node.route.borrow().is_local || !self.node.instances.borrow().instances.is_empty()
     }
 
     /// Waits until [`Self::must_accept`] may have changed. Returns false once the node stops.
@@ -181,7 +180,7 @@ impl Acceptor {
     async fn serve(self: Rc<Self>, accepted: Accepted, port: PortKind) -> Option<()> {
         let (channel, peer, slot) = Box::pin(open(accepted, port)).await?;
         let mut greeting = Greeting::default();
-        let has_instances = !self.node.instances.borrow().instances.live.is_empty();
+        let has_instances = !self.node.instances.borrow().instances.is_empty();
         let name = {
             let login = self.read_login(&channel, port, &mut greeting);
             match self.users.is_enforced() {

@@ -125,7 +125,7 @@ struct Settings {
 }
 
 impl NodeFacts {
-    /// Returns `None` once the instance has been deleted.
+    /// Returns `None` once the instance has been deleted, or if its record is malformed.
     fn settings(&self, served: &Served) -> Option<Settings> {
         // A transaction stays here until it has run, besides the requests that follow it.
         let config = |guards, limits: ProcessLimits| GatewayConfig {
@@ -143,7 +143,7 @@ impl NodeFacts {
         };
         let state = self.instances.borrow().clone();
         let instance = state.instances.live.get(name).filter(|instance| instance.id == *id)?;
-        let stored = Stored::of(instance);
+        let stored = Stored::of(name, instance).ok()?;
         let shard = |number| {
             let chain = instance.chain(name, number);
             let unknown = ChainRoute { is_local: false, replicas: Vec::new() };

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use quorate_chain::Instances;
 use quorate_redis::{DEFAULT_INSTANCE, FirstRequest, LOADER, Port, split_login};
+use quorate_roster::MalformedRecord;
 use quorate_runtime::users::{User, Users, digest};
 
 use crate::CHAIN;
@@ -68,17 +69,20 @@ pub(super) fn choose(
     };
     let is_loader = split_login(name).is_some_and(|(user, _)| user == LOADER.as_bytes());
     match &choice {
-        Choice::Instance(chosen) if chosen != DEFAULT_INSTANCE => {
-            match instances.live.get(chosen) {
-                None => Choice::Refuse(format!("ERR there is no Redis instance '{chosen}'")),
-                Some(instance) if Stored::of(instance).is_loading && !is_loader => Choice::Refuse(
-                    format!("LOADING the instance '{chosen}' is being imported or restored"),
-                ),
-                Some(_) => choice,
-            }
-        }
+        Choice::Instance(chosen) if chosen != DEFAULT_INSTANCE => match stored(instances, chosen) {
+            Err(malformed) => Choice::Refuse(format!("ERR {malformed}")),
+            Ok(None) => Choice::Refuse(format!("ERR there is no Redis instance '{chosen}'")),
+            Ok(Some(stored)) if stored.is_loading && !is_loader => Choice::Refuse(format!(
+                "LOADING the instance '{chosen}' is being imported or restored"
+            )),
+            Ok(Some(_)) => choice,
+        },
         _ => choice,
     }
+}
+
+fn stored(instances: &Instances, name: &str) -> Result<Option<Stored>, MalformedRecord> {
+    instances.get(name)?.map(|instance| Stored::of(name, instance)).transpose()
 }
 
 fn for_user(user: &User, name: &[u8]) -> Choice {
@@ -107,10 +111,16 @@ fn for_user(user: &User, name: &[u8]) -> Choice {
 
 /// Only digests are compared, so the timing reveals no password.
 fn for_password(name: &[u8], password: &[u8], instances: &Instances) -> Choice {
+    let named = String::from_utf8_lossy(split_login(name).map_or(name, |(_, named)| named));
+    if let Err(malformed) = stored(instances, &named) {
+        return Choice::Refuse(format!("ERR {malformed}"));
+    }
     let sent = digest(password);
     let chosen = instances.live.iter().find(|(instance_name, instance)| {
-        let has_password =
-            || Stored::of(instance).password.is_some_and(|it| digest(it.as_bytes()) == sent);
+        let has_password = || {
+            let stored = Stored::of(instance_name, instance).ok();
+            stored.and_then(|it| it.password).is_some_and(|it| digest(it.as_bytes()) == sent)
+        };
         match split_login(name) {
             Some((_, named)) => named == instance_name.as_bytes(),
             None => [instance_name.as_bytes(), b"default"].contains(&name) && has_password(),
@@ -134,6 +144,9 @@ mod tests {
             let settings = serde_json::json!(stored).to_string();
             instances.live.insert(name.into(), Instance { settings, ..Instance::default() });
         }
+        let settings = r#"{"password":["odd-pw"]}"#.into();
+        instances.live.insert("odd".into(), Instance { settings, ..Instance::default() });
+        instances.set_aside("garbled");
         instances
     }
 
@@ -186,6 +199,7 @@ mod tests {
             ("default reader", "shop"),
             ("reader.cache reader", "WRONGPASS"),
             ("root root", "default"),
+            ("root.odd root", "ERR"),
             ("root.new root", "LOADING"),
             ("quorate.new root", "new"),
             ("quorate.new one", "WRONGPASS"),
@@ -204,6 +218,9 @@ mod tests {
             ("ann.shop any", "shop"),
             ("shop cache-pw", "default"),
             ("ann.gone any", "default"),
+            ("ann.odd any", "ERR"),
+            ("odd odd-pw", "ERR"),
+            ("ann.garbled any", "ERR"),
             ("new new-pw", "LOADING"),
             ("PING", "default"),
         ] {

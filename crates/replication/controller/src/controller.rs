@@ -104,7 +104,8 @@ impl Controller {
         }));
         decisions.extend(skips::next(survey));
         let operation = Operation::current(view);
-        let role_change = self.change_roles(now, policy, survey, operation.is_some());
+        let is_busy = operation.is_some() || Operation::last(view).is_err();
+        let role_change = self.change_roles(now, policy, survey, is_busy);
         decisions
             .extend(role_change.map(|it| decision(view.change(Edit::Role(it)), &describe(it))));
         let step = match operation {

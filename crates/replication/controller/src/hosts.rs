@@ -1,7 +1,7 @@
 //! Each voter keeps an administrator for its host, with a folder in the node's directory. Whoever
 //! can read that directory has the authority's keys anyway, and so no host is the only way in.
 
-use quorate_roster::{Change, Edit, RecordEdit, Records, Role, Section};
+use quorate_roster::{Change, Edit, MalformedRecord, RecordEdit, Records, Role, Section};
 use quorate_users::{ADMIN, Credential, User, host_user_name};
 
 use crate::View;
@@ -12,7 +12,7 @@ pub const LIFETIME_S: u64 = 90 * 86_400;
 /// The number of users that one entry removes.
 const REMOVALS_MAX: usize = 32;
 
-fn own_user(view: View<'_>) -> Option<User> {
+fn own_user(view: View<'_>) -> Result<Option<User>, MalformedRecord> {
     read(view.records, Section::USERS, &host_user_name(view.node))
 }
 
@@ -26,15 +26,17 @@ pub fn needs_credential(view: View<'_>, held: Option<&str>, issuer: &str) -> boo
             && (LIFETIME_S / 2..LIFETIME_S + 3_600).contains(&left_s)
     };
     view.placement.role(view.node) == Some(Role::Voter)
-        && !own_user(view).is_some_and(|user| user.credentials.iter().any(is_fresh))
+        && own_user(view)
+            .is_ok_and(|user| !user.is_some_and(|it| it.credentials.iter().any(is_fresh)))
 }
 
 /// The change that makes a new credential valid. The one in the folder stays valid, since the node
 /// may stop before it has written the new one. `number` is for a user that does not exist yet.
+/// Call it only if [`needs_credential`] agrees, which it does not for a malformed record.
 pub fn add_credential(view: View<'_>, held: Option<&str>, new: Credential, number: u32) -> Change {
     let name = host_user_name(view.node);
     let grants = [ADMIN.into()].into();
-    let mut user = own_user(view).unwrap_or(User {
+    let mut user = own_user(view).ok().flatten().unwrap_or(User {
         name,
         number,
         grants,

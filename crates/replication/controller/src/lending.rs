@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_roster::{RecordEdit, Records, Section};
+use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
 use serde::{Deserialize, Serialize};
 
 use crate::stored;
 
-const RECORD: &str = "claims";
+pub(crate) const RECORD: &str = "claims";
 
 /// What a service may get on the smallest voter, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,8 +71,8 @@ pub struct Grant {
 
 impl Claims {
     /// Reads the record.
-    pub fn read(records: &Records) -> Self {
-        stored::read(records, Section::MEMORY, RECORD).unwrap_or_default()
+    pub fn read(records: &Records) -> Result<Self, MalformedRecord> {
+        Ok(stored::read(records, Section::MEMORY, RECORD)?.unwrap_or_default())
     }
 
     /// Returns an edit that stores the record, unless it has changed since `records`.

@@ -3,7 +3,7 @@
 //! The level and the hold share one record, so a hold is either in time or tells the new level.
 
 use quorate_contracts::NodeId;
-use quorate_roster::{Change, Records, Replicas, Section};
+use quorate_roster::{Change, MalformedRecord, Records, Replicas, Section};
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal::{NotYet, Refused};
@@ -11,7 +11,7 @@ use crate::stored::{put, read};
 use crate::survey::names;
 use crate::{Refusal, Survey, View};
 
-const KEY: &str = "level";
+pub(crate) const KEY: &str = "level";
 
 /// The record of the level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -24,13 +24,13 @@ pub struct Level {
 
 impl Level {
     /// Reads the record. A cluster that has never been upgraded may have none.
-    pub fn stored(records: &Records) -> Self {
-        read(records, Section::CONTROLLER, KEY).unwrap_or_default()
+    pub fn stored(records: &Records) -> Result<Self, MalformedRecord> {
+        Ok(read(records, Section::CONTROLLER, KEY)?.unwrap_or_default())
     }
 
-    /// The level as a node knows it.
+    /// The level as a node knows it. A malformed record holds it.
     pub fn of(view: View<'_>) -> Self {
-        let stored = Self::stored(view.records);
+        let stored = Self::stored(view.records).unwrap_or(Self { level: 0, is_held: true });
         Self { level: stored.level.max(view.level), ..stored }
     }
 
@@ -47,6 +47,7 @@ pub fn hold(view: View<'_>) -> Level {
 
 /// The level without a hold. Refused while a node has an older build than another.
 pub fn finish(survey: Survey<'_>) -> Result<Level, Refusal> {
+    Level::stored(survey.view.records)?;
     let level = offered(survey)?;
     let newest = survey.reports.values().map(|it| it.build_level).max().unwrap_or(level);
     let older = survey.reports.iter().filter(|(_, report)| report.build_level < newest);

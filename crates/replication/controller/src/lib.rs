@@ -31,6 +31,7 @@
 //! | `hosts` | the administrator that each voter keeps for its host |
 //! | `backups/` | which voter takes a scheduled backup, and when |
 //! | `stored` | nothing: it reads and writes records |
+//! | `schema` | whether a record is malformed |
 
 pub mod addresses;
 pub mod backups;
@@ -45,6 +46,7 @@ pub mod operation;
 mod replacer;
 pub mod restarts;
 pub mod rotation;
+pub mod schema;
 mod silence;
 pub mod skips;
 pub mod stored;

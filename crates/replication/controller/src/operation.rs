@@ -3,7 +3,7 @@
 //! An operation begins by replacing one record, so of two that begin together, one is refused.
 
 use quorate_contracts::NodeId;
-use quorate_roster::{Change, Edit, Role, RoleChange, Section};
+use quorate_roster::{Change, Edit, MalformedRecord, Role, RoleChange, Section};
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal::Refused;
@@ -12,7 +12,7 @@ use crate::restarts::Restart;
 use crate::stored::{put, read, voters_setting};
 use crate::{Refusal, Survey, View};
 
-const KEY: &str = "operation";
+pub(crate) const KEY: &str = "operation";
 
 /// The record of the present or the last operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -27,12 +27,13 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    pub(crate) fn last(view: View<'_>) -> Option<Self> {
+    pub(crate) fn last(view: View<'_>) -> Result<Option<Self>, MalformedRecord> {
         read(view.records, Section::CONTROLLER, KEY)
     }
 
+    /// The operation to carry on with. If its record is malformed, none proceeds and none begins.
     pub(crate) fn current(view: View<'_>) -> Option<Self> {
-        Self::last(view).filter(|operation| match operation {
+        Self::last(view).ok()?.filter(|operation| match operation {
             Self::Restart(restart) => restart.end.is_none() && restart.cluster == view.cluster,
             Self::Demote { roster, .. } => *roster == view.placement.roster.version.0,
         })
@@ -40,6 +41,7 @@ impl Operation {
 
     /// Refuses to begin this operation while another one is under way.
     pub(crate) fn begin(&self, view: View<'_>) -> Result<Change, Refusal> {
+        Self::last(view)?;
         match Self::current(view).filter(|current| current != self) {
             None => Ok(self.store(view)),
             Some(Self::Demote { node, .. }) => Err(Refused(format!("{node} is being demoted"))),
@@ -70,7 +72,7 @@ pub fn demote(survey: Survey<'_>, node: NodeId) -> Result<Demotion, Refusal> {
     view.placement.check(RoleChange::Demote(node)).map_err(|cause| Refused(cause.into()))?;
     let voters = view.placement.roster.voters().len();
     if view.placement.role(node) == Some(Role::Voter)
-        && let Some(wanted) = voters_setting(view.records).filter(|wanted| voters <= *wanted)
+        && let Some(wanted) = voters_setting(view.records)?.filter(|wanted| voters <= *wanted)
     {
         return Err(Refused(format!(
             "the setting `voters` is {wanted}; lower it, or first promote a worker"

@@ -38,7 +38,7 @@ pub(crate) struct Replacer {
 
 /// Whether the cluster has fewer voters than an operator has set.
 pub(crate) fn has_vacancy(view: View<'_>) -> bool {
-    voters_setting(view.records) > Some(view.placement.roster.voters().len())
+    voters_setting(view.records).is_ok_and(|it| it > Some(view.placement.roster.voters().len()))
 }
 
 impl Replacer {

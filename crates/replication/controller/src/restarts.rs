@@ -79,7 +79,7 @@ pub enum End {
 
 /// The present or the last rolling restart.
 pub fn last(view: View<'_>) -> Option<Restart> {
-    match Operation::last(view)? {
+    match Operation::last(view).ok()?? {
         Operation::Restart(restart) => Some(restart),
         Operation::Demote { .. } => None,
     }

@@ -2,11 +2,12 @@
 //! CAs are trusted together, so the replacement can also be abandoned.
 
 use quorate_contracts::NodeId;
-use quorate_roster::RecordEdit;
+use quorate_roster::{RecordEdit, Section};
 use quorate_users::{Remedy, User};
 
 use crate::Refusal::Refused;
 use crate::joining::{self, Enrolled};
+use crate::schema::check_section;
 use crate::stored::users;
 use crate::survey::names;
 use crate::{Refusal, Survey};
@@ -39,7 +40,9 @@ pub fn may_retire(survey: Survey<'_>, issuers: &Issuers) -> Result<RecordEdit, R
     if !stale.is_empty() {
         return Err(Refused(stale.join("; ")));
     }
-    Ok(joining::fence(view.records))
+    check_section(view.records, Section::NODES)?;
+    check_section(view.records, Section::USERS)?;
+    Ok(joining::fence(view.records)?)
 }
 
 /// Says which users need which command before only `issuer` is trusted.

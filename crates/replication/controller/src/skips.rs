@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{EntryId, GroupId, LogIndex, NodeId, Term};
 use quorate_raft::{Skip, Skips};
-use quorate_roster::{Change, Section};
+use quorate_roster::{Change, MalformedRecord, Section};
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal::{NotYet, Refused};
@@ -24,10 +24,12 @@ use crate::{Decision, Refusal, ReplicaReport, RunId, Survey, View};
 pub const LEVEL: u32 = 7;
 /// A proposal is withdrawn if it is not decided within this time.
 pub const TIMEOUT_S: u64 = 30;
+/// The start of each skip's key.
+pub(crate) const PREFIX: &str = "skip/";
 
 /// The record of a skip.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Record {
+pub(crate) struct Record {
     group: GroupId,
     index: u64,
     term: u64,
@@ -48,7 +50,7 @@ impl Record {
 /// A recovery starts a new history under a new cluster id, in which an index and a term can name
 /// another entry. So a skip belongs to one cluster id.
 fn prefix(view: View<'_>) -> String {
-    format!("skip/{:x}/", view.cluster.0)
+    format!("{PREFIX}{:x}/", view.cluster.0)
 }
 
 fn key(view: View<'_>, group: GroupId, entry: EntryId) -> String {
@@ -56,21 +58,26 @@ fn key(view: View<'_>, group: GroupId, entry: EntryId) -> String {
 }
 
 /// Each skip's key, version and record.
-fn records(view: View<'_>) -> impl Iterator<Item = (&str, u64, Record)> {
+fn records(view: View<'_>) -> Result<Vec<(&str, u64, Record)>, MalformedRecord> {
     let prefix = prefix(view);
     let skips = view.records.list(Section::CONTROLLER).filter(move |it| it.0.starts_with(&prefix));
-    skips.filter_map(|(key, it)| Some((key, it.version, serde_json::from_slice(&it.value).ok()?)))
+    let mut all = Vec::new();
+    for (key, stored) in skips {
+        let record = read::<Record>(view.records, Section::CONTROLLER, key)?;
+        all.extend(record.map(|record| (key, stored.version, record)));
+    }
+    Ok(all)
 }
 
 /// Each group's skips. A node must store them before its replicas get them, and must never go back
 /// to those of an older version of the records.
-pub fn all(view: View<'_>) -> BTreeMap<GroupId, Skips> {
+pub fn all(view: View<'_>) -> Result<BTreeMap<GroupId, Skips>, MalformedRecord> {
     let mut all = BTreeMap::<GroupId, Skips>::new();
-    for (_, _, record) in records(view) {
+    for (_, _, record) in records(view)? {
         let skip = if record.is_decided { Skip::Decided } else { Skip::Proposed };
         all.entry(record.group).or_default().insert(record.entry(), skip);
     }
-    all
+    Ok(all)
 }
 
 /// Decides on an operator's request. `give_up` must name exactly the replicas that do not answer.
@@ -88,7 +95,7 @@ pub fn propose(
     if group == GroupId::SYSTEM {
         return Err(Refused("the system group cannot record a skip of its own entry".into()));
     }
-    match read::<Record>(view.records, Section::CONTROLLER, &key).map(|it| it.is_decided) {
+    match records(view)?.iter().find(|it| it.0 == key).map(|(_, _, it)| it.is_decided) {
         Some(true) => return Err(Refused(format!("the entry {entry} has been skipped"))),
         Some(false) => return Err(NotYet(format!("the entry {entry} is being skipped"))),
         None => {}
@@ -159,7 +166,7 @@ fn check_absent(survey: Survey<'_>, give_up: &BTreeSet<NodeId>) -> Result<(), Re
 
 /// Whether a proposal waits for the leader.
 pub(crate) fn has_work(view: View<'_>) -> bool {
-    records(view).any(|(_, _, record)| !record.is_decided)
+    records(view).is_ok_and(|all| all.iter().any(|(_, _, record)| !record.is_decided))
 }
 
 /// Decides or withdraws a proposal, if one is due.
@@ -169,7 +176,8 @@ pub fn advance(survey: Survey<'_>) -> Option<Change> {
 
 pub(crate) fn next(survey: Survey<'_>) -> Option<Decision> {
     let view = survey.view;
-    records(view).filter(|(_, _, it)| !it.is_decided).find_map(|(key, version, record)| {
+    let all = records(view).ok()?.into_iter();
+    all.filter(|(_, _, it)| !it.is_decided).find_map(|(key, version, record)| {
         let what = format!("the entry {} of {}", record.entry(), record.group);
         let (edit, summary) = if let Some(cause) = objection(survey, &record) {
             let summary = format!("withdrew the skip of {what}: {cause}");

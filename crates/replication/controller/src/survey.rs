@@ -6,7 +6,9 @@ use bytes::Bytes;
 use quorate_contracts::{
     ClusterId, EntryId, GroupId, LogIndex, Malformed, NodeId, WireFormat, wire_format,
 };
-use quorate_roster::{Change, Edit, Placement, RecordEdit, Records, RosterVersion, node_name};
+use quorate_roster::{
+    Change, Edit, MalformedRecord, Placement, RecordEdit, Records, RosterVersion, node_name,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -182,6 +184,12 @@ pub enum Refusal {
     /// The same request may be granted in a moment.
     #[error("{0}")]
     NotYet(String),
+}
+
+impl From<MalformedRecord> for Refusal {
+    fn from(record: MalformedRecord) -> Self {
+        Self::Refused(record.to_string())
+    }
 }
 
 /// Lists nodes for a message, as in `n2, n3`.

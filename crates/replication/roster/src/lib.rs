@@ -42,6 +42,8 @@ pub use placement::{
     TableEdit, TableUpdate,
 };
 pub use plan::{Convergence, GroupMembers, LeaderAction, View, convergence, next_act};
-pub use records::{Record, RecordEdit, Records, RecordsUpdate, Section, node_name};
+pub use records::{
+    MalformedRecord, Record, RecordEdit, Records, RecordsUpdate, Section, node_name,
+};
 pub use registrar::{Registrar, RegistrarReply, RegistrarRequest, Ticket};
 pub use roles::{Promotion, RoleChange};

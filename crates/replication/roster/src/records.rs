@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_contracts::{Malformed, NodeId, WireFormat, WireReader, WireWriter, wire_format};
+use thiserror::Error;
 
 use crate::change::NotChanged;
 
@@ -67,6 +68,23 @@ pub struct Record {
     pub value: Bytes,
 }
 
+/// A record whose value does not decode. The decoder's message is left out, since it may quote a secret.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("this build cannot read the record {key:?} in section {}", section.0)]
+pub struct MalformedRecord {
+    /// The record's section.
+    pub section: Section,
+    /// Its key.
+    pub key: String,
+}
+
+impl MalformedRecord {
+    /// Names a record.
+    pub fn new(section: Section, key: &str) -> Self {
+        Self { section, key: key.to_owned() }
+    }
+}
+
 /// Sets or deletes a record, provided that it has the expected version.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RecordEdit {
@@ -125,6 +143,11 @@ impl Records {
     pub fn list(&self, section: Section) -> impl Iterator<Item = (&str, &Record)> {
         let records = self.sections.get(&section).into_iter().flat_map(|it| &it.records);
         records.map(|(key, record)| (key.as_str(), record))
+    }
+
+    /// The section and the key of every record.
+    pub fn keys(&self) -> impl Iterator<Item = (Section, &str)> {
+        self.sections.keys().flat_map(|&section| self.list(section).map(move |it| (section, it.0)))
     }
 
     /// Returns an edit that sets a record, unless it has changed since this copy.

@@ -112,7 +112,11 @@ fn describe(records: &Records) -> Option<Value> {
 }
 
 async fn give(State(admin): Admin) -> Response {
-    json_response(StatusCode::OK, json!(describe(&admin.records().current())))
+    let records = admin.records().current();
+    match Schedule::check(&records) {
+        Ok(()) => json_response(StatusCode::OK, json!(describe(&records))),
+        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
+    }
 }
 
 async fn set(State(admin): Admin, Extension(node): Extension<Node>, body: Bytes) -> Answer {
@@ -140,6 +144,7 @@ fn without_blanks(mut request: ScheduleRequest) -> ScheduleRequest {
 }
 
 fn existing(records: &Records) -> Result<Schedule, RecordError> {
+    Schedule::check(records)?;
     Schedule::read(records).ok_or_else(|| Refused("no backups are scheduled".into()))
 }
 

@@ -18,7 +18,10 @@ pub(crate) fn routes() -> Router<AdminHandle> {
 }
 
 async fn give(State(admin): State<AdminHandle>) -> Response {
-    json_response(StatusCode::OK, json!(settings::read(&admin.records().current())))
+    match settings::read(&admin.records().current()) {
+        Ok(values) => json_response(StatusCode::OK, json!(values)),
+        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
+    }
 }
 
 async fn change(

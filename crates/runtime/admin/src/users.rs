@@ -29,7 +29,7 @@ use quorate_contracts::NodeId;
 use quorate_runtime::config::Caller;
 use quorate_runtime::level::{FIFTH_RELEASE, VERSIONS};
 use quorate_runtime::os::unix_ms;
-use quorate_runtime::records::{Issued, RecordError, Section};
+use quorate_runtime::records::{Issued, MalformedRecord, RecordError, Section};
 use quorate_runtime::users::{
     ADMIN, Certificate, Credential, Grant, GrantKind, Login, Mode, Refusal, Secrets, User, Users,
     check_name, new_access_key, new_user, put_user, read_users,
@@ -152,6 +152,9 @@ impl Call {
         let stored = records.update(|records| {
             let users = read_users(records);
             let old = users.by_name(name).map(|user| User::clone(user));
+            if old.is_none() && records.get(Section::USERS, name).is_some() {
+                return Err(MalformedRecord::new(Section::USERS, name).into());
+            }
             if let Some(node) = old.as_ref().and_then(User::host) {
                 return Err(RecordError::Refused(format!("{node} keeps this user for its host")));
             }

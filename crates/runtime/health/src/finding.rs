@@ -67,6 +67,7 @@ names! {
     Error DataUnavailable "data_unavailable",
     Error WritesRefused "writes_refused",
     Error CertificateExpired "certificate_expired",
+    Error RecordMalformed "record_malformed",
     Warning NodeDown "node_down",
     Warning NodeRejected "node_rejected",
     Warning DiskHangs "disk_hangs",

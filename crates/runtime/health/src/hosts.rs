@@ -37,6 +37,7 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     for status in cluster.answers() {
         examine_wiped(status, found);
         examine_not_started(status, found);
+        examine_records(status, found);
         found.about(services_of(status), |found| examine_disk(status, found));
         status.failures.iter().for_each(|failure| examine_failure(status, failure, found));
         found.about(services_of(status), |found| examine_serving(status, found));
@@ -122,6 +123,13 @@ fn examine_not_started<S>(status: &NodeStatus<S>, found: &mut Findings) {
     for id in &status.not_started {
         let next = format!("start it, or run `quorate node remove {}`", id.0);
         found.add(Name::NotStarted, format!("{id} has joined, but has never started"), next);
+    }
+}
+
+fn examine_records<S>(status: &NodeStatus<S>, found: &mut Findings) {
+    for cause in &status.malformed_records {
+        let next = "run the build that wrote it; until then, what depends on it is refused";
+        found.add_on(Name::RecordMalformed, status.id, ["", &format!(": {cause}")], next);
     }
 }
 

@@ -55,13 +55,15 @@ impl Lending {
         lending
     }
 
+    /// The grants stay as they are while the claims are malformed.
     fn grant(&self) {
         let own = self.budgets.plan();
         let records = self.records.current();
         let placement = self.placement.borrow().clone();
         let reserved = Instances::read(&records).reserved();
         let pool = pool(own, &placement, &reserved);
-        let mut grants = pool.grants(&Claims::read(&records));
+        let Ok(claims) = Claims::read(&records) else { return };
+        let mut grants = pool.grants(&claims);
         grants.remove(INSTANCES);
         let reserved_here = reserved.get(&self.node).copied().unwrap_or(0);
         let granted = grants.into_iter().map(|(service, Grant { bytes, most })| {
@@ -111,7 +113,7 @@ impl Lending {
         }
     }
 
-    /// Returns the new claims, if they differ.
+    /// Returns the new claims, if they differ. A malformed record hides how much memory is free.
     fn adapt(
         &self,
         records: &Records,
@@ -123,8 +125,8 @@ impl Lending {
         if self.is_worker && smallest_voter(&placement).is_none() {
             return None;
         }
-        let pool = pool(own, &placement, &Instances::read(records).reserved());
-        let old = Claims::read(records);
+        let pool = pool(own, &placement, &Instances::read_all(records).ok()?.reserved());
+        let old = Claims::read(records).ok()?;
         let mut claims = old.clone();
         let earlier = std::mem::take(excess_since);
         for (service, terms) in pool.0.iter().filter(|(name, _)| *name != INSTANCES) {
@@ -184,7 +186,7 @@ fn capacity_for_instances(
     placement: &Placement,
     service: &str,
 ) -> InstanceCapacity {
-    let claims = Claims::read(records);
+    let Ok(claims) = Claims::read(records) else { return InstanceCapacity::default() };
     let mut pool = pool(own, placement, &BTreeMap::new());
     pool.0.remove(INSTANCES);
     let holds_chain = |node| {

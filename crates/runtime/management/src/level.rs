@@ -4,7 +4,7 @@
 //! to that one as soon as it has seen them on all members. It also takes the level of any member.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_controller::levels::Level;
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::calls::{ClusterStatus, MemberClient};
 
+const FILE: &str = "level";
 /// The file in a member's data directory that holds the level. Older builds ignore it.
 pub const HOLD_FILE: &str = "hold-level";
 
@@ -25,29 +26,41 @@ pub const HOLD_FILE: &str = "hold-level";
 const ASK_AFTER: Duration = Duration::from_millis(20);
 const ASK_AFTER_MAX: Duration = Duration::from_secs(1);
 
-/// Reads the stored level, and asks the members until all have this build's level.
-pub(crate) fn start(data_dir: &DataDir, client: MemberClient) -> io::Result<ClusterLevel> {
-    let file = data_dir.path().join("level");
-    let stored = match std::fs::read_to_string(&file) {
-        Ok(text) => text.trim().parse().unwrap_or(FIRST),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => FIRST,
-        Err(error) => return Err(error),
+/// Reads the stored level, and fails unless this build knows it. `quorate format` and the first
+/// releases store none.
+pub(crate) fn stored(data_dir: &Path) -> io::Result<u32> {
+    let file = data_dir.join(FILE);
+    let bytes = match std::fs::read(&file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FIRST),
+        read => read?,
+    };
+    let file = file.display();
+    let Ok(stored @ FIRST..) = String::from_utf8_lossy(&bytes).trim().parse::<u32>() else {
+        return Err(io::Error::other(format!(
+            "{file} is damaged, so the formats in use are unknown; copy it from another node, or \
+             delete it if no newer build has run here"
+        )));
     };
     if stored > BUILD_LEVEL {
-        let file = file.display();
         return Err(io::Error::other(format!(
             "{file}: the cluster uses formats of level {stored}, and this build knows only \
                  level {BUILD_LEVEL}; run a newer build"
         )));
     }
-    let (sender, receiver) = watch::channel(stored);
+    Ok(stored)
+}
+
+/// Starts at the stored level, and asks the members until all have this build's level.
+pub(crate) fn start(data_dir: &DataDir, client: MemberClient) -> io::Result<ClusterLevel> {
+    let file = data_dir.path().join(FILE);
+    let (sender, receiver) = watch::channel(stored(data_dir.path())?);
     keep_running("cluster level", move || raise(sender.clone(), client.clone(), file.clone()));
     Ok(ClusterLevel::new(receiver))
 }
 
 /// Gives a new cluster this build's level.
-pub fn bootstrap(data_dir: &std::path::Path) -> io::Result<()> {
-    write_atomically(&data_dir.join("level"), format!("{BUILD_LEVEL}\n").as_bytes())
+pub fn bootstrap(data_dir: &Path) -> io::Result<()> {
+    write_atomically(&data_dir.join(FILE), format!("{BUILD_LEVEL}\n").as_bytes())
 }
 
 async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
@@ -55,7 +68,8 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
     let mut records = client.members.watch_records();
     announce(*level.borrow(), &client.inbox);
     while *level.borrow() < BUILD_LEVEL {
-        let mut found = Level::stored(&records.borrow_and_update()).level.min(BUILD_LEVEL);
+        let recorded = Level::stored(&records.borrow_and_update());
+        let mut found = recorded.map_or(FIRST, |it| it.level.min(BUILD_LEVEL));
         if found <= *level.borrow() {
             found = common_level(&client.cluster().await);
         }
@@ -116,5 +130,19 @@ mod tests {
             let cluster = ClusterStatus { nodes, unreachable, ..ClusterStatus::default() };
             assert_eq!(common_level(&cluster), expected, "{cluster:?}");
         }
+    }
+
+    #[test]
+    fn only_a_missing_file_stands_for_the_first_level() {
+        let directory = std::env::temp_dir().join(format!("quorate-level-{}", std::process::id()));
+        std::fs::create_dir(&directory).unwrap();
+        assert_eq!(stored(&directory).unwrap(), FIRST);
+        for (text, expected) in
+            [("4\n", Some(4)), ("999\n", None), ("9x9\n", None), ("0\n", None), ("", None)]
+        {
+            std::fs::write(directory.join(FILE), text).unwrap();
+            assert_eq!(stored(&directory).ok(), expected, "{text:?}");
+        }
+        std::fs::remove_dir_all(directory).unwrap();
     }
 }

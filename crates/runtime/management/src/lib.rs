@@ -15,7 +15,9 @@
 //! | `settings`, `lending` | the settings that are set once for the whole cluster; the pool of memory |
 //! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; stores and changes users and settings |
 //! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; learns its level; stores the entries that its groups skip |
-//! | `calls`, `authority` | calls between members; the cluster's certificate authority |
+//! | `calls` | calls between members |
+//! | `malformed` | finds the records that do not decode, and protects them |
+//! | `authority` | the cluster's certificate authority |
 
 pub mod addresses;
 pub mod authority;
@@ -24,6 +26,7 @@ pub mod calls;
 pub mod enrolment;
 mod lending;
 pub mod level;
+mod malformed;
 pub mod offline;
 mod parts;
 pub mod records;

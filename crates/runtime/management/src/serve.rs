@@ -127,6 +127,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
 pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, ServeError> {
     fit_allocator_to_limits();
     let mut data_dir = DataDir::open(&setup.config.data_dir, setup.config.node)?;
+    // Recovery writes to the log, so the formats must be known first.
+    crate::level::stored(data_dir.path())?;
     parts::check(&data_dir, !setup.config.is_worker())?;
     data_dir.discard_former_log()?;
     if setup.config.join || setup.config.is_worker() {
@@ -339,6 +341,7 @@ fn start(
         inbox: inbox.clone(),
         certificates: opened.certificates,
         users: opened.users.clone(),
+        malformed: Rc::default(),
         calls: calls.clone(),
         relay: Rc::default(),
     };

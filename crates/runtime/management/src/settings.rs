@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_controller::joining::Shape;
-use quorate_controller::stored::SETTINGS as RECORD;
-use quorate_roster::Placement;
+use quorate_controller::stored::{self, SETTINGS as RECORD};
+use quorate_roster::{MalformedRecord, Placement};
 use quorate_runtime::budget::Granted;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::DataDir;
@@ -70,24 +70,23 @@ pub struct Update {
 }
 
 impl Facts {
-    fn new(records: &Records, has_one_voter: bool) -> Self {
-        let began_alone = Shape::read(records).is_some_and(|shape| shape.voters == 1);
-        Self { values: read(records), began_alone, has_one_voter }
+    fn new(records: &Records, has_one_voter: bool) -> Result<Self, MalformedRecord> {
+        let began_alone = Shape::read(records)?.is_some_and(|shape| shape.voters == 1);
+        Ok(Self { values: read(records)?, began_alone, has_one_voter })
     }
 }
 
 /// The cluster's values.
-pub fn read(records: &Records) -> Values {
-    let record = records.get(Section::SETTINGS, RECORD);
-    record.and_then(|record| serde_json::from_slice(&record.value).ok()).unwrap_or_default()
+pub fn read(records: &Records) -> Result<Values, MalformedRecord> {
+    Ok(stored::read(records, Section::SETTINGS, RECORD)?.unwrap_or_default())
 }
 
 /// What a stopped node has last seen. If its directory cannot be read, there are no values;
 /// the node's start then reports the cause.
-pub fn stored(config: &NodeConfig) -> Facts {
+pub fn stored(config: &NodeConfig) -> Result<Facts, MalformedRecord> {
     let data_dir = DataDir::open(&config.data_dir, config.node).ok();
     let records = data_dir.and_then(|it| records::load(&it.records(), false).ok());
-    records.map(|records| Facts::new(&records, false)).unwrap_or_default()
+    Facts::new(&records.unwrap_or_default(), false)
 }
 
 /// Restarts a node that has just joined, if the cluster turns out to have settings that need it. The
@@ -99,7 +98,8 @@ pub(crate) async fn adopt_first(
     restart: Rc<Notify>,
 ) {
     let mut watch = records.watch();
-    if !watch.wait_for(|it| it.version() > 0).await.is_ok_and(|it| need_restart(&read(&it))) {
+    let is_needed = |records: &Records| read(records).is_ok_and(|values| need_restart(&values));
+    if !watch.wait_for(|it| it.version() > 0).await.is_ok_and(|it| is_needed(&it)) {
         return;
     }
     // Without the file, the next start would be the same as this one.
@@ -125,10 +125,12 @@ impl Settings {
     ) {
         let update = self.update.clone();
         let mut records = records.watch();
-        let mut known = None;
+        let mut known: Option<Facts> = None;
         let mut take_up = move |records: &Records, placement: &Placement, has_new_grants: bool| {
             let voters = placement.roster.members.values().filter(|member| member.votes);
-            let facts = Facts::new(records, voters.count() == 1);
+            // While a record is malformed, the node keeps the values that it runs with.
+            let facts = Facts::new(records, voters.count() == 1).ok().or_else(|| known.clone());
+            let Some(facts) = facts else { return };
             if known.as_ref() == Some(&facts) && !has_new_grants {
                 return;
             }
@@ -161,7 +163,7 @@ impl Settings {
     ) -> Result<Values, RecordError> {
         // An unchanged value is written too, because this node's copy may be out of date.
         let plan = |records: &Records| {
-            let before = read(records);
+            let before = read(records)?;
             let mut after = before.clone();
             after.extend(changes.clone());
             after.retain(|_, value| !value.is_null());

@@ -65,6 +65,9 @@ pub struct NodeStatus<S = Sections> {
     /// Whether an operator holds that level.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_level_held: bool,
+    /// Describes each of the cluster's records that this build cannot decode.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub malformed_records: Vec<String>,
     /// The node's role. Older builds do not report it.
     #[serde(with = "node_role")]
     pub node_role: Option<quorate_roster::Role>,

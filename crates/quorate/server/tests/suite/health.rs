@@ -108,6 +108,7 @@ fn faults_of_hosts() -> Vec<Fault> {
         (ALL, json!({ "backup_schedule": schedule(3 * 86_400, Value::Null) }), 1, "backup_failing: no scheduled backup has succeeded for 3 d"),
         (&[3], failure(true), 1, "component_down: n3: `log` is down and will restart (2 failures): a bug"),
         (&[3], failure(false), 1, "recent_failure: n3: `log` failed 5 min ago and restarted (2 failures): a bug"),
+        (&[2], json!({ "malformed_records": ["cannot read it"] }), 1, "record_malformed: n2: cannot read it"),
         (ALL, json!({ "is_level_held": true, "cluster_level": 7 }), 1, "level_held: level 7 is held"),
     ]
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use quorate_chain::{Instance, Instances};
 use quorate_contracts::NodeId;
 use quorate_redis::Slots;
-use quorate_roster::Placement;
+use quorate_roster::{MalformedRecord, Placement, Section};
 use quorate_runtime::chains::{ChainObserver, InstanceService, ReplicaSettings};
 use quorate_runtime::users::Refusals;
 use serde::{Deserialize, Serialize};
@@ -49,8 +49,9 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    pub(crate) fn of(instance: &Instance) -> Self {
-        serde_json::from_str(&instance.settings).unwrap_or_default()
+    pub(crate) fn of(name: &str, instance: &Instance) -> Result<Self, MalformedRecord> {
+        serde_json::from_str(&instance.settings)
+            .map_err(|_| MalformedRecord::new(Section::INSTANCES, name))
     }
 
     /// The limits of each replica's process.
@@ -94,8 +95,13 @@ pub(crate) struct Processes {
 }
 
 impl InstanceService for Processes {
-    fn settings(&self, name: &str, instance: &Instance, shard: usize) -> ReplicaSettings {
-        let stored = Stored::of(instance);
+    fn settings(
+        &self,
+        name: &str,
+        instance: &Instance,
+        shard: usize,
+    ) -> Result<ReplicaSettings, MalformedRecord> {
+        let stored = Stored::of(name, instance)?;
         let limits = stored.limits(instance);
         let Slots { first, last } = Slots::of_shard(shard, instance.shards.len());
         let settings = Settings {
@@ -112,7 +118,7 @@ impl InstanceService for Processes {
             ..self.default.clone()
         };
         let service = serde_json::to_vec(&settings).unwrap_or_default();
-        ReplicaSettings { memory_bytes: limits.memory_bytes, service }
+        Ok(ReplicaSettings { memory_bytes: limits.memory_bytes, service })
     }
 
     fn observer(&self, name: &str, instance: &Instance, shard: usize) -> Box<dyn ChainObserver> {
@@ -127,7 +133,8 @@ mod tests {
     #[test]
     fn the_first_format_of_the_settings_opens() {
         let settings = r#"{"maxmemory":8,"policy":"allkeys-lru","policy_version":2,"is_cluster":true,"password":"p","is_loading":true}"#;
-        let stored = Stored::of(&Instance { settings: settings.into(), ..Instance::default() });
+        let instance = Instance { settings: settings.into(), ..Instance::default() };
+        let stored = Stored::of("shop", &instance).unwrap();
         assert_eq!(serde_json::to_string(&stored).unwrap(), settings);
     }
 }

@@ -6,6 +6,7 @@ use quorate_chain::{
 };
 use quorate_contracts::NodeId;
 use quorate_redis::{POLICIES, Slots};
+use quorate_roster::MalformedRecord;
 use quorate_runtime::level::INSTANCES;
 use quorate_runtime::users::check_name;
 use serde::{Deserialize, Serialize};
@@ -81,8 +82,8 @@ pub struct DescribedShard {
 }
 
 impl Described {
-    pub(super) fn new(name: &str, instance: &Instance) -> Self {
-        let Stored { maxmemory, policy, is_cluster, is_loading, .. } = Stored::of(instance);
+    pub(super) fn new(name: &str, instance: &Instance) -> Result<Self, MalformedRecord> {
+        let Stored { maxmemory, policy, is_cluster, is_loading, .. } = Stored::of(name, instance)?;
         let describe = |(number, shard): (usize, &Shard)| {
             let Slots { first, last } = Slots::of_shard(number, instance.shards.len());
             DescribedShard {
@@ -93,7 +94,7 @@ impl Described {
                 primary: shard.primary,
             }
         };
-        Self {
+        Ok(Self {
             name: name.into(),
             maxmemory,
             policy: policy.unwrap_or_else(|| "noeviction".into()),
@@ -102,16 +103,16 @@ impl Described {
             cluster: is_cluster,
             loading: is_loading,
             shards: instance.shards.iter().enumerate().map(describe).collect(),
-        }
+        })
     }
 }
 
 impl Options {
     /// The options that create an instance again.
-    pub(super) fn of(instance: &Instance) -> Self {
+    pub(super) fn of(name: &str, instance: &Instance) -> Result<Self, MalformedRecord> {
         let Stored { maxmemory, policy, is_cluster, password, is_loading, .. } =
-            Stored::of(instance);
-        Self {
+            Stored::of(name, instance)?;
+        Ok(Self {
             maxmemory: Some(maxmemory),
             policy,
             durability: Some(instance.durability),
@@ -119,7 +120,7 @@ impl Options {
             shards: is_cluster.then_some(instance.shards.len()),
             password,
             loading: is_loading.then_some(true),
-        }
+        })
     }
 
     /// Refuses what no cluster could do.
@@ -195,7 +196,7 @@ impl Options {
         cluster: &Cluster<'_>,
     ) -> Result<(), String> {
         let mut instance = instances.live.get(name).ok_or_else(|| missing(name))?.clone();
-        let old = Self::of(&instance);
+        let old = Self::of(name, &instance).map_err(|it| it.to_string())?;
         for (what, differs) in [
             ("number of shards", self.shards.is_some() && self.shards != old.shards),
             ("durability", self.durability.is_some() && self.durability != old.durability),
@@ -208,7 +209,8 @@ impl Options {
                 ));
             }
         }
-        self.apply(Stored::of(&instance), &mut instance, cluster)?;
+        let stored = Stored::of(name, &instance).map_err(|it| it.to_string())?;
+        self.apply(stored, &mut instance, cluster)?;
         admit(name, instance, instances, cluster)
     }
 

@@ -28,7 +28,7 @@ use quorate_redis::DEFAULT_INSTANCE;
 use quorate_runtime::chains::InstanceChains;
 use quorate_runtime::level::{ClusterLevel, INSTANCES};
 use quorate_runtime::os::random_u64;
-use quorate_runtime::records::RecordError;
+use quorate_runtime::records::{MalformedRecord, RecordError};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::users::BACKUP;
 use serde_json::{Value, json};
@@ -75,6 +75,12 @@ impl From<RecordError> for Error {
     }
 }
 
+impl From<MalformedRecord> for Error {
+    fn from(record: MalformedRecord) -> Self {
+        refused(record)
+    }
+}
+
 fn invalid(cause: impl ToString) -> Error {
     Error(StatusCode::BAD_REQUEST, cause.to_string())
 }
@@ -109,14 +115,17 @@ fn private(body: Value) -> Response {
     ([(header::CACHE_CONTROL, "no-store")], json_response(StatusCode::OK, body)).into_response()
 }
 
-fn describe(name: &str, instance: &Instance) -> Response {
-    private(
-        json!({ "instance": Described::new(name, instance), "password": Stored::of(instance).password }),
-    )
+fn describe(name: &str, instance: &Instance) -> Answer {
+    let password = Stored::of(name, instance)?.password;
+    Ok(private(json!({ "instance": Described::new(name, instance)?, "password": password })))
 }
 
+/// Looks up an instance whose record and settings can be read.
 fn find(instances: &Instances, name: &str) -> Result<Instance, Error> {
-    instances.live.get(name).cloned().ok_or_else(|| Error(StatusCode::NOT_FOUND, missing(name)))
+    let instance =
+        instances.get(name)?.ok_or_else(|| Error(StatusCode::NOT_FOUND, missing(name)))?;
+    Stored::of(name, instance)?;
+    Ok(instance.clone())
 }
 
 fn read_options(name: &str, body: &[u8]) -> Result<Options, Error> {
@@ -131,20 +140,23 @@ fn read_options(name: &str, body: &[u8]) -> Result<Options, Error> {
     options.check(name).map(|()| options).map_err(invalid)
 }
 
-async fn list(State(admin): State<AdminHandle>) -> Response {
-    let instances = Instances::read(&admin.records().current());
+async fn list(State(admin): State<AdminHandle>) -> Answer {
+    let instances = Instances::read_all(&admin.records().current())?;
     let all = instances.live.iter().map(|(name, instance)| Described::new(name, instance));
-    json_response(StatusCode::OK, json!(Vec::from_iter(all)))
+    Ok(json_response(StatusCode::OK, json!(all.collect::<Result<Vec<_>, _>>()?)))
 }
 
-async fn list_for_backup(State(admin): State<AdminHandle>) -> Response {
-    let instances = Instances::read(&admin.records().current());
-    let entry = |(name, it): (&String, &Instance)| json!({ "name": name, "options": Options::of(it), "shards": it.shards.len() });
-    private(instances.live.iter().map(entry).collect())
+async fn list_for_backup(State(admin): State<AdminHandle>) -> Answer {
+    let mut all = Vec::new();
+    for (name, instance) in Instances::read_all(&admin.records().current())?.live {
+        let options = Options::of(&name, &instance)?;
+        all.push(json!({ "name": name, "options": options, "shards": instance.shards.len() }));
+    }
+    Ok(private(all.into()))
 }
 
 async fn password(State(admin): State<AdminHandle>, Path(name): Path<String>) -> Answer {
-    Ok(describe(&name, &find(&Instances::read(&admin.records().current()), &name)?))
+    describe(&name, &find(&Instances::read(&admin.records().current()), &name)?)
 }
 
 async fn create(State(admin): State<AdminHandle>, Path(name): Path<String>, body: Bytes) -> Answer {
@@ -161,7 +173,7 @@ async fn change(State(admin): State<AdminHandle>, Path(name): Path<String>, body
             .change(|instances, cluster| options.change(&name, instances, cluster))
             .await?;
         tracing::info!(name, "changed a Redis instance");
-        Ok(describe(&name, &find(&manager.chains.current(), &name)?))
+        describe(&name, &find(&manager.chains.current(), &name)?)
     })
     .await
 }
@@ -173,7 +185,7 @@ async fn delete(State(admin): State<AdminHandle>, Path(name): Path<String>) -> A
         let deleted = manager
             .chains
             .change(|instances, _| instances.delete(&name).ok_or_else(|| missing(&name)));
-        let instance = Described::new(&name, &deleted.await?);
+        let instance = Described::new(&name, &deleted.await?)?;
         tracing::info!(name, "deleted a Redis instance");
         Ok(json_response(StatusCode::OK, json!({ "instance": instance })))
     })
@@ -224,6 +236,6 @@ impl Manager {
             .change(|instances, cluster| options.create(name, id, instances, cluster))
             .await?;
         tracing::info!(name, "created a Redis instance");
-        Ok(describe(name, &find(&self.chains.current(), name)?))
+        describe(name, &find(&self.chains.current(), name)?)
     }
 }

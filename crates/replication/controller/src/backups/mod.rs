@@ -9,19 +9,19 @@
 mod runner;
 
 use quorate_contracts::NodeId;
-use quorate_roster::{RecordEdit, Records, Section};
+use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
 use quorate_users::digest;
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal;
-use crate::stored::{put, read};
+use crate::stored::{put, read, usable};
 
 pub use runner::{CLAIM_EXPIRES, Outcome, Runner, Step};
 
 /// The key of the [`Schedule`] in [`Section::BACKUPS`].
-const SCHEDULE: &str = "schedule";
+pub(crate) const SCHEDULE: &str = "schedule";
 /// The key of the [`Target`] in [`Section::KEYS`], which neither workers nor backups get.
-const TARGET: &str = "backup target";
+pub(crate) const TARGET: &str = "backup target";
 /// The record in [`Section::BACKUPS`] with the id of the recovery secret, while backups keep the authority.
 pub const RECOVERY_ID: &str = "recovery secret";
 
@@ -92,7 +92,7 @@ pub struct Target {
 impl Target {
     /// Reads it from a member's records.
     pub fn read(records: &Records) -> Option<Self> {
-        read(records, Section::KEYS, TARGET)
+        usable(records, Section::KEYS, TARGET)
     }
 }
 
@@ -202,6 +202,7 @@ impl ScheduleRequest {
         }
         let Self { repository, every_s, at_s, keep, limit_rate, password, s3 } = self.clone();
         let target = Target { repository: repository.clone(), password, s3 };
+        Schedule::check(records)?;
         let old = Schedule::read(records).unwrap_or_default();
         let endpoint = |it: &Target| it.s3.as_ref().map(|s3| s3.endpoint.clone());
         let is_same =
@@ -232,7 +233,13 @@ impl ScheduleRequest {
 impl Schedule {
     /// Reads it from the records of any node.
     pub fn read(records: &Records) -> Option<Self> {
-        read(records, Section::BACKUPS, SCHEDULE).filter(|it: &Self| it.every_s > 0)
+        usable(records, Section::BACKUPS, SCHEDULE).filter(|it: &Self| it.every_s > 0)
+    }
+
+    /// Fails if the schedule or its target is malformed. No backup is taken then.
+    pub fn check(records: &Records) -> Result<(), MalformedRecord> {
+        read::<Self>(records, Section::BACKUPS, SCHEDULE)?;
+        read::<Target>(records, Section::KEYS, TARGET).map(drop)
     }
 
     fn store(&self, records: &Records) -> RecordEdit {

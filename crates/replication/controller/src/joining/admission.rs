@@ -1,12 +1,13 @@
 //! Admits a node, and removes the dead one that it replaces.
 
 use quorate_contracts::NodeId;
-use quorate_roster::{Change, Edit, List, RecordEdit, Role, TableEdit};
+use quorate_roster::{Change, Edit, List, RecordEdit, Role, Section, TableEdit};
 use serde::{Deserialize, Serialize};
 
-use super::{Applicant, Enrolled, Invitation, JoinRole, TokenKey, last_id};
+use super::{Applicant, Enrolled, Invitation, JoinRole, Shape, TokenKey, last_id};
 use crate::Refusal::{Denied, NotYet, Refused};
 use crate::guard::{Loss, may_lose};
+use crate::schema::check_section;
 use crate::{Refusal, Survey, View};
 
 /// The dead node whose place a new one takes.
@@ -50,6 +51,8 @@ pub fn admit(view: View<'_>, application: &Application) -> Result<Admitted, Refu
     if placement.table.nodes.is_empty() {
         return Err(NotYet("the node has not caught up yet".into()));
     }
+    check_section(records, Section::NODES)?;
+    Shape::wanted(records)?;
     let known = Enrolled::all(records).find(|it| it.1.applicant.public_key == applicant.public_key);
     let (node, role, used) = match known {
         Some((node, Enrolled { pending: Some(role), .. })) if placement.role(node).is_none() => {
@@ -58,7 +61,7 @@ pub fn admit(view: View<'_>, application: &Application) -> Result<Admitted, Refu
         Some((node, _)) => return Err(Refused(format!("node {} has this key", node.0))),
         None => {
             let (role, used) = Invitation::redeem(records, token, view.unix_s)?;
-            let id = placement.addresses().keys().map(|it| it.0).fold(last_id(records), u64::max);
+            let id = placement.addresses().keys().map(|it| it.0).fold(last_id(records)?, u64::max);
             (NodeId(id + 1), role, Some(used))
         }
     };
@@ -103,7 +106,7 @@ fn find_replaced(
     }
     match replaced {
         Some(node) if addresses.contains_key(&node) => Ok(Some(node)),
-        Some(NodeId(id)) if id > last_id(view.records) || id == 0 => {
+        Some(NodeId(id)) if id > last_id(view.records)? || id == 0 => {
             Err(Refused(format!("the cluster has no node {id}")))
         }
         // It is gone already, perhaps after an earlier attempt.

@@ -1,11 +1,11 @@
 //! What the cluster knows about a token.
 
-use quorate_roster::{RecordEdit, Records, Section};
+use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
 use quorate_users::MEMBERS;
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal;
-use crate::stored::{put, read, users};
+use crate::stored::{put, read, usable, users};
 
 /// How long a spent or expired token is kept, so that a refusal can name the cause.
 const KEPT_S: u64 = 86_400;
@@ -81,7 +81,7 @@ impl Invitation {
     }
 
     /// Reads a token's record.
-    pub fn read(records: &Records, id: &str) -> Option<Self> {
+    pub fn read(records: &Records, id: &str) -> Result<Option<Self>, MalformedRecord> {
         read(records, Section::TOKENS, id)
     }
 
@@ -97,7 +97,7 @@ impl Invitation {
         now_s: u64,
     ) -> Result<(JoinRole, RecordEdit), Refusal> {
         let denied = |cause: &str| Refusal::Denied(cause.to_owned());
-        let found = Self::read(records, &token.id).filter(|it| it.key == token.digest);
+        let found = Self::read(records, &token.id)?.filter(|it| it.key == token.digest);
         let found = found.ok_or_else(|| denied("the token is revoked, or unknown here"))?;
         found.check(records, now_s).map_err(denied)?;
         let used = Self { uses: found.uses.map(|uses| uses - 1), ..found };
@@ -119,6 +119,6 @@ impl Invitation {
 
     fn all(records: &Records) -> impl Iterator<Item = (&str, Self)> {
         let all = records.list(Section::TOKENS);
-        all.filter_map(|(id, it)| Some((id, serde_json::from_slice(&it.value).ok()?)))
+        all.filter_map(|(id, _)| Some((id, usable(records, Section::TOKENS, id)?)))
     }
 }

@@ -13,17 +13,17 @@ mod invitations;
 pub(crate) mod settling;
 
 use quorate_contracts::{ClusterId, NodeId};
-use quorate_roster::{RecordEdit, Records, Section};
+use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
 use serde::{Deserialize, Serialize};
 
-use crate::stored::{put, read, voters_setting};
+use crate::stored::{put, read, usable, voters_setting};
 
 pub use admission::{Admitted, Application, Replaces, admit, removal};
 pub use invitations::{Invitation, JoinRole, Terms, TokenKey};
 pub use settling::{awaited, dismissal};
 
 /// The record of the highest id so far. No id is given out twice.
-const LAST_ID: &str = "last";
+pub(crate) const LAST_ID: &str = "last";
 
 /// What `init` has chosen for all nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -35,17 +35,18 @@ pub struct Shape {
 }
 
 impl Shape {
-    const KEY: &str = "shape";
+    pub(crate) const KEY: &str = "shape";
 
     /// Reads it.
-    pub fn read(records: &Records) -> Option<Self> {
+    pub fn read(records: &Records) -> Result<Option<Self>, MalformedRecord> {
         read(records, Section::TRUST, Self::KEY)
     }
 
     /// Reads it, with the setting `voters` in place of what `init` has chosen.
-    pub fn wanted(records: &Records) -> Option<Self> {
-        let shape = Self::read(records)?;
-        Some(Self { voters: voters_setting(records).unwrap_or(shape.voters), ..shape })
+    pub fn wanted(records: &Records) -> Result<Option<Self>, MalformedRecord> {
+        let voters = voters_setting(records)?;
+        Ok(Self::read(records)?
+            .map(|shape| Self { voters: voters.unwrap_or(shape.voters), ..shape }))
     }
 
     /// The edit that stores it.
@@ -80,15 +81,15 @@ pub struct Enrolled {
 }
 
 impl Enrolled {
-    /// Reads a node's record.
+    /// Reads a node's record. Without a usable one, the node can neither renew nor move.
     pub fn read(records: &Records, node: NodeId) -> Option<Self> {
-        read(records, Section::NODES, &node.0.to_string())
+        usable(records, Section::NODES, &node.0.to_string())
     }
 
-    /// Reads all of them.
+    /// Reads all usable ones.
     pub fn all(records: &Records) -> impl Iterator<Item = (NodeId, Self)> {
-        records.list(Section::NODES).filter_map(|(id, record)| {
-            Some((NodeId(id.parse().ok()?), serde_json::from_slice(&record.value).ok()?))
+        records.list(Section::NODES).filter_map(|(id, _)| {
+            Some((NodeId(id.parse().ok()?), usable(records, Section::NODES, id)?))
         })
     }
 
@@ -102,11 +103,11 @@ impl Enrolled {
     }
 }
 
-fn last_id(records: &Records) -> u64 {
-    read(records, Section::NODES, LAST_ID).unwrap_or(0)
+fn last_id(records: &Records) -> Result<u64, MalformedRecord> {
+    Ok(read(records, Section::NODES, LAST_ID)?.unwrap_or(0))
 }
 
 /// An edit that changes nothing, but conflicts with every admission that this copy lacks.
-pub(crate) fn fence(records: &Records) -> RecordEdit {
-    put(records, Section::NODES, LAST_ID, &last_id(records))
+pub(crate) fn fence(records: &Records) -> Result<RecordEdit, MalformedRecord> {
+    Ok(put(records, Section::NODES, LAST_ID, &last_id(records)?))
 }

@@ -27,10 +27,11 @@ enum Due {
     Revoke,
 }
 
-/// Returns what remains to be done for a node. `voters` is the wanted number of them.
-fn due(view: View<'_>, node: NodeId, enrolled: &Enrolled, voters: usize) -> Option<Due> {
+/// Returns what remains to be done for a node. `voters` is the wanted number of them, unless
+/// its record is malformed.
+fn due(view: View<'_>, node: NodeId, enrolled: &Enrolled, voters: Option<usize>) -> Option<Due> {
     let placement = view.placement;
-    let is_needed = placement.roster.voters().len() < voters;
+    let is_needed = Some(placement.roster.voters().len()) < voters;
     Some(match (placement.role(node), enrolled.pending) {
         // A recovery has given it up, and it may come back.
         (None, _) if enrolled.cluster != view.cluster => return None,
@@ -42,14 +43,14 @@ fn due(view: View<'_>, node: NodeId, enrolled: &Enrolled, voters: usize) -> Opti
         (None, _) => Due::Revoke,
         (Some(_), None) if enrolled.cluster == view.cluster => return None,
         (Some(Role::Voter), _) | (Some(_), None | Some(JoinRole::Worker)) => Due::Settle,
-        _ if placement.table.promotion.is_some() => Due::Wait,
+        _ if placement.table.promotion.is_some() || voters.is_none() => Due::Wait,
         (Some(Role::Worker), Some(role)) if role == JoinRole::Voter || is_needed => Due::Promote,
         _ => Due::Settle,
     })
 }
 
 fn all_due(view: View<'_>) -> impl Iterator<Item = (NodeId, Enrolled, Due)> {
-    let voters = Shape::wanted(view.records).map_or(0, |shape| shape.voters);
+    let voters = Shape::wanted(view.records).ok().map(|it| it.map_or(0, |shape| shape.voters));
     Enrolled::all(view.records).filter_map(move |(node, enrolled)| {
         let due = due(view, node, &enrolled, voters)?;
         Some((node, enrolled, due))

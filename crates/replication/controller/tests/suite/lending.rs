@@ -78,7 +78,7 @@ fn a_claim_from_larger_hosts_leaves_the_floors() {
     let stored =
         r#"{"a":{"bytes":9000,"promised":0,"keeps_share":false,"borrows":true},"b":{},"c":{}}"#;
     records.apply(vec![records.put(Section::MEMORY, "claims", stored)]).unwrap();
-    assert_eq!(grants(&Claims::read(&records)), [850, 100, 50]);
+    assert_eq!(grants(&Claims::read(&records).unwrap()), [850, 100, 50]);
 }
 
 #[test]
@@ -89,18 +89,18 @@ fn leaders_with_stale_records_never_spend_the_same_bytes() {
         let mut versions = vec![Records::default()];
         for _ in 0..100 {
             let mut records = versions[versions.len() - 1].clone();
-            let before = Claims::read(&records);
+            let before = Claims::read(&records).unwrap();
             let seen = &versions[versions.len().saturating_sub(1 + random.below(3) as usize)];
             let service = SERVICES[random.below(3) as usize];
             let may_fall = random.below(4) == 0;
             let request = if random.below(4) == 0 { UNUSED } else { request(random.below(1_000)) };
-            let mut claims = Claims::read(seen);
+            let mut claims = Claims::read(seen).unwrap();
             pool().claim(&mut claims, service, request, may_fall);
             if records.apply(vec![claims.put(seen)]).is_err() {
                 continue;
             }
             let old = pool().grants(&before);
-            let new = pool().grants(&Claims::read(&records));
+            let new = pool().grants(&Claims::read(&records).unwrap());
             assert!(new.values().map(|it| it.bytes).sum::<u64>() <= 1_000, "seed {seed}: {new:?}");
             assert!(pool().0.iter().all(|(name, it)| new[name].bytes >= it.floor), "seed {seed}");
             let fair = request.bytes.min(old[service].most);

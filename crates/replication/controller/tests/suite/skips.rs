@@ -46,7 +46,7 @@ fn proposed(mut cluster: Cluster, give_up: &[u64]) -> Cluster {
 }
 
 fn state(cluster: &Cluster) -> Option<Skip> {
-    cluster.survey(|survey| skips::all(survey.view).get(&GROUP)?.get(&ENTRY).copied())
+    cluster.survey(|survey| skips::all(survey.view).unwrap().get(&GROUP)?.get(&ENTRY).copied())
 }
 
 #[test]

@@ -65,5 +65,8 @@ async fn history(
 async fn described_settings(State(Dashboard { admin, .. }): State<Dashboard>) -> Answer {
     let describe = admin.ask(TIMEOUT, async |node| node.settings.describe).await?;
     let own = admin.status().await?.settings;
-    Ok(json_response(StatusCode::OK, describe(&settings::read(&admin.records().current()), &own)))
+    Ok(match settings::read(&admin.records().current()) {
+        Ok(values) => json_response(StatusCode::OK, describe(&values, &own)),
+        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
+    })
 }

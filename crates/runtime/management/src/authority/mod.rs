@@ -25,8 +25,9 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_controller::rotation::Issuers;
-use quorate_controller::stored::{put, read, users};
-use quorate_roster::{RecordEdit, Records, Section, node_name};
+use quorate_controller::schema::check_section;
+use quorate_controller::stored::{put, read, usable, users};
+use quorate_roster::{MalformedRecord, RecordEdit, Records, Section, node_name};
 use quorate_runtime::members::revocation::issuer_of;
 use quorate_runtime::records::Issued;
 use quorate_runtime::tls::{common_name, fingerprint};
@@ -64,7 +65,7 @@ pub struct Trust {
 impl Trust {
     /// Reads it from the records of any node.
     pub fn read(records: &Records) -> Option<Self> {
-        read(records, Section::TRUST, KEY)
+        usable(records, Section::TRUST, KEY)
     }
 }
 
@@ -121,7 +122,12 @@ impl Authority {
 
     /// Reads it from a member's records.
     pub fn read(records: &Records) -> Option<Self> {
-        Some(Self { trust: Trust::read(records)?, signers: read(records, Section::KEYS, KEY)? })
+        Some(Self { trust: Trust::read(records)?, signers: usable(records, Section::KEYS, KEY)? })
+    }
+
+    /// Fails if one of its records is malformed.
+    pub(crate) fn check_stored(records: &Records) -> Result<(), MalformedRecord> {
+        check_record(records, Section::TRUST, KEY).and(check_record(records, Section::KEYS, KEY))
     }
 
     /// The edits that store it.
@@ -231,6 +237,7 @@ impl Authority {
         let mut back = Self::of(former.clone(), self.trust.generation + 1, self.trust.lifetime_s);
         // A CA with pathlen:0 has certified nothing, so the users of the other one need it trusted.
         let abandoned = self.fingerprint();
+        check_section(records, Section::USERS).map_err(io::Error::other)?;
         if users(records).flat_map(|user| user.credentials).any(|it| it.issuer == abandoned) {
             back.trust.clients += &self.signers.clients.certificate;
         }
@@ -243,6 +250,20 @@ impl Authority {
         let revoke =
             |ca: CertificateDer<'_>| Some(records.put(Section::REVOKED, &issuer_of(&ca)?, ""));
         all.skip(1).filter_map(revoke).collect()
+    }
+}
+
+/// Checks that a record decodes, if it is one of the authority's.
+pub(crate) fn check_record(
+    from: &Records,
+    section: Section,
+    key: &str,
+) -> Result<(), MalformedRecord> {
+    match (section, key) {
+        (Section::TRUST, KEY) => read::<Trust>(from, section, key).map(drop),
+        (Section::KEYS, KEY) => read::<Signers>(from, section, key).map(drop),
+        (Section::KEYS, recovery::KEY) => read::<RecoveryKey>(from, section, key).map(drop),
+        _ => Ok(()),
     }
 }
 

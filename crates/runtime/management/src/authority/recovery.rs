@@ -14,7 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_contracts::hex;
 use quorate_controller::backups::{RECOVERY_ID, keeps_authority};
-use quorate_controller::stored::{put, read};
+use quorate_controller::stored::{put, read, usable};
 use quorate_roster::{RecordEdit, Records, Section};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
@@ -24,7 +24,7 @@ use super::{Authority, Signer, Signers, Trust};
 
 const PREFIX: &str = "quorate-recovery-1-";
 /// The key's record in [`Section::KEYS`].
-const KEY: &str = "recovery key";
+pub(super) const KEY: &str = "recovery key";
 /// The record in [`Section::BACKUPS`] that only a backup has: an id, a nonce, and the sealed [`SavedAuthority`].
 const SEALED: &str = "sealed authority";
 const ID_BYTES: usize = 8;
@@ -97,7 +97,7 @@ impl RecoveryKey {
 
     /// The id of the secret that backups are sealed to, if they keep the authority. Any node knows it.
     pub fn id_in_use(records: &Records) -> Option<String> {
-        read(records, Section::BACKUPS, RECOVERY_ID)
+        usable(records, Section::BACKUPS, RECOVERY_ID)
     }
 
     /// The edits that make backups keep the authority.
@@ -116,7 +116,9 @@ impl RecoveryKey {
         if !keeps_authority(cluster) {
             return Ok(());
         }
-        let stored = read::<Self>(cluster, Section::KEYS, KEY).zip(Authority::read(cluster));
+        Authority::check_stored(cluster).map_err(io::Error::other)?;
+        let key = read::<Self>(cluster, Section::KEYS, KEY).map_err(io::Error::other)?;
+        let stored = key.zip(Authority::read(cluster));
         let (key, authority) =
             stored.ok_or_else(|| io::Error::other("only a voter can save the authority"))?;
         let nonce = random::<NONCE_LEN>()?;

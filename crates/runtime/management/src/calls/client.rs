@@ -92,6 +92,7 @@ pub struct MemberClient {
     pub inbox: Inbox,
     pub(crate) certificates: Certificates,
     pub(crate) users: UserWatch,
+    pub(crate) malformed: Rc<crate::malformed::Scan>,
     pub(crate) calls: RequestQueue<calls::CallInput>,
     /// A connected voter, unless this node is one.
     pub(crate) relay: Rc<Cell<Option<NodeId>>>,
@@ -104,12 +105,13 @@ impl MemberClient {
         status.backup_schedule = calls::schedule_status(&self.members.records());
         let expiries = self.announced_expiries();
         let records = self.members.records();
+        status.malformed_records.extend(self.malformed.find(&records));
         let finished = records.get(Section::BACKUPS, BACKUP_FINISHED);
         Some(NodeStatus {
             certificates: self.certificates.status(),
             expiries,
-            is_level_held: Level::stored(&records).is_held,
-            voters_wanted: Shape::wanted(&records).map(|shape| shape.voters),
+            is_level_held: Level::stored(&records).is_ok_and(|it| it.is_held),
+            voters_wanted: Shape::wanted(&records).ok().flatten().map(|shape| shape.voters),
             backed_up_unix_s: finished.and_then(|it| str::from_utf8(&it.value).ok()?.parse().ok()),
             not_started: awaited(&self.members.placement(), &records),
             failures: supervision::failures(),

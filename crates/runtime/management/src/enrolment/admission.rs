@@ -81,7 +81,7 @@ impl Enrolment {
         Ok(Welcome {
             cluster: known.view().cluster,
             node,
-            shape: Shape::wanted(&records).ok_or_else(not_ready)?,
+            shape: Shape::wanted(&records)?.ok_or_else(not_ready)?,
             voters: voters(&self.placement()),
             certificates,
         })

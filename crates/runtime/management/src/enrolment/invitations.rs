@@ -15,7 +15,7 @@ const ADDRESSES_MAX: usize = 3;
 /// The answer to `GET /authority`: the CAs, and a proof for the holder of the token with this id.
 pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Value> {
     let Trust { clients, parents, generation, .. } = Trust::read(records)?;
-    let invitation = token.and_then(|id| Invitation::read(records, id));
+    let invitation = token.and_then(|id| Invitation::read(records, id).ok()?);
     let proof = invitation.map(|it| prove(&it.key, &clients));
     Some(json!({ "ca": clients, "parents": parents, "generation": generation, "proof": proof }))
 }

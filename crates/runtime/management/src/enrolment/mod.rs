@@ -39,7 +39,7 @@ use std::sync::Arc;
 
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_controller::{Refusal, RunId};
-use quorate_roster::{NotChanged, Placement};
+use quorate_roster::{MalformedRecord, NotChanged, Placement};
 use quorate_runtime::address::reachable;
 use quorate_runtime::catalog::ADMIN;
 use quorate_runtime::config::NodeConfig;
@@ -89,6 +89,12 @@ impl From<NotChanged> for EnrolError {
             NotChanged::InProgress | NotChanged::NoQuorum => Self::Unavailable(reason.to_string()),
             _ => RecordError::from(reason).into(),
         }
+    }
+}
+
+impl From<MalformedRecord> for EnrolError {
+    fn from(record: MalformedRecord) -> Self {
+        Self::Refused(record.to_string())
     }
 }
 
@@ -200,6 +206,7 @@ impl Enrolment {
             return Err(EnrolError::Unavailable(cause));
         }
         let records = self.records.current();
+        Authority::check_stored(&records)?;
         Ok((records.clone(), Authority::read(&records).ok_or_else(not_ready)?))
     }
 

@@ -18,7 +18,9 @@ const MAGIC: &[u8; 8] = b"QRTRECS1";
 /// memory. Without its loan, a restored cache would evict keys.
 pub fn for_backup(records: &Records) -> io::Result<Option<File>> {
     let mut kept = vec![Section::USERS, Section::SETTINGS];
-    kept.extend(Claims::read(records).has_loans().then_some(Section::MEMORY));
+    // Malformed claims may hold a loan, so they are saved as they are.
+    let has_no_loans = Claims::read(records).is_ok_and(|it| !it.has_loans());
+    kept.extend((!has_no_loans).then_some(Section::MEMORY));
     if kept.iter().all(|section| records.list(*section).next().is_none()) {
         return Ok(None);
     }

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 
 use crate::authority::Authority;
 use crate::calls::{Handler, MemberClient, MemberRequest};
+use crate::malformed::check_edits;
 
 /// Longer than a member waits for a majority.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
@@ -53,6 +54,11 @@ impl RecordsDriver {
         let reached = tokio::time::timeout(CATCH_UP, self.level.reached(USERS_AND_OBJECTS));
         let cause = "not every voter and learner has been seen with a build that supports this";
         reached.await.map_err(|_| Refused(cause.into()))?;
+        let records = self.client.members.records();
+        match &request {
+            Request::Commit(edits) => check_edits(&records, edits)?,
+            Request::IssueUser(..) => Authority::check_stored(&records)?,
+        }
         match request {
             _ if self.is_worker => self.forward(&request).await,
             Request::Commit(edits) => {
@@ -61,8 +67,7 @@ impl RecordsDriver {
             Request::IssueUser(name, lifetime_s) => {
                 let cause = "this node has no certificate authority: it has not caught up yet, or \
                              `quorate init` did not create the cluster";
-                let authority = Authority::read(&self.client.members.records());
-                let authority = authority.ok_or_else(|| Refused(cause.into()))?;
+                let authority = Authority::read(&records).ok_or_else(|| Refused(cause.into()))?;
                 let issued = authority.issue_user(&name, Duration::from_secs(lifetime_s));
                 issued.map(Some).map_err(|error| Refused(error.to_string()))
             }

@@ -65,12 +65,13 @@ impl Roles {
         }
     }
 
+    /// A malformed setting may forbid replacements, so it allows none.
     fn delay(&self, view: View<'_>) -> Option<Duration> {
-        let in_table = view.placement.table.settings.get(DELAY_KEY);
-        let setting = in_table.and_then(|text| serde_json::from_str(text).ok());
-        let setting = setting.or_else(|| settings::read(view.records).remove(DELAY_KEY));
-        let setting = setting.and_then(|value| ReplaceDeadVoters::deserialize(value).ok());
-        setting.map_or(self.delay, ReplaceDeadVoters::delay)
+        let setting = match view.placement.table.settings.get(DELAY_KEY) {
+            Some(text) => Some(serde_json::from_str(text).ok()?),
+            None => settings::read(view.records).ok()?.remove(DELAY_KEY),
+        };
+        setting.map_or(self.delay, |value| ReplaceDeadVoters::deserialize(value).ok()?.delay())
     }
 
     async fn lead(&self, controller: &mut Controller) -> Option<()> {

@@ -41,6 +41,7 @@ use serde::Serialize;
 
 use crate::calls::{CallResult, Handler, MemberClient, MemberRequest};
 use crate::level::HOLD_FILE;
+use crate::malformed::check_edits;
 use crate::settings::Settings;
 
 pub use operations::{Operation, OperationError, RestartProgress, RoleList};
@@ -140,6 +141,11 @@ impl Roles {
 
     /// Proposes a change, and waits until this node has applied it.
     pub(crate) async fn propose(&self, change: Change) -> Result<(), NotChanged> {
+        if let Edit::Records(edits) = &change.edit {
+            let cause = "this build cannot read the record to change; see `quorate status`";
+            check_edits(&self.node.client.members.records(), edits)
+                .map_err(|_| NotChanged::Refused(cause))?;
+        }
         match change.edit {
             Edit::Records(_) | Edit::Table(_) => self.node.membership.commit(change).await,
             _ => self.node.membership.carry_out(change).await.map(drop),

@@ -82,8 +82,12 @@ impl Roles {
             records.mark_unchanged();
             let known = self.knowledge();
             let mut next = own.stored.borrow().clone();
-            let version = known.view().records.version();
-            next.follow(version, skips::all(known.view()));
+            // While a record is malformed, the stored skips stay in force.
+            let mut version = own.delivered.get();
+            if let Ok(all) = skips::all(known.view()) {
+                version = known.view().records.version();
+                next.follow(version, all);
+            }
             next.system_stuck_at = *stuck_at.borrow_and_update();
             if let Err(error) = self.store_skips(next).await {
                 if !std::mem::replace(&mut has_failed, true) {
@@ -161,7 +165,7 @@ impl Roles {
 
     /// The skip of an index in the records.
     fn recorded(&self, group: GroupId, index: LogIndex) -> Option<(EntryId, Skip)> {
-        let skips = skips::all(self.knowledge().view()).remove(&group)?;
+        let skips = skips::all(self.knowledge().view()).ok()?.remove(&group)?;
         skips.into_iter().find(|(entry, _)| entry.index == index)
     }
 }

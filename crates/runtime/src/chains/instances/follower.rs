@@ -171,14 +171,18 @@ impl Follower {
 
     /// Starts and ends supervisors, and passes changed settings to the processes.
     fn follow_records(&mut self) {
-        self.own().set_shares_ports(!self.instances.live.is_empty());
+        self.own().set_shares_ports(!self.instances.is_empty());
         let mut earlier = self.chains.chain.named.take();
+        let mut malformed = Vec::new();
         for (name, instance) in &self.instances.live {
             for (number, shard) in instance.shards.iter().enumerate() {
+                let Ok(settings) = self.service.settings(name, instance, number) else {
+                    malformed.push(name.clone());
+                    break;
+                };
                 let chain = instance.chain(name, number);
                 let new = || self.supervise(name, instance, number);
                 let supervisor = earlier.remove(&chain).unwrap_or_else(new);
-                let settings = self.service.settings(name, instance, number);
                 let limits = ChainLimits {
                     memory_bytes: settings.memory_bytes,
                     settings: settings.service,
@@ -189,6 +193,7 @@ impl Follower {
                 self.chains.chain.named.borrow_mut().insert(chain, supervisor);
             }
         }
+        malformed.iter().for_each(|name| self.instances.set_aside(name));
         earlier.values().for_each(|supervisor| supervisor.abandon());
         let service = self.own().name.name;
         for chain in self.unclaimed.extract_if(.., |chain| self.instances.is_deleted(chain)) {
@@ -324,5 +329,6 @@ impl Hosted<Shared> for Follower {
 impl Administered for Follower {
     fn report(&self, status: &mut NodeStatus) {
         self.supervisors().iter().for_each(|supervisor| supervisor.report(status));
+        status.malformed_records.extend(self.instances.malformed().map(|it| it.to_string()));
     }
 }

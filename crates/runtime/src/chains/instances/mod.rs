@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use super::{Chain, ChainObserver};
 use crate::budget::{Budgets, InstanceCapacity};
 use crate::members::{Connector, Lane};
-use crate::records::{ClusterRecords, RecordError, Records};
+use crate::records::{ClusterRecords, MalformedRecord, RecordError, Records};
 use crate::service::StartContext;
 use follower::Follower;
 pub(super) use lane::Purpose;
@@ -33,7 +33,12 @@ pub(super) use lane::Purpose;
 /// What a service decides for its instances' replicas.
 pub trait InstanceService {
     /// The settings of a shard's process. They are asked for again whenever the instance changes.
-    fn settings(&self, name: &str, instance: &Instance, shard: usize) -> ReplicaSettings;
+    fn settings(
+        &self,
+        name: &str,
+        instance: &Instance,
+        shard: usize,
+    ) -> Result<ReplicaSettings, MalformedRecord>;
 
     /// The part of a shard's replica that stays in the node.
     fn observer(&self, name: &str, instance: &Instance, shard: usize) -> Box<dyn ChainObserver>;
@@ -79,7 +84,7 @@ impl Chain {
         service: impl InstanceService + 'static,
     ) -> InstanceChains {
         let instances = Instances::read(&node.records.current());
-        self.supervisor.set_shares_ports(!instances.live.is_empty());
+        self.supervisor.set_shares_ports(!instances.is_empty());
         let chains = InstanceChains {
             chain: self.clone(),
             connector: lane::open(node, lane, self.clone()),
@@ -116,7 +121,7 @@ impl InstanceChains {
         edit: impl Fn(&mut Instances, &Cluster<'_>) -> Result<T, String>,
     ) -> Result<T, RecordError> {
         let plan = |records: &Records| {
-            let mut instances = Instances::read(records);
+            let mut instances = Instances::read_all(records)?;
             let result = self.with_cluster(records, |cluster| edit(&mut instances, cluster));
             result.map(|result| (instances.edits(records), result)).map_err(RecordError::Refused)
         };

@@ -28,8 +28,8 @@ impl Run {
             if !self.random.chance_ppm(ROUND_PPM) {
                 continue;
             }
-            let known =
-                self.decide(node, |it| Some((it.view.records.version(), skips::all(it.view))));
+            let known = self
+                .decide(node, |it| Some((it.view.records.version(), skips::all(it.view).ok()?)));
             let stored = self.stored_version.entry(node).or_default();
             if let Some((version, mut all)) = known.filter(|(version, _)| version > stored) {
                 *stored = version;

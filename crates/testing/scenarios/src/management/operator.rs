@@ -9,7 +9,7 @@ use quorate_controller::joining::{
     self, Admitted, Application, Enrolled, Invitation, JoinRole, Replaces, Shape, Terms, TokenKey,
 };
 use quorate_controller::restarts::{self, RestartRequest};
-use quorate_controller::stored::{SETTINGS, put, read};
+use quorate_controller::stored::{SETTINGS, put, usable};
 use quorate_controller::{levels, operation, rotation};
 use quorate_roster::{Change, Edit, RecordEdit, Records, Role, Section, TableEdit};
 use quorate_users::User;
@@ -375,7 +375,7 @@ impl Site {
 
     pub(super) fn renew_user(&mut self, at: NodeId) {
         let known = self.knowledge(at);
-        let user: Option<User> = read(&known.records, Section::USERS, APPLICATION);
+        let user: Option<User> = usable(&known.records, Section::USERS, APPLICATION);
         let is_due =
             |trust: &Trust| user.is_some_and(|it| it.credentials[0].issuer != trust.issuer());
         if let Some(trust) = Trust::read(&known.records).filter(is_due) {

@@ -337,7 +337,8 @@ impl Site {
             records.version() >= host.records.version() && !Arc::ptr_eq(records, &host.records)
         };
         if let Some(records) = records.filter(newer) {
-            host.level = host.level.max(Level::stored(&records).level.min(host.build()));
+            let stored = Level::stored(&records).expect("the controller has written it");
+            host.level = host.level.max(stored.level.min(host.build()));
             host.records = records;
         }
     }

@@ -24,7 +24,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_contracts::{NodeId, WireFormat, wire_format};
-use quorate_roster::{RecordEdit, Records, Section};
+use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
 use quorate_views::Epoch;
 
 use crate::Durability;
@@ -86,6 +86,8 @@ pub struct Instances {
     pub live: BTreeMap<String, Instance>,
     /// The ids of deleted instances, oldest first.
     deleted: Vec<u32>,
+    /// The keys of the records that do not decode.
+    malformed: BTreeSet<String>,
 }
 
 impl Instance {
@@ -114,12 +116,47 @@ impl Shard {
 }
 
 impl Instances {
-    /// Reads the records.
+    /// Reads the records, and sets the malformed ones aside.
     pub fn read(records: &Records) -> Self {
-        let instances = records.list(Section::INSTANCES).filter(|(name, _)| *name != DELETED);
-        let live = instances.filter_map(|(name, it)| Some((name.to_owned(), decode(&it.value)?)));
-        let deleted = records.get(Section::INSTANCES, DELETED).and_then(|it| decode(&it.value));
-        Self { live: live.collect(), deleted: deleted.unwrap_or_default() }
+        let mut all = Self::default();
+        for (key, record) in records.list(Section::INSTANCES) {
+            let decoded = match key {
+                DELETED => decode(&record.value).map(|ids| all.deleted = ids),
+                _ => decode(&record.value).map(|it| _ = all.live.insert(key.to_owned(), it)),
+            };
+            if decoded.is_none() {
+                all.set_aside(key);
+            }
+        }
+        all
+    }
+
+    /// Reads the records, for work that must not overlook any instance.
+    pub fn read_all(records: &Records) -> Result<Self, MalformedRecord> {
+        let all = Self::read(records);
+        let first = all.malformed().next();
+        first.map_or(Ok(all), Err)
+    }
+
+    /// Marks a record as malformed. Its instance does not run, and keeps its record and its files.
+    pub fn set_aside(&mut self, name: &str) {
+        self.live.remove(name);
+        self.malformed.insert(name.to_owned());
+    }
+
+    /// The records that are set aside.
+    pub fn malformed(&self) -> impl Iterator<Item = MalformedRecord> {
+        self.malformed.iter().map(|key| MalformedRecord::new(Section::INSTANCES, key))
+    }
+
+    /// Looks up an instance.
+    pub fn get(&self, name: &str) -> Result<Option<&Instance>, MalformedRecord> {
+        self.malformed().find(|it| it.key == name).map_or(Ok(self.live.get(name)), Err)
+    }
+
+    /// Whether there is no instance, not even a malformed one.
+    pub fn is_empty(&self) -> bool {
+        self.live.is_empty() && self.malformed.is_empty()
     }
 
     /// Returns the edits that turn `records` into these instances, unless they have changed since.
@@ -130,7 +167,7 @@ impl Instances {
         let old = Self::read(records);
         let changed = self.live.iter().filter(|(name, it)| old.live.get(*name) != Some(it));
         let put = |(name, it): (&String, _)| records.put(Section::INSTANCES, name, encode(it));
-        let gone = old.live.keys().filter(|name| !self.live.contains_key(*name));
+        let gone = old.live.keys().filter(|name| self.get(name) == Ok(None));
         let mut edits = Vec::from_iter(changed.map(put));
         edits.extend(gone.map(|name| records.delete(Section::INSTANCES, name)));
         if self.deleted != old.deleted {

@@ -275,3 +275,22 @@ fn records_keep_their_encoding_and_only_a_deleted_chain_counts_as_deleted() {
         ["my-shop-0-00000007", "my-shop-0-00000008", "redis"].map(|it| read.is_deleted(it));
     assert_eq!((read.live.len(), is_deleted), (0, [true, false, false]));
 }
+
+#[test]
+fn a_malformed_record_is_neither_absent_nor_deleted() {
+    let mut records = Records::default();
+    let intact = records.put(Section::INSTANCES, "shop", encode(&Instance::default()));
+    records.apply(vec![intact]).unwrap();
+    assert!(Instances::read_all(&records).is_ok());
+    for key in ["cache", DELETED] {
+        let mut records = records.clone();
+        records.apply(vec![records.put(Section::INSTANCES, key, "?")]).unwrap();
+        assert_eq!(Instances::read_all(&records).unwrap_err().key, key);
+        let mut instances = Instances::read(&records);
+        assert!(instances.get(key).is_err());
+        assert_eq!(instances.get("shop"), Ok(Some(&Instance::default())));
+        instances.set_aside("shop");
+        assert!(!instances.is_empty());
+        assert!(instances.edits(&records).is_empty());
+    }
+}
