@@ -17,9 +17,12 @@ const KEPT_BYTES: usize = 64 << 10;
 /// The access key and the region, from the variables that AWS's tools use.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    id: String,
-    secret: String,
-    region: String,
+    /// The access key.
+    pub id: String,
+    /// Its secret.
+    pub secret: String,
+    /// The region to sign for.
+    pub region: String,
 }
 
 impl Credentials {

@@ -17,16 +17,16 @@ use super::cluster::{Cluster, Directory};
 use super::redis;
 
 /// A directory with the files of one format, decompressed.
-struct Format {
-    name: String,
-    files: Directory,
+pub(super) struct Format {
+    pub(super) name: String,
+    pub(super) files: Directory,
 }
 
 fn formats() -> Vec<Format> {
     formats_in("tests/formats")
 }
 
-fn formats_in(folder: &str) -> Vec<Format> {
+pub(super) fn formats_in(folder: &str) -> Vec<Format> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let formats = std::fs::read_dir(folder).unwrap().map(|entry| {
         let entry = entry.unwrap();
@@ -55,12 +55,12 @@ fn unpack(from: &Path, to: &Path) {
 }
 
 impl Format {
-    fn file(&self, name: &str) -> String {
+    pub(super) fn file(&self, name: &str) -> String {
         self.files.path.join(name).display().to_string()
     }
 
     /// Moves a node's data directory to where `quorate up` expects it.
-    fn node(&self, name: &str) -> (Directory, PathBuf) {
+    pub(super) fn node(&self, name: &str) -> (Directory, PathBuf) {
         let place = Directory::new();
         let node = place.path.join("n1");
         std::fs::rename(self.files.path.join(name), &node).unwrap();
@@ -68,7 +68,7 @@ impl Format {
     }
 
     /// Restores a backup with the command `verb`, and starts a cluster from the result.
-    fn restored(&self, name: &str, verb: &[&str]) -> Cluster {
+    pub(super) fn restored(&self, name: &str, verb: &[&str]) -> Cluster {
         let place = Directory::new();
         let node = place.path.join("n1").display().to_string();
         let ran = place.run(&[verb, &["--from", &self.file(name), "--to", &node]].concat());
@@ -77,7 +77,7 @@ impl Format {
     }
 }
 
-fn run<T>(work: impl Future<Output = T>) -> T {
+pub(super) fn run<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
 }
 

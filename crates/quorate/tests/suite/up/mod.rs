@@ -18,6 +18,7 @@ mod operations;
 mod own_address;
 mod recipes;
 mod redis;
+mod releases;
 mod served;
 mod tls;
 mod zoo_cfg;

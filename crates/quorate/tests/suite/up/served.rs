@@ -10,7 +10,7 @@ use super::cluster::{Directory, Ran, free_offset};
 /// Nodes of one cluster, in one directory.
 pub(crate) struct Served {
     pub(crate) directory: Directory,
-    offset: u16,
+    pub(crate) offset: u16,
     running: BTreeMap<u16, Child>,
 }
 
