@@ -186,7 +186,6 @@ def damage_is_named_and_the_next_backup_repairs_it(site: Site, repository: Repos
     s3.put_object(Bucket=BUCKET, Key=largest, Body=b"garbled")
     found = repository.run("backup", "verify", status=1)
     assert (found["lost"], found["bad_files"]) == ({first: ["/data/changing"]}, [f"s3://{BUCKET}/{largest}: it is damaged"])
-    s3.delete_object(Bucket=BUCKET, Key=largest)
     repository.run(*repository.backup())
     assert len(repository.run("backup", "verify")["whole"]) == 2
 

@@ -1,7 +1,7 @@
 """Scheduled backups go to S3 while their node is killed and their target goes away. Then every host is lost, and an application goes on
 with its old folder. The restore's transcript is printed.
 
-    scheduled.py --quorate BINARY [second_quorate] [minio] [directory] [rotation]
+    scheduled.py --quorate BINARY [second_quorate] [minio] [directory] [rotation] [own_s3]
 """
 
 import argparse
@@ -12,6 +12,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
@@ -216,7 +217,7 @@ def loss_of_every_host(binary: str, open_target: Callable[[str], contextlib.Abst
 
 
 def directory(binary: str) -> None:
-    """A cluster without users. A directory that has vanished is not created again, and a damaged one is not pruned."""
+    """A cluster without users. A directory that has vanished is not created again, and a damaged one is healed before it is pruned."""
     with Cluster(binary, 3) as cluster:
         repository = Repository(binary, Path(cluster.data).with_name("scheduled"))
         schedule = [binary, "--cluster", cluster.admin(), "backup", "schedule"]
@@ -228,11 +229,29 @@ def directory(binary: str) -> None:
         assert run("set", "--keep-last", "1", *repository.options)["last_error"] is None
         away = repository.path.rename(repository.path.with_name("away"))
         assert "is it mounted" in run("run", "--json")["last_error"] and not repository.path.exists()
-        max(away.glob("pieces/*/*"), key=lambda it: it.stat().st_size).write_bytes(b"damaged")
+        piece = max(away.glob("pieces/*/*"), key=lambda it: it.stat().st_size)
+        piece.write_bytes(b"damaged")
+        os.utime(piece, (time.time() + 2,) * 2)  # so that it counts as new
         away.rename(repository.path)
-        assert "damaged, so nothing was pruned" in run("run", "--json")["last_error"]
+        assert any("damaged, so nothing was pruned" in str(it["error"]) for it in run("run", "--json")["runs"])
+        assert run("run", "--json")["last_error"] is None
         cluster.quorate("backup", "schedule", "remove")
-        assert len(repository.run("backup", "list")) >= 2 and cluster.quorate("backup", "schedule", "show", "--json") == "null\n"
+        assert len(repository.run("backup", "verify")["whole"]) == 1 and cluster.quorate("backup", "schedule", "show", "--json") == "null\n"
+
+
+def own_s3(binary: str) -> None:
+    """The command refuses the cluster's own port. The dashboard's request passes, as one for a proxy would, and its first run fails."""
+    with second_quorate(binary) as target:
+        cluster = target.server
+        assert isinstance(cluster, SecureCluster)
+        (cluster.dir / "password").write_text(PASSWORD)
+        cluster.refused(cluster.admin, f'. "$1/s3.env"; quorate backup schedule set {REPOSITORY}', "own S3")
+        assert "own S3" in cluster.shell(cluster.admin, f'. "$1/s3.env"; quorate backup {REPOSITORY} 2>&1')
+        fields = {"endpoint": "AWS_ENDPOINT_URL", "access_key": "AWS_ACCESS_KEY_ID", "secret_key": "AWS_SECRET_ACCESS_KEY"}
+        s3 = {field: target.variables[name] for field, name in fields.items()} | {"ca_pem": (cluster.admin / "ca.pem").read_text()}
+        schedule = {"repository": f"s3://{BUCKET}/site", "every_s": 86_400, "keep": {"last": 1}, "password": PASSWORD, "s3": s3}
+        assert cluster.request(Proof.of(cluster.admin), ADMIN, "PUT", "/backup/schedule", schedule)[0] == 200
+        wait_until("the run's error", lambda: "own S3" in cluster.quorate("backup", "schedule", "show", "--json"), PATIENCE_S, 1)
 
 
 def rotation(binary: str) -> None:
@@ -256,11 +275,11 @@ def rotation(binary: str) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
-    parser.add_argument("cases", nargs="*", default=["directory", "rotation", "second_quorate", "minio"])
+    parser.add_argument("cases", nargs="*", default=["directory", "rotation", "own_s3", "second_quorate", "minio"])
     args, record = parser.parse_args(), Record()
     namespaces.enter()
     binary = str(Path(args.quorate).resolve())
-    for case in (directory, rotation):
+    for case in (directory, rotation, own_s3):
         if case.__name__ in args.cases:
             record.case(f"scheduled backups: {case.__name__}", case, binary)
     for target in (second_quorate, minio):

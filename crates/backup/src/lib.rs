@@ -5,6 +5,7 @@
 //! 1. A listed backup is complete, whichever commands run beside it, stall or crash.
 //! 2. A backup holds the bytes that each file had at its snapshot, or names the file as omitted.
 //! 3. A backup that has succeeded stays until a rule of retention removes it.
+//! 4. A backup reuses no piece that was marked as damaged before it began.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -12,7 +13,7 @@
 //! | `repository` | the format, and how commands share a repository |
 //! | `collector` | takes a backup, for a repository or for a single file |
 //! | `prune`, `retention` | removes old backups |
-//! | `verify` | finds damage |
+//! | `verify` | finds damage, and marks it for the next backup |
 
 mod collector;
 mod fault;
@@ -30,15 +31,15 @@ pub use collector::{
 pub use fault::Fault;
 pub use prune::{Pruned, prune};
 pub use repository::{
-    Access, BACKUPS, COPIES, Index, JOURNALS, Manifest, NewBackup, PIECE_BYTES, PIECES, Part,
-    PieceId, Repository, Stored, Survey,
+    Access, BACKUPS, CONFIG, COPIES, Index, JOURNALS, Manifest, NewBackup, PIECE_BYTES, PIECES,
+    Part, PieceId, Repository, Stored, Survey,
 };
 pub use retention::Retention;
 pub use shell::{Shell, Work};
 pub use store::{
     LockedDirectory, ObjectInfo, RepositoryStore, SharedBucket, StoreError, StoreKind,
 };
-pub use verify::{Verified, verify};
+pub use verify::{Verified, VerifyOptions, verify};
 
 /// A panic of another thread ends the command anyway.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

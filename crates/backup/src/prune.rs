@@ -25,9 +25,9 @@ pub struct Pruned {
 
 /// Unless this is a dry run, the repository must be open for [`crate::Access::Prune`].
 pub fn prune(repository: &Repository, rules: Retention, is_dry_run: bool) -> Result<Pruned, Fault> {
-    let mut pruned = choose(repository, rules)?;
+    let (mut pruned, pieces) = choose(repository, rules)?;
     let forgotten = [&pruned.removed[..], &pruned.empty].concat();
-    let unused = unused_pieces(repository, &pruned.kept).map_err(Unreadable)?;
+    let unused = unused_pieces(repository, pieces, &pruned.kept).map_err(Unreadable)?;
     let freed = if is_dry_run {
         let is_running = repository.is_backup_running().map_err(Unreadable)?;
         (!is_running).then(|| unused.bytes())
@@ -40,21 +40,34 @@ pub fn prune(repository: &Repository, rules: Retention, is_dry_run: bool) -> Res
     Ok(pruned)
 }
 
-fn choose(repository: &Repository, rules: Retention) -> Result<Pruned, Fault> {
+/// Decides which backups stay, and lists all pieces.
+fn choose(repository: &Repository, rules: Retention) -> Result<(Pruned, Pieces), Fault> {
     let survey = repository.summarize(|it| Manifest { chunks: Vec::new(), ..it });
     let survey = survey.map_err(Unreadable)?;
     if let Some(error) = survey.damaged.into_iter().next() {
         return Err(Fault::DamagedManifest(error));
     }
     let settled = repository.settled_backups().map_err(Unreadable)?;
-    let ids = rules.keep(&survey.readable, &|it| settled.contains(&it.id));
+    let pieces = repository.pieces().map_err(Unreadable)?;
+    let damaged = damaged_backups(repository, &pieces).map_err(Unreadable)?;
+    let is_sound = |it: &Manifest| settled.contains(&it.id) && !damaged.contains(&it.id);
+    let ids = rules.keep(&survey.readable, &is_sound);
     let (kept, removed) = survey.readable.iter().map(|it| it.id).partition(|id| ids.contains(id));
-    Ok(Pruned { kept, removed, empty: survey.empty, freed_bytes: 0, is_postponed: false })
+    Ok((Pruned { kept, removed, empty: survey.empty, freed_bytes: 0, is_postponed: false }, pieces))
+}
+
+/// The backups that need a piece that is marked as damaged.
+fn damaged_backups(repository: &Repository, pieces: &Pieces) -> io::Result<Vec<u64>> {
+    if pieces.marked.is_empty() {
+        return Ok(Vec::new());
+    }
+    let is_damaged = |it: &Manifest| it.pieces().any(|id| pieces.marked.contains(&id));
+    let survey = repository.summarize(|it| is_damaged(&it).then_some(it.id))?;
+    Ok(survey.readable.into_iter().flatten().collect())
 }
 
 /// The pieces that neither these backups nor an interrupted one need.
-fn unused_pieces(repository: &Repository, kept: &[u64]) -> io::Result<Pieces> {
-    let mut unused = repository.pieces()?;
+fn unused_pieces(repository: &Repository, mut unused: Pieces, kept: &[u64]) -> io::Result<Pieces> {
     repository.spare_pieces_of(kept, &mut unused)?;
     let unfinished = repository.journals()?.into_iter().flat_map(|it| it.chunks);
     BTreeSet::from_iter(unfinished.map(|it| it.piece)).iter().for_each(|id| unused.remove(id));

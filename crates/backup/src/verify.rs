@@ -1,12 +1,26 @@
-//! Reads a whole repository, and names what any damage affects.
+//! Reads a repository, names what any damage affects, and marks the damaged pieces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::sync::Mutex;
 
-use crate::Fault::Unreadable;
+use crate::Fault::{Unreadable, Unwritable};
+use crate::repository::Pieces;
 use crate::store::reached;
 use crate::{FILES, Fault, Manifest, PieceId, Repository, files_lacking, lock};
+
+/// A series of partial verifications reads each old piece once in this time.
+const CYCLE_MS: u64 = 30 * 86_400_000;
+
+/// The default reads everything, and writes only marks.
+#[derive(Clone, Copy, Default)]
+pub struct VerifyOptions {
+    /// A backup that was followed by a verification. The pieces of that time are read only if their
+    /// turn has come since. If the backup is gone, all are read.
+    pub since: Option<u64>,
+    /// Whether to replace a bad copy of the configuration or of a manifest with its twin.
+    pub repair: bool,
+}
 
 /// The result of a verification.
 #[derive(Debug)]
@@ -17,6 +31,12 @@ pub struct Verified {
     pub bad_copies: Vec<String>,
     /// What is wrong with each bad piece.
     pub bad_pieces: Vec<String>,
+    /// Those of `bad_pieces` that had no mark.
+    pub newly_bad_pieces: Vec<String>,
+    /// Why the bad pieces could not be marked, as with a key that may only read.
+    pub marking_error: Option<io::Error>,
+    /// The keys of the bad copies that were replaced.
+    pub repaired: Vec<String>,
     /// Each backup, with the parts and paths that it has lost.
     pub losses: BTreeMap<u64, Vec<String>>,
 }
@@ -24,9 +44,11 @@ pub struct Verified {
 type BadPieces = BTreeMap<PieceId, io::Error>;
 
 /// What a prune removes meanwhile is not taken for damage.
-pub fn verify(repository: &Repository) -> Result<Verified, Fault> {
+pub fn verify(repository: &Repository, options: VerifyOptions) -> Result<Verified, Fault> {
     let ids = repository.backup_ids().map_err(Unreadable)?;
-    let (bytes, mut bad) = read_pieces(repository, &ids)?;
+    let present = repository.pieces().map_err(Unreadable)?;
+    let chosen = choose_pieces(repository, &ids, &present, options.since).map_err(Unreadable)?;
+    let (bytes, mut bad) = read_pieces(repository, &chosen, &present)?;
     let mut found = Vec::new();
     for id in ids {
         found.push(inspect(repository, id, &bad)?);
@@ -37,23 +59,81 @@ pub fn verify(repository: &Repository) -> Result<Verified, Fault> {
     bad.retain(|id, error| error.kind() != ErrorKind::NotFound || is_needed(id));
     let mut bad_copies = repository.damaged_config().map_err(Unreadable)?;
     bad_copies.extend(found.iter().flat_map(|it| it.bad_copies.clone()));
+    let newly_bad = || bad.iter().filter(|(id, _)| !present.marked.contains(*id));
+    let marking_error = newly_bad().try_for_each(|(id, _)| repository.mark_damaged(id)).err();
+    let mut outdated = present.marked.iter().filter(|id| !bad.contains_key(*id));
+    _ = outdated.try_for_each(|id| repository.unmark(id)); // a mark that stays does no harm
+    let mut repaired = Vec::new();
+    if options.repair && !bad_copies.is_empty() {
+        let affected = found.iter().filter(|it| !it.bad_copies.is_empty()).map(|it| it.id);
+        repaired = repository.repair_copies(&Vec::from_iter(affected)).map_err(Unwritable)?;
+    }
     Ok(Verified {
         bytes,
         bad_copies,
         bad_pieces: bad.values().map(ToString::to_string).collect(),
+        newly_bad_pieces: newly_bad().map(|(_, error)| error.to_string()).collect(),
+        marking_error,
+        repaired,
         losses: found.into_iter().map(|it| (it.id, it.lost)).collect(),
     })
 }
 
-/// A piece that no backup needs is read too, because the next one may use it.
-fn read_pieces(repository: &Repository, ids: &[u64]) -> Result<(u64, BadPieces), Fault> {
-    let present = repository.pieces().map_err(Unreadable)?;
+/// The times of the backup in [`VerifyOptions::since`].
+#[derive(Clone, Copy)]
+struct Baseline {
+    /// By the cluster's clock.
+    begun_ms: u64,
+    /// By the store's clock.
+    stored_ms: u64,
+}
+
+fn baseline(repository: &Repository, since: Option<u64>) -> io::Result<Option<Baseline>> {
+    let Some(id) = since else { return Ok(None) };
+    let Ok(Manifest { begun_ms, .. }) = reached(repository.manifest(id))? else { return Ok(None) };
+    Ok(repository.stored_ms(id)?.map(|stored_ms| Baseline { begun_ms, stored_ms }))
+}
+
+/// A piece that no backup needs is read too, because the next one may use it. A piece counts as old
+/// only if both clocks say so.
+fn choose_pieces(
+    repository: &Repository,
+    ids: &[u64],
+    present: &Pieces,
+    since: Option<u64>,
+) -> io::Result<Vec<PieceId>> {
+    let baseline = baseline(repository, since)?;
     let mut pieces = BTreeSet::from_iter(present.ids());
+    let mut old = BTreeSet::new();
+    let mut latest_ms = 0;
     for id in ids {
-        let manifest = reached(repository.manifest(*id)).map_err(Unreadable)?;
-        pieces.extend(manifest.iter().flat_map(Manifest::pieces));
+        let Ok(manifest) = reached(repository.manifest(*id))? else { continue };
+        pieces.extend(manifest.pieces());
+        latest_ms = manifest.begun_ms.max(latest_ms);
+        if baseline.is_some_and(|it| manifest.begun_ms <= it.begun_ms) {
+            old.extend(manifest.pieces());
+        }
     }
-    let pieces = Vec::from_iter(pieces);
+    if let Some(Baseline { begun_ms, stored_ms }) = baseline {
+        old.retain(|id| present.modified_ms(id).is_some_and(|it| it <= stored_ms));
+        old.retain(|id| !present.marked.contains(id));
+        pieces.retain(|id| !old.contains(id) || has_turn(id, begun_ms, latest_ms));
+    }
+    Ok(pieces.into_iter().collect())
+}
+
+/// A piece's hash gives it one moment in each cycle. `until_ms` is exclusive.
+fn has_turn(id: &PieceId, from_ms: u64, until_ms: u64) -> bool {
+    let moment_ms = u64::from_be_bytes(std::array::from_fn(|at| id[at])) % CYCLE_MS;
+    let wait_ms = (moment_ms + CYCLE_MS - from_ms % CYCLE_MS) % CYCLE_MS;
+    wait_ms < until_ms.saturating_sub(from_ms)
+}
+
+fn read_pieces(
+    repository: &Repository,
+    pieces: &[PieceId],
+    present: &Pieces,
+) -> Result<(u64, BadPieces), Fault> {
     let sizes = Vec::from_iter(pieces.iter().map(|id| present.size_of(id)));
     let bad = Mutex::new(BadPieces::new());
     repository.shell().for_each_piece(&sizes, &|at| {

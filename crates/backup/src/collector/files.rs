@@ -104,6 +104,7 @@ impl FileSaver<'_> {
     }
 
     fn save_chunks(&self, names: &Namespace, manifest: &mut Manifest) -> Result<(), Fault> {
+        self.backup.look_for_itself(names);
         let pieces = pack(self.reuse_ranges(names, manifest).map_err(Fault::Unreadable)?);
         self.save_pieces(&pieces, manifest)?;
         let index = Index::from_iter(&manifest.chunks);

@@ -3,19 +3,22 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Mutex;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use quorate_contracts::WireFormat;
+use quorate_namespace::Namespace;
 
 use super::listing::{complete_key, manifest_keys};
 use super::pieces::piece_key;
 use super::sealing::Format;
 use super::sharing::RUNNING;
-use super::{BACKUPS, JOURNALS, Journal, Manifest, PIECE_BYTES, Part, PieceId, Repository, key_of};
+use super::{
+    BACKUPS, JOURNALS, Journal, Manifest, PIECE_BYTES, Part, PieceId, Pieces, Repository, key_of,
+};
 use crate::Fault::{Unreadable, Unwritable};
-use crate::{Fault, PartWriter, StoreKind, lock};
+use crate::{FILES, Fault, PartWriter, StoreKind, lock};
 
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(60);
 
@@ -25,6 +28,9 @@ pub struct NewBackup<'a> {
     id: u64,
     /// The pieces that need not be written.
     present: Mutex<BTreeSet<PieceId>>,
+    /// The pieces that were marked as damaged at the start.
+    marked: BTreeSet<PieceId>,
+    is_inside_cluster: AtomicBool,
     announced_at: Mutex<Duration>,
     rate: Option<u64>,
     /// When the rate limit allows the bytes that were read so far.
@@ -38,10 +44,16 @@ impl Repository {
     pub fn begin(&self, id: u64, rate: Option<u64>) -> Result<NewBackup<'_>, Fault> {
         let now = self.shell.now();
         self.announce(id).map_err(Unwritable)?;
+        let endangered = self.endangered().map_err(Unreadable)?;
+        let pieces = self.pieces().map_err(Unreadable)?;
+        let mut present = outside(&pieces, &endangered);
+        present.retain(|id| !pieces.marked.contains(id));
         Ok(NewBackup {
             repository: self,
             id,
-            present: self.usable_pieces(&self.endangered().map_err(Unreadable)?)?.into(),
+            present: present.into(),
+            marked: pieces.marked,
+            is_inside_cluster: false.into(),
             announced_at: now.into(),
             rate,
             allowed_at: now.into(),
@@ -57,17 +69,33 @@ impl Repository {
         }
     }
 
-    /// The pieces with an object that is not among these.
     fn usable_pieces(&self, condemned: &BTreeSet<String>) -> Result<BTreeSet<PieceId>, Fault> {
-        let pieces = self.pieces().map_err(Unreadable)?;
-        Ok(pieces.objects().filter(|it| !condemned.contains(&it.key())).map(|it| it.id).collect())
+        Ok(outside(&self.pieces().map_err(Unreadable)?, condemned))
     }
+}
+
+/// The pieces with an object that is not among these keys.
+fn outside(pieces: &Pieces, keys: &BTreeSet<String>) -> BTreeSet<PieceId> {
+    pieces.objects().filter(|it| !keys.contains(&it.key())).map(|it| it.id).collect()
 }
 
 impl NewBackup<'_> {
     /// The bytes that were taken from the cluster.
     pub fn read_bytes(&self) -> u64 {
         self.read.load(Relaxed)
+    }
+
+    /// Whether the repository has turned out to be in a bucket of the cluster that is saved.
+    pub fn is_inside_cluster(&self) -> bool {
+        self.is_inside_cluster.load(Relaxed)
+    }
+
+    /// Looks for this backup's announcement among the cluster's files, which works through any proxy.
+    pub(crate) fn look_for_itself(&self, names: &Namespace) {
+        if let Some(place) = self.repository.address().strip_prefix("s3://") {
+            let path = format!("/{place}/{}", key_of(RUNNING, self.id));
+            self.is_inside_cluster.store(names.subtree(&path).is_ok(), Relaxed);
+        }
     }
 
     pub(crate) fn has(&self, piece: &PieceId) -> bool {
@@ -124,13 +152,20 @@ impl NewBackup<'_> {
         self.repository.store.put(&key, &self.repository.seal(journal.encoded())?)
     }
 
-    /// A backup that cannot read its own pieces again may have lost them to a prune.
+    /// A backup that cannot read its namespace again has lost pieces to a prune, or has reused damaged
+    /// ones. Those get marks, or else every later attempt would fail too.
     pub(crate) fn explain(&self, fault: Fault, manifest: &Manifest) -> Fault {
         let is_missing = matches!(fault, Unreadable(_)) && self.repository.format == Format::Bucket;
         let usable = || self.repository.usable_pieces(&self.repository.condemned().ok()?).ok();
         let is_overtaken = is_missing
             && usable().is_some_and(|all| manifest.pieces().any(|it| !all.contains(&it)));
-        if is_overtaken { Fault::Overtaken } else { fault }
+        if is_overtaken {
+            return Fault::Overtaken;
+        }
+        if let (Unreadable(_), Some(part)) = (&fault, manifest.part(FILES)) {
+            _ = self.repository.mark_unreadable(&part.pieces);
+        }
+        fault
     }
 
     /// Lists the backup.
@@ -144,6 +179,8 @@ impl NewBackup<'_> {
             }
             StoreKind::Bucket(_) => self.commit_in_bucket(manifest, &file)?,
         }
+        let mut stored_again = self.marked.iter().filter(|id| self.has(id));
+        _ = stored_again.try_for_each(|id| self.repository.unmark(id)); // otherwise `verify` does it
         _ = self.remove_journals();
         Ok(())
     }

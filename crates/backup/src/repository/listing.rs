@@ -62,7 +62,7 @@ impl Repository {
         Ok(self.folders()?.into_iter().filter(|(_, it)| it.is_listed).map(|(id, _)| id).collect())
     }
 
-    fn parse(&self, id: u64, file: Vec<u8>) -> io::Result<Manifest> {
+    pub(super) fn parse(&self, id: u64, file: Vec<u8>) -> io::Result<Manifest> {
         let manifest = Manifest::from_slice(&self.keys.unseal(file)?);
         manifest.ok().filter(|it| it.id == id).ok_or_else(damaged)
     }
@@ -70,6 +70,11 @@ impl Repository {
     /// Reads either copy of a backup's manifest.
     pub fn manifest(&self, id: u64) -> io::Result<Manifest> {
         read_either(&*self.store, &key_of(BACKUPS, id), &|file| self.parse(id, file))
+    }
+
+    /// When a backup's manifest was first written, by the store's clock.
+    pub(crate) fn stored_ms(&self, id: u64) -> io::Result<Option<u64>> {
+        Ok(self.store.list(&key_of(BACKUPS, id))?.iter().map(|it| it.modified_ms).min())
     }
 
     /// What is wrong with each copy of a manifest that cannot be read.
@@ -85,8 +90,12 @@ impl Repository {
             match reached(self.manifest(id))? {
                 Ok(manifest) => dated.push((manifest.begun_ms, summary(manifest))),
                 Err(error) if error.kind() != ErrorKind::NotFound => survey.damaged.push(error),
-                Err(_) if self.backup_ids()?.contains(&id) => survey.empty.push(id),
-                Err(_) => {} // a prune has just removed it
+                Err(error) => match self.folders()?.get(&id).filter(|it| it.is_listed) {
+                    Some(Folder { copies: 0, .. }) => survey.empty.push(id),
+                    // The store lists a copy that it does not deliver.
+                    Some(_) => survey.damaged.push(error),
+                    None => {} // a prune has just removed it
+                },
             }
         }
         dated.sort_by_key(|(begun_ms, _)| *begun_ms);

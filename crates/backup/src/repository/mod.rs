@@ -1,6 +1,6 @@
 //! A store of backups. These rules keep earlier backups safe through any crash:
 //!
-//! 1. An object appears only when it is complete, and its content never changes.
+//! 1. An object appears only when it is complete, and only a repair writes it again.
 //! 2. A backup is listed after its pieces are durable, and unlisted before they are removed.
 //! 3. In a directory, only the holder of the exclusive lock removes pieces. A bucket has no locks,
 //!    and follows the rules in `sharing`.
@@ -13,9 +13,11 @@
 //! | `manifest`, `index` | what a backup consists of |
 //! | `listing` | which backups there are |
 //! | `adding` | adds a backup |
+//! | `damage` | marks damaged pieces, and replaces damaged copies |
 //! | `sharing` | removes pieces beside other commands |
 
 mod adding;
+mod damage;
 mod index;
 mod listing;
 mod manifest;
@@ -39,7 +41,8 @@ use crate::shell::random;
 use crate::store::reached;
 use crate::{RepositoryStore, SharedBucket, Shell, StoreKind};
 
-const CONFIG: &str = "config";
+/// The folder of the configuration.
+pub const CONFIG: &str = "config";
 /// The folder that has one folder for each backup.
 pub const BACKUPS: &str = "backups";
 /// The folder of the pieces.
@@ -52,7 +55,7 @@ pub const COPIES: [&str; 2] = ["copy-1", "copy-2"];
 /// What a command does with a repository.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
-    /// Changes nothing.
+    /// Adds and removes no backup.
     Read,
     /// Adds a backup, and creates the repository if necessary.
     Add,

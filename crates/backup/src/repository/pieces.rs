@@ -1,15 +1,17 @@
 //! Pieces hold all data. Each is named by the hash of its content, so equal pieces are stored once.
 //! In a bucket the name also has the id of the backup that wrote it, and there may be several copies.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor, ErrorKind, Read};
 
 use quorate_contracts::hex;
 
+use super::damage::parse_mark;
 use super::sealing::{Format, damaged};
 use super::{PIECES, Repository, named, parse_id, read};
-use crate::lock;
 use crate::store::reached;
+use crate::{ObjectInfo, lock};
 
 /// The most data in one piece.
 pub const PIECE_BYTES: u32 = 4 << 20;
@@ -23,13 +25,14 @@ pub(super) struct PieceObject {
     pub(super) id: PieceId,
     writer: Option<u64>,
     pub(super) bytes: u64,
+    modified_ms: u64,
 }
 
 impl PieceObject {
-    fn parse(key: &str, bytes: u64) -> Option<Self> {
+    fn parse(ObjectInfo { key, bytes, modified_ms }: ObjectInfo) -> Option<Self> {
         let mut names = key.rsplit('/').next()?.split('.');
         let id = blake3::Hash::from_hex(names.next()?).ok()?.into();
-        Some(Self { id, writer: names.next().and_then(parse_id), bytes })
+        Some(Self { id, writer: names.next().and_then(parse_id), bytes, modified_ms })
             .filter(|it| it.key() == key)
     }
 
@@ -49,15 +52,19 @@ pub(super) fn piece_key(id: &PieceId, writer: Option<u64>) -> String {
 
 /// The copies of some pieces.
 #[derive(Default)]
-pub(crate) struct Pieces(BTreeMap<PieceId, Vec<PieceObject>>);
+pub(crate) struct Pieces {
+    copies: BTreeMap<PieceId, Vec<PieceObject>>,
+    /// The pieces that are marked as damaged. They may have no copy.
+    pub(crate) marked: BTreeSet<PieceId>,
+}
 
 impl Pieces {
     pub(crate) fn ids(&self) -> impl Iterator<Item = PieceId> {
-        self.0.keys().copied()
+        self.copies.keys().copied()
     }
 
     pub(super) fn objects(&self) -> impl Iterator<Item = &PieceObject> {
-        self.0.values().flatten()
+        self.copies.values().flatten()
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -66,11 +73,16 @@ impl Pieces {
 
     /// The size of one copy, or 0 if there is none.
     pub(crate) fn size_of(&self, id: &PieceId) -> u64 {
-        self.0.get(id).map_or(0, |copies| copies[0].bytes)
+        self.copies.get(id).map_or(0, |copies| copies[0].bytes)
+    }
+
+    /// When the newest copy was written, by the store's clock.
+    pub(crate) fn modified_ms(&self, id: &PieceId) -> Option<u64> {
+        self.copies.get(id)?.iter().map(|it| it.modified_ms).max()
     }
 
     pub(crate) fn remove(&mut self, id: &PieceId) {
-        self.0.remove(id);
+        self.copies.remove(id);
     }
 }
 
@@ -99,10 +111,11 @@ impl Repository {
 
     fn pieces_in(&self, folder: &str) -> io::Result<Pieces> {
         let mut pieces = Pieces::default();
-        for it in
-            self.store.list(folder)?.iter().filter_map(|it| PieceObject::parse(&it.key, it.bytes))
-        {
-            pieces.0.entry(it.id).or_insert_with(|| Vec::with_capacity(1)).push(it);
+        for object in self.store.list(folder)? {
+            pieces.marked.extend(parse_mark(&object.key));
+            if let Some(it) = PieceObject::parse(object) {
+                pieces.copies.entry(it.id).or_insert_with(|| Vec::with_capacity(1)).push(it);
+            }
         }
         Ok(pieces)
     }
@@ -114,13 +127,15 @@ impl Repository {
         }
         reached(self.read_seen_copy(id))?.or_else(|_| {
             let listed = self.pieces_in(&folder_of(id))?;
-            lock(&self.seen).0.extend(listed.0);
+            lock(&self.seen).copies.extend(listed.copies);
             self.read_seen_copy(id)
         })
     }
 
     fn read_seen_copy(&self, id: &PieceId) -> io::Result<Vec<u8>> {
-        let copies = lock(&self.seen).0.get(id).cloned().unwrap_or_default();
+        let mut copies = lock(&self.seen).copies.get(id).cloned().unwrap_or_default();
+        // A later copy may stand in for one that takes long to fail.
+        copies.sort_by_key(|it| Reverse(it.modified_ms));
         let mut error = named(&*self.store, &piece_key(id, None), ErrorKind::NotFound.into());
         for copy in copies {
             match reached(self.read_piece(id, &copy.key()))? {

@@ -11,16 +11,18 @@
 //! | `process` | the bucket and the host, as one command sees them |
 //! | `cluster` | a real namespace, with chunks in memory |
 //! | `checks` | what must hold for the bucket after each change |
+//! | `damage` | scripted runs in which objects are damaged |
 
 mod checks;
 mod cluster;
+mod damage;
 mod process;
 mod world;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_backup::{Access, Fault, Manifest, Retention, Step, prune, verify};
+use quorate_backup::{Access, Fault, Manifest, Retention, Step, VerifyOptions, prune, verify};
 
 use cluster::{Reader, SERVICES};
 use process::Process;
@@ -68,7 +70,7 @@ fn prune_old(process: &Process) -> Result<(), Fault> {
 }
 
 fn verify_all(process: &Process) -> Result<(), Fault> {
-    let found = verify(&process.open(Access::Read)?)?;
+    let found = verify(&process.open(Access::Read)?, VerifyOptions::default())?;
     let mut state = process.world.state();
     if !found.bad_pieces.is_empty() {
         state.fail(format!("No false alarm: {found:?}"));

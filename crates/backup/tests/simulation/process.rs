@@ -22,7 +22,7 @@ const KEYS_PER_PAGE: usize = 8;
 pub(crate) struct Process {
     pub(crate) world: Arc<World>,
     has_crashed: Arc<AtomicBool>,
-    /// An observer meets no faults, and lets no other thread run.
+    /// An observer meets no faults, lets no other thread run, and is not checked.
     is_observer: bool,
 }
 
@@ -42,6 +42,12 @@ impl Process {
 
     pub(crate) fn has_crashed(&self) -> bool {
         self.has_crashed.load(Relaxed)
+    }
+
+    fn check(&self, state: &mut State) {
+        if !self.is_observer {
+            state.check();
+        }
     }
 
     /// Waits until a request takes effect. After a crash, none does.
@@ -75,7 +81,7 @@ impl RepositoryStore for Process {
         let mut state = self.request()?;
         let object = (bytes.into(), state.now_ms);
         state.objects.insert(key.into(), object);
-        state.check();
+        self.check(&mut state);
         Ok(())
     }
 
@@ -86,7 +92,7 @@ impl RepositoryStore for Process {
         if state.random.chance_ppm(late_ppm) {
             state.late_deletions.push(key.into());
         }
-        state.check();
+        self.check(&mut state);
         Ok(())
     }
 

@@ -22,6 +22,10 @@ use run::Site;
 
 pub use quorate_controller::backups::{Keep, Run, S3Access, Schedule, ScheduleRequest};
 
+/// Why a cluster is no place for its own backups.
+pub const INSIDE_CLUSTER: &str =
+    "the repository is on this cluster's own S3, so the backups would be lost with the cluster";
+
 const ROUND: Duration = Duration::from_millis(500);
 
 /// Says why a node with this configuration cannot take scheduled backups, if so.

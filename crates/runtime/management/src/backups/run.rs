@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use quorate_controller::backups::{Outcome, Schedule, Target};
+use quorate_controller::backups::{Outcome, Run, Schedule, Target};
 use quorate_runtime::address::reachable;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::disk::write_privately;
@@ -20,11 +20,14 @@ use quorate_runtime::tasks::spawn_blocking;
 use serde_json::Value;
 use tokio::process::Command;
 
+use super::INSIDE_CLUSTER;
 use crate::authority::trusted;
 
 /// The folder in the data directory. It exists only during a run.
 const FOLDER: &str = "backup-run";
 const PASSWORD: &str = "password";
+/// How the error of a run starts whose backup is verified, but incomplete.
+const LACKS: &str = "the backup lacks";
 /// A step that takes longer than this, and than the period, counts as hung.
 const STEP_TIMEOUT_MIN: Duration = Duration::from_secs(24 * 3_600);
 
@@ -118,9 +121,8 @@ fn write_all(folder: &Path, files: &[(PathBuf, String)]) -> io::Result<()> {
 }
 
 impl Steps {
-    /// Nothing is pruned unless the repository is whole, since an older backup may be the only good one.
     async fn take_all(&self, backup: &mut Option<String>) -> Result<(), String> {
-        let Schedule { repository, keep, limit_rate, has_stored, .. } = &self.schedule;
+        let Schedule { repository, keep, limit_rate, has_stored, runs, .. } = &self.schedule;
         // Otherwise a host that lacks the mount would begin a new repository on its own disk.
         if *has_stored && repository.starts_with('/') {
             let listed = self.take(&["list".into()]).await;
@@ -129,13 +131,26 @@ impl Steps {
         let rate = Vec::from_iter(limit_rate.map(|rate| format!("--limit-rate={rate}")));
         let saved = self.take(&rate).await?;
         *backup = saved["id"].as_str().map(str::to_owned);
-        if let Some(damage) = summary(&self.take(&["verify".into()]).await?["bad_files"]) {
+        let mut verify = vec!["verify".into(), "--repair".into()];
+        verify.extend(last_verified(runs).map(|id| format!("--since={id}")));
+        let found = self.take(&verify).await?;
+        if let Some(damage) = unhealed_damage(&found, backup.as_deref().unwrap_or_default()) {
             return Err(format!("the repository is damaged, so nothing was pruned: {damage}"));
+        }
+        if let Some(damage) = summary(&found["bad_files"]) {
+            tracing::warn!(?damage, "older backups stay damaged; see `quorate backup verify`");
         }
         let rules = keep.rules().into_iter().filter(|(_, count)| *count > 0);
         let rules = rules.map(|(name, count)| format!("--keep-{name}={count}"));
         self.take(&Vec::from_iter(std::iter::once("prune".into()).chain(rules))).await?;
-        summary(&saved["omitted"]).map_or(Ok(()), |it| Err(format!("the backup lacks {it}")))
+        if saved["is_inside_cluster"] == true {
+            // Only the first run fails, because each repetition would save the repository once more.
+            if !has_stored {
+                return Err(INSIDE_CLUSTER.into());
+            }
+            tracing::warn!("{INSIDE_CLUSTER}");
+        }
+        summary(&saved["omitted"]).map_or(Ok(()), |it| Err(format!("{LACKS} {it}")))
     }
 
     /// Runs `quorate backup` with these words, and returns its JSON.
@@ -155,6 +170,18 @@ impl Steps {
             }
         }
     }
+}
+
+/// The backup of the latest run whose verification has passed.
+fn last_verified(runs: &[Run]) -> Option<&str> {
+    let has_passed = |run: &&Run| run.error.as_ref().is_none_or(|it| it.starts_with(LACKS));
+    runs.iter().find(has_passed)?.backup.as_deref()
+}
+
+/// Damage that fails a run, so that the next one follows soon and stores the data again. Known
+/// damage of older backups does not: repetitions cannot heal it, and would displace whole backups.
+fn unhealed_damage(found: &Value, backup: &str) -> Option<String> {
+    summary(&found[if found["lost"][backup].is_null() { "new_damage" } else { "bad_files" }])
 }
 
 /// A command that exits with 1 and prints JSON has run to its end, and its JSON says what is wrong.
@@ -188,7 +215,40 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
     use std::process::ExitStatus;
 
+    use quorate_contracts::NodeId;
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn only_new_damage_or_a_loss_in_its_own_backup_fails_a_run() {
+        for (new_damage, loser, expected) in [
+            (&["piece"][..], "older", Some("piece")),
+            (&[], "own", Some("piece")),
+            (&[], "older", None),
+        ] {
+            let lost = json!({ loser: ["etcd"] });
+            let found = json!({ "bad_files": ["piece"], "new_damage": new_damage, "lost": lost });
+            assert_eq!(unhealed_damage(&found, "own").as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_verification_goes_on_from_the_last_one_that_has_passed() {
+        let runs = [("c", Some("no room")), ("b", Some("the backup lacks /a")), ("a", None)];
+        let runs = runs.map(|(backup, error)| Run {
+            number: 0,
+            started_unix_ms: 0,
+            ended_unix_ms: 0,
+            node: NodeId(1),
+            backup: Some(backup.into()),
+            error: error.map(Into::into),
+        });
+        assert_eq!(
+            [&runs[..1], &runs, &runs[2..]].map(last_verified),
+            [None, Some("b"), Some("a")]
+        );
+    }
 
     #[test]
     fn a_step_yields_its_json_or_the_cause_of_its_failure() {

@@ -104,10 +104,7 @@ enum Action {
     /// List the files and directories in a backup
     Ls(paths::Paths),
     /// Read a whole repository, and name the backups and paths that any damage affects
-    #[command(
-        after_help = "Example:\n  quorate backup verify --repository /backups --password-file secret"
-    )]
-    Verify(Location),
+    Verify(verify::Verify),
     /// Remove old backups, and the data that only they need
     Prune(prune::Prune),
     /// Let the cluster take, verify and prune backups by itself
@@ -122,7 +119,7 @@ impl Backup {
         match (&self.action, &self.repository, &self.to) {
             (Some(Action::List(location)), ..) => list::run(location),
             (Some(Action::Ls(paths)), ..) => paths.run(),
-            (Some(Action::Verify(location)), ..) => verify::run(location),
+            (Some(Action::Verify(verify)), ..) => verify.run(),
             (Some(Action::Prune(prune)), ..) => prune.run(),
             (Some(Action::Schedule(schedule)), ..) => schedule.run(),
             (Some(Action::Authority(authority)), ..) => authority.run(),

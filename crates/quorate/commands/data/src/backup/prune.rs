@@ -14,7 +14,7 @@ use crate::repository::Access;
   quorate backup prune --repository /backups --keep-last 3 --keep-daily 7 --keep-weekly 8
 
 A backup stays if any rule keeps it. The rules count the backups of each cluster separately, and
-incomplete backups never displace complete ones. In a directory, the command waits for running backups.
+incomplete or damaged backups never displace whole ones. In a directory, the command waits for running backups.
 On S3, it leaves the unused data to the next prune while a backup runs.")]
 pub(super) struct Prune {
     #[command(flatten)]

@@ -7,9 +7,11 @@ use quorate_backup::Step;
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
+use quorate_management::backups::INSIDE_CLUSTER;
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::Backup as Method;
 use quorate_server::CATALOG;
+use serde_json::Value;
 
 use super::nodes::{Cluster, RequestError};
 use super::options::explain;
@@ -36,9 +38,15 @@ pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let backup = backup.map_err(|fault| explain("begin the backup", fault))?;
     let taken = backup.take(&cluster, &steps(records.as_deref()), &mut manifest);
     let read = backup.read_bytes();
+    let is_inside_cluster = backup.is_inside_cluster();
     backup.end();
     taken.map_err(|failure| explain(&failure.what, failure.fault))?;
-    report(&manifest, read, begun.elapsed(), options.json);
+    let (mut json, text) = describe(&manifest, read, begun.elapsed());
+    json["is_inside_cluster"] = is_inside_cluster.into();
+    print(options.json, &json, &text);
+    if is_inside_cluster {
+        print_message(&format!("warning: {INSIDE_CLUSTER}"));
+    }
     Ok(conclude(&cluster, &manifest))
 }
 
@@ -70,14 +78,14 @@ fn fetch_records(cluster: &Cluster, options: &Backup) -> Result<Option<Vec<u8>>,
     Ok(file)
 }
 
-fn report(manifest: &Manifest, read: u64, took: Duration, as_json: bool) {
+fn describe(manifest: &Manifest, read: u64, took: Duration) -> (Value, String) {
     let mut json = list::json(manifest);
     json["read_bytes"] = read.into();
     let [size, read, added] = [manifest.bytes(), read, manifest.added].map(bytes);
     let name = manifest.name();
     let took = duration(took.as_millis() as u64);
     let text = format!("backup {name} holds {size}; read {read} and stored {added} in {took}");
-    print(as_json, &json, &text);
+    (json, text)
 }
 
 /// Only a complete backup counts in the cluster's metrics.

@@ -3,7 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
-use quorate_backup::{BACKUPS, COPIES, PartWriter, verify};
+use quorate_backup::{
+    BACKUPS, COPIES, Fault, ObjectInfo, PartWriter, Retention, StoreKind, VerifyOptions, prune,
+    verify,
+};
 
 use super::directory::{LOCK, names};
 use super::*;
@@ -44,7 +47,7 @@ fn a_flipped_bit_in_any_byte_and_every_missing_file_is_noticed() {
         let repository = open(&scratch.0, password, Access::Add).unwrap();
         let manifest = add(&repository, 7, &["secret", &"secret".repeat(50)]);
         let is_sound = || {
-            let found = verify(&repository).unwrap();
+            let found = verify(&repository, VerifyOptions::default()).unwrap();
             found.bad_copies.is_empty() && found.bad_pieces.is_empty()
         };
         for path in files_below(&scratch.0).iter().filter(|path| !path.ends_with(LOCK)) {
@@ -106,4 +109,63 @@ fn a_reader_joins_pieces_and_fails_at_a_missing_one() {
     assert_eq!(io::read_to_string(repository.reader(&pieces)).unwrap(), "onetwo");
     fs::remove_file(&files_below(&scratch.0.join("pieces"))[0]).unwrap();
     assert!(io::read_to_string(repository.reader(&pieces)).is_err());
+}
+
+#[test]
+fn the_next_backup_replaces_a_piece_that_was_found_damaged() {
+    let scratch = Scratch::new("healing");
+    let repository = open(&scratch.0, None, Access::Add).unwrap();
+    let pieces = Vec::from_iter(add(&repository, 2, &["one"]).pieces());
+    let files = files_below(&scratch.0.join("pieces"));
+    fs::write(&files[0], "garbled").unwrap();
+    verify(&repository, VerifyOptions::default()).unwrap();
+    add(&repository, 1, &["one"]);
+    assert_eq!(repository.joined(&pieces).unwrap(), b"one");
+    assert_eq!(files_below(&scratch.0.join("pieces")), files);
+}
+
+#[test]
+fn a_prune_spares_a_backup_whose_listed_manifest_is_not_delivered() {
+    struct Withholding(directory::Directory);
+
+    impl RepositoryStore for Withholding {
+        fn address(&self) -> String {
+            self.0.address()
+        }
+
+        fn get(&self, key: &str) -> io::Result<Vec<u8>> {
+            if key.starts_with(BACKUPS) {
+                Err(io::ErrorKind::NotFound.into())
+            } else {
+                self.0.get(key)
+            }
+        }
+
+        fn put(&self, key: &str, bytes: &[u8]) -> io::Result<()> {
+            self.0.put(key, bytes)
+        }
+
+        fn delete(&self, key: &str) -> io::Result<()> {
+            self.0.delete(key)
+        }
+
+        fn list(&self, folder: &str) -> io::Result<Vec<ObjectInfo>> {
+            self.0.list(folder)
+        }
+
+        fn any_name(&self) -> io::Result<Option<String>> {
+            self.0.any_name()
+        }
+
+        fn kind(&self) -> StoreKind<'_> {
+            self.0.kind()
+        }
+    }
+
+    let scratch = Scratch::new("withheld");
+    add(&open(&scratch.0, None, Access::Add).unwrap(), 1, &["one"]);
+    let store = Box::new(Withholding(directory::Directory::new(&scratch.0)));
+    let repository = Repository::open(store, Box::new(Host::new()), None, Access::Prune).unwrap();
+    let pruned = prune(&repository, Retention { last: 1, ..Retention::default() }, false);
+    assert!(matches!(pruned, Err(Fault::DamagedManifest(_))), "{pruned:?}");
 }

@@ -97,7 +97,11 @@ impl Schedule {
     pub(crate) fn run(&self) -> Result<Done, Failure> {
         match &self.action {
             Action::Set { options, wait } => {
-                let schedule_request = json!(options.schedule_request()?);
+                let schedule_request = options.schedule_request()?;
+                if let Some(s3) = &schedule_request.s3 {
+                    set::refuse_own_s3(&s3.endpoint, self.voter.address()?)?;
+                }
+                let schedule_request = json!(schedule_request);
                 self.begin(
                     self.change("schedule backups", "PUT /backup/schedule", &schedule_request)?,
                     *wait,

@@ -1,9 +1,14 @@
 //! The options of `quorate backup schedule set`.
 
+use std::net::ToSocketAddrs;
+
 use clap::{Args, value_parser};
+use quorate_cli::admin::Address;
 use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::target::Survey;
 use quorate_cli::units::{self, parse_size};
-use quorate_management::backups::{Keep, S3Access, ScheduleRequest};
+use quorate_management::backups::{INSIDE_CLUSTER, Keep, S3Access, ScheduleRequest};
+use url::Url;
 
 use crate::backup::Password;
 
@@ -112,4 +117,37 @@ fn checked_bundle(pem: String) -> Result<String, Failure> {
         return Err(Failure::new(Kind::BadInput, "store AWS_CA_BUNDLE", "it exceeds 48 KiB", help));
     }
     Ok(pem)
+}
+
+/// Refuses an endpoint that is a node's S3 port. Behind a proxy, the first run notices the mistake.
+pub(super) fn refuse_own_s3(endpoint: &str, voter: Address) -> Result<(), Failure> {
+    let survey: Survey = Survey::take(&[voter])?;
+    let mut ports = survey.nodes().filter_map(|node| node.ports.get("s3"));
+    if Url::parse(endpoint).is_ok_and(|url| ports.any(|port| leads_to(&url, &port.address))) {
+        let help = "set AWS_ENDPOINT_URL and its key to those of a server elsewhere";
+        return Err(Failure::new(Kind::Refused, "schedule backups", INSIDE_CLUSTER, help));
+    }
+    Ok(())
+}
+
+fn leads_to(endpoint: &Url, address: &str) -> bool {
+    let sockets = endpoint.socket_addrs(|| None).unwrap_or_default();
+    address.to_socket_addrs().is_ok_and(|mut own| own.any(|it| sockets.contains(&it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_is_a_nodes_own_only_with_its_host_and_its_port() {
+        for (endpoint, is_own) in [
+            ("https://127.0.0.1:443/", true),
+            ("https://localhost", true),
+            ("http://127.0.0.1", false),
+            ("https://127.0.0.2", false),
+        ] {
+            assert_eq!(leads_to(&endpoint.parse().unwrap(), "127.0.0.1:443"), is_own, "{endpoint}");
+        }
+    }
 }
