@@ -27,6 +27,12 @@ const RETRY_FIRST_FOR: Duration = Duration::from_secs(15);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// How often in a row an object must fail while others can be read, to count as unreadable. With the
+/// pauses, that takes about 5 s.
+const LONE_FAILURES: u32 = 8;
+/// The same if the server says that it is busy: about a minute.
+const LONE_FAILURES_IF_BUSY: u32 = 22;
+
 pub(super) struct Reply {
     pub(super) status: u16,
     pub(super) body: Vec<u8>,
@@ -68,32 +74,50 @@ impl Client {
         &self.server[Position::BeforeHost..Position::AfterPort]
     }
 
-    /// Returns the first reply that another attempt would not change.
+    fn head(&self, method: &str, url: &Url) -> Head {
+        Head::new(format!("{method} {}", &url[Position::BeforePath..]), self.authority())
+    }
+
+    /// Whether a single attempt reads this object.
+    pub(super) fn delivers(&self, url: &Url) -> bool {
+        self.attempt(self.head("GET", url), &[]).is_ok_and(|reply| reply.status == 200)
+    }
+
+    /// Returns the first reply that another attempt would not change. An error is a [`StoreError`],
+    /// unless the request keeps failing while `others_work`.
     pub(super) fn send(
         &self,
         method: &str,
         sign: &dyn Fn() -> Url,
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> Result<Reply, StoreError> {
+        others_work: &dyn Fn() -> bool,
+    ) -> io::Result<Reply> {
         let mut first_failure = None;
+        let mut lone_failures = 0;
         let mut pause = PAUSE_MIN;
         while self.given_up.get().is_none() {
-            let head = Head::new(
-                format!("{method} {}", &sign()[Position::BeforePath..]),
-                self.authority(),
-            );
+            let head = self.head(method, &sign());
             let head = headers.iter().fold(head, |head, (name, value)| head.with(name, value));
-            let cause = match self.attempt(head, body) {
-                Ok(reply) if reply.is_transient() => reply.describe(),
+            let (cause, enough) = match self.attempt(head, body) {
+                Ok(reply) if reply.is_busy() => (reply.describe(), LONE_FAILURES_IF_BUSY),
+                Ok(reply) if reply.is_transient() => (reply.describe(), LONE_FAILURES),
                 Ok(reply) => return Ok(self.note(reply)),
-                Err(error) => errors::transient_cause(&error, self.authority())?,
+                Err(error) => (errors::transient_cause(&error, self.authority())?, LONE_FAILURES),
             };
-            self.note_failure(&cause, first_failure.get_or_insert_with(Instant::now).elapsed());
+            let since = *first_failure.get_or_insert_with(Instant::now);
+            lone_failures = if others_work() { lone_failures + 1 } else { 0 };
+            // Attempts that end with a timeout are too slow to reach the full number.
+            let enough = if since.elapsed() < RETRY_FOR { enough } else { 3 };
+            if lone_failures >= enough {
+                return Err(errors::undelivered(&cause));
+            } else if lone_failures == 0 {
+                self.note_failure(&cause, since.elapsed());
+            }
             std::thread::sleep(pause / 2 + pause * (random_u64().unwrap_or(0) % 100) as u32 / 200);
             pause = PAUSE_MAX.min(2 * pause);
         }
-        Err(self.given_up.wait().clone())
+        Err(self.given_up.wait().clone().into())
     }
 
     fn note(&self, reply: Reply) -> Reply {

@@ -24,6 +24,19 @@ pub(super) fn away(server: &str, cause: &str, tried_for: Duration) -> StoreError
     }
 }
 
+/// The failure of one object, on a server that works.
+pub(super) fn undelivered(cause: &str) -> io::Error {
+    io::Error::other(format!("the server delivers other objects, but not this one: {cause}"))
+}
+
+pub(super) fn incomplete_listing() -> StoreError {
+    StoreError {
+        cause: "the S3 server's listing is incomplete".into(),
+        help: "check the server and any proxy before it, and repeat the command".into(),
+        is_transient: true,
+    }
+}
+
 pub(super) fn not_s3(cause: &str) -> StoreError {
     let help = "check the scheme and the port in AWS_ENDPOINT_URL";
     permanent(format!("the server does not speak S3: {cause}"), help)
@@ -37,6 +50,11 @@ impl Reply {
 
     pub(super) fn is_missing_key(&self) -> bool {
         self.status == 404 && self.field("Code") == Some("NoSuchKey")
+    }
+
+    /// MinIO answers `SlowDownRead` for an object of which it has too few good parts.
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(self.status, 429 | 503) && self.field("Code") != Some("SlowDownRead")
     }
 
     pub(super) fn is_transient(&self) -> bool {

@@ -4,24 +4,37 @@
 //! | --- | --- |
 //! | here | the operations |
 //! | `target` | the URL, and the server and key from the environment |
+//! | `trust` | which certificates are accepted |
+//! | `listing` | reads a listing |
 //! | `client` | connections and retries |
 //! | `errors` | what the operator is told |
 
 mod client;
 mod errors;
+mod listing;
 mod target;
+#[cfg(test)]
+mod tests;
+mod trust;
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
-use quorate_backup::{ObjectInfo, RepositoryStore, SharedBucket, StoreKind};
+use quorate_backup::{
+    CONFIG, COPIES, ObjectInfo, RepositoryStore, SharedBucket, StoreError, StoreKind,
+};
+use quorate_runtime::sync::lock;
 use rusty_s3::S3Action;
-use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
+use rusty_s3::actions::ListObjectsV2;
+use url::Url;
 
 use client::{Client, Reply};
+use listing::Page;
 use target::{Target, Variables};
 
 /// As long as the difference of clocks that S3 allows.
@@ -30,13 +43,15 @@ const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
 pub(super) struct S3Store {
     target: Target,
     client: Client,
+    /// The keys that the server does not deliver, with the cause. Finding that out takes seconds.
+    unreadable: Mutex<BTreeMap<String, String>>,
 }
 
 impl S3Store {
     pub(super) fn new(address: &str, variables: Variables<'_>) -> io::Result<Self> {
         let target = Target::new(address, variables)?;
         let client = Client::new(target.bucket.base_url(), target.tls.clone());
-        Ok(Self { target, client })
+        Ok(Self { target, client, unreadable: Mutex::default() })
     }
 
     fn key(&self, key: &str) -> String {
@@ -47,7 +62,29 @@ impl S3Store {
     fn send<'a, A: S3Action<'a>>(&self, mut action: A, body: &[u8]) -> io::Result<Reply> {
         let headers = action.headers_mut().clone();
         let headers = Vec::from_iter(headers.iter());
-        Ok(self.client.send(A::METHOD.to_str(), &|| action.sign(SIGNED_FOR), &headers, body)?)
+        self.client.send(A::METHOD.to_str(), &|| action.sign(SIGNED_FOR), &headers, body, &|| false)
+    }
+
+    fn download_url(&self, key: &str) -> Url {
+        self.target
+            .bucket
+            .get_object(Some(&self.target.credentials), &self.key(key))
+            .sign(SIGNED_FOR)
+    }
+
+    /// A failure is the object's own if the server delivers the repository's configuration meanwhile.
+    fn download(&self, key: &str) -> io::Result<Vec<u8>> {
+        let others_work = || {
+            let copies = COPIES.map(|copy| format!("{CONFIG}/{copy}"));
+            copies.iter().any(|it| it != key && self.client.delivers(&self.download_url(it)))
+        };
+        match self.client.send("GET", &|| self.download_url(key), &[], &[], &others_work)? {
+            reply if reply.is_missing_key() => Err(ErrorKind::NotFound.into()),
+            reply if reply.status >= 300 && others_work() => {
+                Err(errors::undelivered(&reply.describe()))
+            }
+            reply => self.successful(reply),
+        }
     }
 
     fn successful(&self, reply: Reply) -> io::Result<Vec<u8>> {
@@ -74,22 +111,9 @@ impl S3Store {
         action
     }
 
-    fn page(&self, action: ListObjectsV2<'_>) -> io::Result<ListObjectsV2Response> {
+    fn page(&self, action: ListObjectsV2<'_>) -> io::Result<Page> {
         let body = self.successful(self.send(action, &[])?)?;
-        let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body));
-        Ok(page.map_err(|error| errors::not_s3(&format!("its listing is not valid: {error}")))?)
-    }
-
-    fn entries(&self, page: ListObjectsV2Response) -> impl Iterator<Item = ObjectInfo> {
-        page.contents.into_iter().filter_map(|it| {
-            let modified = it.last_modified.and_then(|text| text.parse::<jiff::Timestamp>().ok());
-            Some(ObjectInfo {
-                key: it.key.strip_prefix(&self.target.prefix)?.into(),
-                bytes: it.size.unwrap_or(0),
-                // What has no date never counts as old.
-                modified_ms: modified.map_or(u64::MAX, |it| it.as_millisecond().cast_unsigned()),
-            })
-        })
+        Ok(Page::parse(&String::from_utf8_lossy(&body), &self.target.prefix)?)
     }
 }
 
@@ -100,14 +124,18 @@ impl RepositoryStore for S3Store {
     }
 
     fn get(&self, key: &str) -> io::Result<Vec<u8>> {
-        let key = self.key(key);
-        match self.send(self.target.bucket.get_object(Some(&self.target.credentials), &key), &[])? {
-            reply if reply.is_missing_key() => Err(ErrorKind::NotFound.into()),
-            reply => self.successful(reply),
+        if let Some(cause) = lock(&self.unreadable).get(key) {
+            return Err(io::Error::other(cause.clone()));
         }
+        self.download(key).inspect_err(|error| {
+            if error.kind() != ErrorKind::NotFound && StoreError::of(error).is_none() {
+                lock(&self.unreadable).insert(key.into(), error.to_string());
+            }
+        })
     }
 
     fn put(&self, key: &str, bytes: &[u8]) -> io::Result<()> {
+        lock(&self.unreadable).remove(key);
         self.successful(self.upload(key, bytes, false)?).map(drop)
     }
 
@@ -125,10 +153,9 @@ impl RepositoryStore for S3Store {
         let mut found = Vec::new();
         let mut action = self.list_action(&format!("{folder}/"));
         loop {
-            let mut page = self.page(action.clone())?;
-            let token = page.next_continuation_token.take();
-            found.extend(self.entries(page));
-            let Some(token) = token else { return Ok(found) };
+            let page = self.page(action.clone())?;
+            found.extend(page.objects);
+            let Some(token) = page.next else { return Ok(found) };
             action.with_continuation_token(token);
         }
     }
@@ -137,7 +164,7 @@ impl RepositoryStore for S3Store {
         let mut action = self.list_action("");
         action.with_max_keys(2);
         // Consoles create an empty object with the name of a new folder.
-        let first = self.entries(self.page(action)?).find(|it| !it.key.is_empty());
+        let first = self.page(action)?.objects.into_iter().find(|it| !it.key.is_empty());
         Ok(first.and_then(|it| it.key.split('/').next().map(str::to_owned)))
     }
 

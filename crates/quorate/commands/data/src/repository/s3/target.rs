@@ -4,13 +4,12 @@
 use std::sync::Arc;
 
 use quorate_backup::StoreError;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 use url::Url;
 
 use super::errors::permanent;
+use super::trust::trust;
 
 /// Looks up a variable of the environment.
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -65,26 +64,6 @@ fn split(address: &str) -> Result<(String, String), StoreError> {
         return Err(invalid("its prefix has an empty name, `.` or `..`"));
     }
     Ok((bucket.into(), names.map(|name| format!("{name}/")).collect()))
-}
-
-/// Trusts the authorities in a file, or else those of the system.
-fn trust(bundle: Option<String>) -> Result<Arc<ClientConfig>, StoreError> {
-    let mut roots = RootCertStore::empty();
-    if let Some(path) = bundle {
-        let unusable = |cause: String| {
-            let help = "set it to a file with the certificate of the server's authority, in PEM";
-            permanent(format!("AWS_CA_BUNDLE names {path}: {cause}"), help)
-        };
-        let read =
-            CertificateDer::pem_file_iter(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        roots.add_parsable_certificates(read.map_err(|error| unusable(error.to_string()))?);
-        if roots.is_empty() {
-            return Err(unusable("it holds no certificate".into()));
-        }
-    } else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    }
-    Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
 }
 
 #[cfg(test)]
