@@ -7,7 +7,9 @@ mod instance;
 mod repository;
 mod schedule;
 
-pub use backup::{Backup, FirstStates, Password, Restore, RevisionOptions, Source as BackupSource};
+pub use backup::{
+    Backup, FirstStates, Password, Restore, RevisionOptions, Source as BackupSource, Without,
+};
 pub use export::Export;
 pub use import::Import;
 pub use schedule::read_recovery_secret;

@@ -44,7 +44,7 @@ use quorate_cli::units::parse_size;
 pub use new_cluster::{FirstStates, Source};
 pub(crate) use nodes::{Cluster, RequestError};
 use options::Location;
-pub use options::{Password, RevisionOptions};
+pub use options::{Password, RevisionOptions, Without};
 pub use restore::Restore;
 pub(crate) use single_file::Contents;
 

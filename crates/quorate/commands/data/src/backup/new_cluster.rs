@@ -2,18 +2,20 @@
 //! directory is written.
 
 use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_backup::StoreError;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_contracts::NodeId;
-use quorate_files_service::{DESCRIPTOR, first_state};
+use quorate_files_service::{DESCRIPTOR, LoadError, first_state};
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, RevisionGap};
 use quorate_runtime::records::Records;
 use quorate_s3::Paused;
 use quorate_server::{Bootstrap, BootstrapError, CATALOG};
 
-use super::options::{Password, unreadable};
+use super::options::{Password, Without};
 use super::saved::{not_loaded, select};
 use super::{Contents, FILES, RECORDS, paused};
 use crate::repository::{Access, Manifest, Part, Repository};
@@ -23,7 +25,7 @@ pub struct Source(Opened);
 
 enum Opened {
     File(PathBuf, File),
-    /// The parts that a new cluster starts with.
+    /// The parts that a new cluster starts with, unless they are left out.
     Repository(PathBuf, Manifest, Vec<Content>),
 }
 
@@ -32,18 +34,60 @@ enum Content {
     Bytes(String, Vec<u8>),
     /// The namespace may not fit in memory, so it is loaded straight from the repository.
     Files(Box<quorate_files::State>, Vec<Paused>),
+    /// The name of a part that the operator leaves out.
+    LeftOut(String),
 }
 
 impl Content {
-    fn read(repository: &Repository, backup: u64, part: &Part) -> Result<Self, Failure> {
+    fn read(repository: &Repository, backup: u64, part: &Part) -> Result<Self, LoadError> {
         if part.name != FILES {
-            let bytes = repository.joined(&part.pieces).map_err(unreadable)?;
+            let bytes = repository.joined(&part.pieces).map_err(LoadError::Snapshot)?;
             return Ok(Self::Bytes(part.name.clone(), bytes));
         }
-        let (state, paused) =
-            first_state(&mut repository.reader(&part.pieces), backup).map_err(not_loaded)?;
-        Ok(Self::Files(state.into(), paused))
+        match first_state(&mut repository.reader(&part.pieces), backup) {
+            Ok((state, paused)) => Ok(Self::Files(state.into(), paused)),
+            // The decoder's error does not tell an outage from damage, but the repository's does.
+            Err(LoadError::Snapshot(error)) => {
+                let cause = part.pieces.iter().find_map(|id| repository.piece(id).err());
+                Err(LoadError::Snapshot(cause.unwrap_or(error)))
+            }
+            Err(local) => Err(local),
+        }
     }
+
+    /// Goes on after a damaged part, so that one failure names them all.
+    fn read_all(
+        repository: &Repository,
+        manifest: &Manifest,
+        without: &Without,
+    ) -> Result<Vec<Self>, Failure> {
+        let mut contents = Vec::new();
+        let mut damaged = Vec::new();
+        for part in manifest.parts.iter().filter(|part| !part.is_item()) {
+            if without.has(&part.name) {
+                contents.push(Self::LeftOut(part.name.clone()));
+                continue;
+            }
+            match Self::read(repository, manifest.id, part) {
+                Ok(content) => contents.push(content),
+                Err(LoadError::Snapshot(error)) if StoreError::of(&error).is_none() => {
+                    damaged.push((part.name.as_str(), error));
+                }
+                Err(other) => return Err(not_loaded(other)),
+            }
+        }
+        if damaged.is_empty() { Ok(contents) } else { Err(lost(&damaged)) }
+    }
+}
+
+fn lost(parts: &[(&str, io::Error)]) -> Failure {
+    let names = Vec::from_iter(parts.iter().map(|(name, _)| *name));
+    let causes = Vec::from_iter(parts.iter().map(|(_, error)| error.to_string()));
+    let help = format!(
+        "add `--without {}` to restore the rest; `quorate backup verify` says which backups are whole",
+        names.join(",")
+    );
+    Failure::new(Kind::Data, format!("restore {}", names.join(" and ")), causes.join("; "), help)
 }
 
 /// What a new cluster starts with.
@@ -53,6 +97,8 @@ pub struct FirstStates {
     pub records: Records,
     /// How to restore the rest, if there is any.
     pub next_step: Option<String>,
+    /// The parts that are not restored, each with the reason.
+    pub left_out: Vec<String>,
     pub(super) backup: String,
     pub(super) paused: Vec<Paused>,
     pub(super) voters: Vec<NodeId>,
@@ -61,9 +107,15 @@ pub struct FirstStates {
 
 impl Source {
     /// Opens a file, or a backup in a repository.
-    pub fn open(path: &Path, password: &Password, id: Option<&str>) -> Result<Self, Failure> {
-        if path.is_dir() || crate::repository::is_url(path) || password.is_set() || id.is_some() {
-            return Self::in_repository(path, password, id);
+    pub fn open(
+        path: &Path,
+        password: &Password,
+        id: Option<&str>,
+        without: &Without,
+    ) -> Result<Self, Failure> {
+        let has_options = password.is_set() || id.is_some() || !without.is_empty();
+        if path.is_dir() || crate::repository::is_url(path) || has_options {
+            return Self::in_repository(path, password, id, without);
         }
         Ok(Self(Opened::File(path.into(), Contents::open(path)?)))
     }
@@ -72,12 +124,11 @@ impl Source {
         root: &Path,
         password: &Password,
         id: Option<&str>,
+        without: &Without,
     ) -> Result<Self, Failure> {
         let repository = password.open(root, Access::Read)?;
         let manifest = select(&repository, id)?;
-        let parts = manifest.parts.iter().filter(|part| !part.is_item());
-        let parts = parts.map(|part| Content::read(&repository, manifest.id, part));
-        let parts = parts.collect::<Result<_, _>>()?;
+        let parts = Content::read_all(&repository, &manifest, without)?;
         Ok(Self(Opened::Repository(root.into(), manifest, parts)))
     }
 
@@ -90,14 +141,18 @@ impl Source {
             Opened::Repository(root, manifest, parts) => (root, manifest, parts),
         };
         manifest.omitted.iter().for_each(|it| print_message(&format!("not in this backup: {it}")));
-        let has_more = !manifest.chunks.is_empty() || parts.len() < manifest.parts.len();
+        let lacks_files =
+            parts.iter().any(|it| matches!(it, Content::LeftOut(name) if name == FILES));
+        let flag = if lacks_files { " --without files" } else { "" };
+        let has_chunks = !manifest.chunks.is_empty() && !lacks_files;
+        let has_more = has_chunks || parts.len() < manifest.parts.len();
         let root = root.display();
         let backup = manifest.name();
         let next_step = has_more.then(|| {
             format!(
                 "The contents of files, the guests and the named Redis instances are not restored yet. Once all\n\
                  nodes run, do that with this command, and with --cluster and --password-file if you need them:\n\n  \
-                 quorate restore --repository {root} --backup {backup} --finish"
+                 quorate restore --repository {root} --backup {backup} --finish{flag}"
             )
         });
         let options = RestoreOptions { backup: manifest.id, gap };
@@ -106,21 +161,26 @@ impl Source {
         for part in parts {
             let (name, bytes) = match part {
                 Content::Bytes(name, bytes) => (name, bytes),
+                Content::LeftOut(name) => {
+                    first.left_out.push(Without::describe(&name));
+                    continue;
+                }
                 Content::Files(state, paused) => {
                     first.services.push((&DESCRIPTOR, state));
                     first.paused = paused;
                     continue;
                 }
             };
+            let malformed = |error| lost(&[(&name, error)]);
             match service(&name).map(|service| (service, service.backup)) {
                 Some((service, Backup::Group(_, restore) | Backup::Chain(_, restore))) => {
                     first
                         .services
-                        .push((service, restore(&mut &bytes[..], options).map_err(unreadable)?));
+                        .push((service, restore(&mut &bytes[..], options).map_err(malformed)?));
                 }
                 None if name == RECORDS => {
                     first.records =
-                        from_backup(&mut &bytes[..]).map_err(unreadable)?.unwrap_or_default();
+                        from_backup(&mut &bytes[..]).map_err(malformed)?.unwrap_or_default();
                 }
                 _ => {
                     let cause = format!("it holds `{name}`, which this build does not know");
@@ -133,6 +193,7 @@ impl Source {
                 }
             }
         }
+        first.left_out.iter().for_each(|it| print_message(&format!("not restored: {it}")));
         paused::announce(&first.paused);
         Ok(first)
     }

@@ -4,10 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 use quorate_backup::{Fault, StoreError};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_runtime::catalog::RevisionGap;
+use quorate_runtime::catalog::{Backup, RevisionGap};
+use quorate_server::CATALOG;
 
+use super::RECORDS;
 use super::nodes::RequestError;
 use crate::repository::{self, Access, Repository};
 
@@ -98,6 +101,35 @@ impl RevisionOptions {
     /// The revisions to skip.
     pub fn gap(&self) -> RevisionGap {
         RevisionGap(if self.keep_revisions { 0 } else { self.bump_revision })
+    }
+}
+
+/// `--without`
+#[derive(Args)]
+pub struct Without {
+    /// Leave these services empty, if the repository has lost them, and exit with 1. `records` means users and settings
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',', value_parser = first_parts())]
+    without: Vec<String>,
+}
+
+/// The names of the parts that a new cluster starts with.
+fn first_parts() -> PossibleValuesParser {
+    let services = CATALOG.services().filter(|it| !matches!(it.backup, Backup::Items));
+    PossibleValuesParser::new(services.map(|it| it.name).chain([RECORDS]))
+}
+
+impl Without {
+    pub(super) fn is_empty(&self) -> bool {
+        self.without.is_empty()
+    }
+
+    pub(super) fn has(&self, part: &str) -> bool {
+        self.without.iter().any(|it| it == part)
+    }
+
+    /// A part, and why it is not restored.
+    pub(super) fn describe(part: &str) -> String {
+        format!("{part}: --without leaves it out")
     }
 }
 

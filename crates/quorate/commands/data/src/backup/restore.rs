@@ -14,12 +14,12 @@ use quorate_server::Bootstrap;
 use serde_json::json;
 
 use super::instances::is_of_instance;
-use super::new_cluster::{FirstStates, Source};
+use super::new_cluster::{FirstStates, Source, service};
 use super::nodes::{Cluster, RequestError};
-use super::options::{Password, RevisionOptions, unreadable};
-use super::paused;
+use super::options::{Password, RevisionOptions, Without, unreadable};
 use super::saved::select;
 use super::single_file::has_users;
+use super::{FILES, paused};
 use crate::import::explain_found;
 use crate::instance::{Loaded, Size, instance_name};
 use crate::repository::{Access, Manifest, Part, Repository, is_url};
@@ -27,6 +27,7 @@ use crate::repository::{Access, Manifest, Part, Repository, is_url};
 /// Create a cluster from a backup, or bring a part of it back into a running cluster
 #[derive(Args)]
 #[command(group(ArgGroup::new("what").required(true).args(["to", "finish", "path", "znode", "prefix", "guest", "instance"])))]
+#[command(group(ArgGroup::new("partial").arg("without").conflicts_with_all(["path", "znode", "prefix", "guest", "instance"])))]
 #[command(after_help = "Examples:
   quorate restore --repository /backups --to quorate-data/n1 quorate-data/n2 quorate-data/n3
   quorate up --dir quorate-data
@@ -68,6 +69,9 @@ pub struct Restore {
 
     #[command(flatten)]
     pub(super) revisions: RevisionOptions,
+
+    #[command(flatten)]
+    without: Without,
 
     /// Send the contents of files, the guests and the Redis instances to the restored cluster. Repeat it to resume
     #[arg(long)]
@@ -150,7 +154,10 @@ impl Restore {
     /// Runs the command.
     pub fn run(self) -> Result<Done, Failure> {
         self.size.require_instance(self.instance.as_deref())?;
-        let directory = self.from.as_ref().filter(|from| from.is_dir() || is_url(from));
+        let directory = self
+            .from
+            .as_ref()
+            .filter(|from| from.is_dir() || is_url(from) || !self.without.is_empty());
         match (self.repository.as_ref().or(directory), &self.from) {
             (Some(root), _) if self.is_local() => self.restore_directories(root),
             (Some(root), _) => self.restore_online(root),
@@ -196,12 +203,13 @@ impl Restore {
     }
 
     fn restore_directories(&self, root: &Path) -> Result<Done, Failure> {
-        let source = Source::in_repository(root, &self.password, self.backup.as_deref())?;
+        let source =
+            Source::in_repository(root, &self.password, self.backup.as_deref(), &self.without)?;
         let mut first = source.load(self.revisions.gap())?;
         let (cluster, ids) = self.create(&mut first)?;
         let json = json!({
             "backup": first.backup, "cluster": format!("{cluster:x}"), "ids": ids, "needs_finish": first.next_step.is_some(),
-            "paused_lifecycle_rules": paused::json(&first.paused),
+            "paused_lifecycle_rules": paused::json(&first.paused), "left_out": first.left_out,
         });
         let mut lines = vec![format!("created cluster {cluster:x} from backup {}", first.backup)];
         lines.extend(
@@ -209,7 +217,7 @@ impl Restore {
         );
         lines.extend(first.next_step);
         print(self.json, &json, &lines.join("\n"));
-        Ok(Done::Yes)
+        Ok(if first.left_out.is_empty() { Done::Yes } else { Done::No })
     }
 
     fn restore_online(&self, root: &Path) -> Result<Done, Failure> {
@@ -234,7 +242,7 @@ impl Restore {
                     Some(name) => {
                         restoring.restore_instance(name, destination.unwrap_or(name), &self.size)
                     }
-                    None => restoring.finish(),
+                    None => restoring.finish(&self.without),
                 },
             }?;
         left_out.iter().for_each(|it| print_message(&format!("not restored: {}", printable(it))));
@@ -251,8 +259,15 @@ impl Restore {
 }
 
 impl Restoring {
-    fn finish(&self) -> Result<Report, Failure> {
-        let mut report = self.refill()?;
+    fn finish(&self, without: &Without) -> Result<Report, Failure> {
+        let mut report = if without.has(FILES) {
+            Report { left_out: vec![Without::describe(FILES)], ..Report::default() }
+        } else {
+            self.refill()?
+        };
+        // `refill` names the files that the backup lacks.
+        let is_item = |it: &&String| it.split('/').next().and_then(service).is_some();
+        report.left_out.extend(self.manifest.omitted.iter().filter(is_item).cloned());
         let mut count = 0;
         for part in
             self.manifest.parts.iter().filter(|part| part.is_item() && !is_of_instance(part))

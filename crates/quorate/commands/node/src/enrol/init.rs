@@ -5,13 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::PossibleValuesParser;
+use clap::{ArgGroup, Args};
 use quorate_cli::data_dir::unwritable;
 use quorate_cli::failure::{Done, Failure, Kind, print_result};
 use quorate_cli::units::parse_duration;
 use quorate_cli_data::{
-    BackupSource, FirstStates, Password, RevisionOptions, read_recovery_secret,
+    BackupSource, FirstStates, Password, RevisionOptions, Without, read_recovery_secret,
 };
 use quorate_management::authority::{Authority, RecoveryKey, Signer};
 use quorate_management::enrolment::{Founding, JoinRole, Shape, Terms, Token};
@@ -27,6 +27,7 @@ const TOKEN_VALID_S: u64 = 86_400;
 
 /// Create a cluster on this host, and print the command for the next hosts
 #[derive(Args)]
+#[command(group(ArgGroup::new("partial").arg("without").requires("from")))]
 #[command(after_help = "Examples:
   sudo quorate init                                    with the package: starts the systemd unit
   quorate init --dir /data --advertise a.example.com   runs the node in the foreground
@@ -71,6 +72,9 @@ pub struct Init {
     #[command(flatten)]
     revisions: RevisionOptions,
 
+    #[command(flatten)]
+    without: Without,
+
     /// How long the nodes' certificates last. They are renewed after half of that time
     #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = lifetime)]
     certificate_lifetime: Duration,
@@ -96,13 +100,15 @@ struct Input {
 impl Init {
     /// Runs the command. The node's child processes get `log_arguments`.
     pub fn run(self, log_arguments: &[&str]) -> Result<Done, Failure> {
-        self.host.run(
+        let mut is_partial = false;
+        let done = self.host.run(
             log_arguments,
             false,
             || self.read(),
             |mut input, directory| {
                 let backup = input.backup.take().map(|source| source.load(self.revisions.gap()));
                 let mut backup = backup.transpose()?.unwrap_or_default();
+                is_partial = !backup.left_out.is_empty();
                 let lifetime = self.certificate_lifetime;
                 let kept =
                     restored::authority(&mut backup.records, input.recovery.as_ref(), lifetime)?;
@@ -111,7 +117,8 @@ impl Init {
                     .map(|text| print_result(&text))
                     .map_err(|error| unwritable(&directory.path, error))
             },
-        )
+        )?;
+        Ok(if is_partial { Done::No } else { done })
     }
 
     fn read(&self) -> Result<Input, Failure> {
@@ -139,7 +146,8 @@ impl Init {
             let help = "--ca takes a CA's certificate in PEM, and --ca-key its key";
             Signer::import(&chain, &key).map_err(|it| Failure::new(Kind::BadInput, what, it, help))
         };
-        let open = |path| BackupSource::open(path, &self.password, self.backup.as_deref());
+        let open =
+            |path| BackupSource::open(path, &self.password, self.backup.as_deref(), &self.without);
         Ok(Input {
             address: address.into(),
             recovery: self.recovery_secret_file.as_deref().map(read_recovery_secret).transpose()?,
