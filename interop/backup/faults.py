@@ -20,6 +20,8 @@ from backup_cluster import MIB, Cluster, Record, Repository, require, wait_until
 
 # isort: split
 import namespaces
+import redis
+from secure_cluster import ADMIN, HOST, REDIS, Proof, SecureCluster
 
 
 def kills(repository: Repository, call: str, *words: object) -> Iterator[None]:
@@ -192,6 +194,27 @@ def node_ids_are_kept_and_unused_services_stay_unused(cluster: Cluster, reposito
     assert json.loads(subprocess.check_output([cluster.binary, "restore", "--json", "--from", file, "--to", f"{node}b"]))["ids"] == [7]
 
 
+def a_backup_leaves_a_silent_replica_and_a_silent_node(binary: str) -> None:
+    """Without that, it would wait for longer than the harness does."""
+    with SecureCluster(binary) as cluster:
+        client = redis.Redis(HOST, REDIS, username="admin", password=Proof.of(cluster.admin).token, ssl=True, ssl_ca_certs=str(cluster.admin / "ca.pem"))
+        for number in range(30):
+            client.set(str(number), os.urandom(MIB))
+        wait_until("all replicas", lambda: cluster.run(cluster.admin, "quorate status --strict").returncode == 0, 120, 1)
+        node = cluster.pids()[1]
+        [replica] = (int(pid) for file in Path(f"/proc/{node}/task").glob("*/children") for pid in file.read_text().split())
+        backup = f"quorate backup --admin {HOST}:{ADMIN} --unencrypted-secrets --repository"
+        try:
+            os.kill(replica, signal.SIGSTOP)
+            cluster.shell(cluster.admin, f"{backup} first")
+            os.kill(replica, signal.SIGKILL)
+            output = cluster.shell(cluster.admin, f"""{backup} second --limit-rate 4M 2>&1 &
+                until find second -size +3M | grep -q .; do sleep 0.1; done; kill -STOP {node}; wait $!""")
+            assert "has stopped answering" in output, output
+        finally:
+            os.kill(node, signal.SIGCONT)
+
+
 CASES = [
     an_interrupted_backup_resumes, prune_waits_for_a_backup, a_full_disk_damages_nothing, damage_is_named_and_the_rest_is_restored,
     a_cluster_whose_disks_were_rolled_back_is_read_again, node_ids_are_kept_and_unused_services_stay_unused, a_backup_without_its_manifest_hides_no_other,
@@ -208,6 +231,8 @@ def main() -> int:
     for case in LONG_CASES if args.long else CASES:
         with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as place, Cluster(args.quorate, 1) as cluster:
             record.case(case.__name__.replace("_", " "), case, cluster, Repository(args.quorate, Path(place, "backups"), None))
+    if args.long:
+        record.case("a backup leaves a silent replica and a silent node", a_backup_leaves_a_silent_replica_and_a_silent_node, args.quorate)
     return int(record.close())
 
 

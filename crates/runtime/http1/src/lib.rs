@@ -103,6 +103,11 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Puts a layer around the wire of an idle connection.
+    pub fn wrapped<W: Wire + 'static>(self, wrap: impl FnOnce(Box<dyn Wire>) -> W) -> Self {
+        Self { wire: BufReader::new(Box::new(wrap(self.wire.into_inner()))), server: self.server }
+    }
+
     /// Sends a whole request, and reads the response headers.
     pub fn exchange(mut self, head: Head, body: &[u8]) -> io::Result<Response> {
         let mut start = head.encode_with_body(Some(body.len() as u64));

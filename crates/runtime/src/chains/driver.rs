@@ -279,12 +279,18 @@ impl Commands {
     }
 
     /// Takes a snapshot once the replica has caught up.
-    async fn back_up(&self, name: &str, caught_up: oneshot::Receiver<bool>) -> io::Result<File> {
+    async fn back_up(
+        &self,
+        name: &str,
+        caught_up: oneshot::Receiver<bool>,
+        announce: impl FnOnce(),
+    ) -> io::Result<File> {
         if caught_up.await != Ok(true) {
             return Err(io::Error::other(format!(
                 "this node is not serving {name}, so it may lack acknowledged writes"
             )));
         }
+        announce();
         let (answer, file) = oneshot::channel();
         self.send(Command::Snapshot(answer));
         file.await.map_err(|_| io::Error::other(format!("the snapshot of {name} was abandoned")))?
@@ -441,7 +447,8 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
         let node = env.node.clone();
         let name = env.name.name;
         spawn_local(async move {
-            let (error, fds) = match commands.back_up(name, caught_up).await {
+            let announce = || node.send(&Report::BackupBegun(number), Vec::new());
+            let (error, fds) = match commands.back_up(name, caught_up, announce).await {
                 Ok(file) => (None, vec![Rc::new(file.into())]),
                 Err(error) => (Some(error.to_string()), Vec::new()),
             };

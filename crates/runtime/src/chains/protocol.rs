@@ -121,6 +121,8 @@ pub(super) enum Report {
         millis: u64,
         is_working: bool,
     },
+    /// The replica has caught up for this [`NodeMessage::BackUp`], and begins its snapshot.
+    BackupBegun(u64),
     /// Answers [`NodeMessage::BackUp`], with an error or with the snapshot's descriptor.
     Backup {
         number: u64,
@@ -135,7 +137,7 @@ pub(super) enum Report {
 wire_format!(enum Report {
     1 => Ask(ask), 2 => Change(change), 3 => Status { memory_limit, status },
     4 => LongRound { millis, is_working }, 5 => Backup { number, error }, 6 => Failed(reason),
-    7 => Retired,
+    7 => Retired, 8 => BackupBegun(number),
 });
 
 impl Report {

@@ -21,9 +21,10 @@ use quorate_contracts::NodeId;
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::process::{Child, Command};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use super::backups::SnapshotRequest;
 use super::certificates::Peers;
 use super::marker::{MarkerFile, Operation};
 use super::protocol::{MemberNotice, NodeMessage, Report, Start};
@@ -100,7 +101,7 @@ pub(super) struct State {
     fatal: VecDeque<Operation>,
     /// Members' connections that wait for a process.
     connections: BTreeMap<NodeId, Vec<Rc<OwnedFd>>>,
-    backups: BTreeMap<u64, oneshot::Sender<io::Result<File>>>,
+    backups: BTreeMap<u64, SnapshotRequest>,
     last_backup: u64,
     link: Option<Rc<Link>>,
     process: ProcessStatus,
@@ -315,13 +316,14 @@ impl Supervisor {
         fatal.push_back(operation);
     }
 
-    /// Asks for a snapshot. The answer is dropped if the process ends first.
-    pub(super) fn back_up(&self, answer: oneshot::Sender<io::Result<File>>) {
+    /// Asks for a snapshot. The request is dropped if the process ends first.
+    pub(super) fn back_up(&self, request: SnapshotRequest) {
         let mut state = self.state.borrow_mut();
         state.last_backup += 1;
         let number = state.last_backup;
         state.link.iter().for_each(|link| link.send(&NodeMessage::BackUp(number), Vec::new()));
-        state.backups.insert(number, answer);
+        state.backups.retain(|_, it| !it.answer.is_closed());
+        state.backups.insert(number, request);
         self.tasks.push(Task::MarkUsed);
     }
 
@@ -525,10 +527,13 @@ impl Supervisor {
                 return self.judge_round(Duration::from_millis(millis), is_working);
             }
             Report::Retired => {}
+            Report::BackupBegun(number) => {
+                self.state.borrow().backups.get(&number)?.has_begun.set(true)
+            }
             Report::Backup { number, error } => {
                 let error = error.unwrap_or_else(|| "the node has too many open files".into());
                 let file = fd.map(File::from).ok_or_else(|| io::Error::other(error));
-                _ = self.state.borrow_mut().backups.remove(&number)?.send(file);
+                _ = self.state.borrow_mut().backups.remove(&number)?.answer.send(file);
             }
             Report::Failed(reason) => return Some(reason),
         }

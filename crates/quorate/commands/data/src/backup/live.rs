@@ -3,12 +3,12 @@
 use std::io::Read;
 
 use quorate_backup::{Fault, Instance, LiveCluster};
-use quorate_cli::admin;
 use quorate_cli::failure::print_message;
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Extent};
 
-use super::nodes::{Cluster, RequestError, SNAPSHOT_TIMEOUT, successful};
+use super::nodes::{Cluster, RequestError, successful};
+use super::waiting::request_snapshot;
 
 impl From<RequestError> for Fault {
     fn from(miss: RequestError) -> Self {
@@ -29,7 +29,7 @@ impl LiveCluster for Cluster {
         let folder = if part.contains('/') { "" } else { "services/" };
         let request = format!("GET /backup/{folder}{part}");
         self.members.retry(|node| {
-            let mut response = successful(admin::request(node, &request, SNAPSHOT_TIMEOUT))?;
+            let mut response = successful(request_snapshot(node, &request))?;
             let received = if response.status == 204 { Ok(()) } else { receive(&mut response) };
             if let Err(Fault::Unavailable(cause)) = received {
                 return Err(RequestError::Transient(cause));

@@ -14,6 +14,7 @@
 //! | `paused` | reports the lifecycle rules that a restore has paused |
 //! | `privacy` | keeps a restored path as closed as its source |
 //! | `nodes` | requests that move on to another node |
+//! | `waiting` | tells a slow node from a silent one |
 
 mod file_writer;
 mod instances;
@@ -33,6 +34,7 @@ mod save;
 mod saved;
 mod single_file;
 mod verify;
+mod waiting;
 
 use std::path::PathBuf;
 

@@ -17,10 +17,11 @@ use quorate_runtime::status::TimeSource;
 use quorate_runtime::sync::lock;
 use quorate_server::{FilesState, ServicesStatus};
 
-/// A node takes a whole snapshot before it sends anything.
-pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(620);
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a request is repeated after its first failure, and how long a failed node is avoided.
+use super::waiting::{self, IDLE, TIMEOUT, request_snapshot};
+
+/// How long other nodes are preferred to one that has failed. Each try of a silent node takes seconds.
+const AVOID_FOR: Duration = Duration::from_secs(300);
+/// How long a request is repeated after its first failure.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -45,12 +46,16 @@ impl Cluster {
             .filter(|it| is_worker(it.id) && it.services.files.state != FilesState::Off);
         let workers: Vec<_> = workers.filter_map(|node| survey.admin_of(node.id)).collect();
         let mut members = survey.admins();
-        let via = ask_status_within::<ServicesStatus>(survey.via.clone(), TIMEOUT);
+        let via = ask_status_within::<ServicesStatus>(survey.via.clone(), IDLE);
         if members.len() > 1 && via.is_ok_and(|it| is_worker(it.id)) {
             members.remove(0);
         }
-        let gateways = Nodes::new(if workers.len() > 1 { workers } else { members.clone() }, 1);
-        Ok(Self { survey, members: Nodes::new(members, 0), gateways })
+        let down =
+            survey.cluster.members.keys().filter(|id| survey.nodes().all(|it| it.id != **id));
+        let down = Vec::from_iter(down.filter_map(|id| Some(survey.admin_of(*id)?.to_string())));
+        let gateways = if workers.len() > 1 { workers } else { members.clone() };
+        let gateways = Nodes::new(gateways, &down, 1);
+        Ok(Self { survey, members: Nodes::new(members, &down, 0), gateways })
     }
 
     /// Sends each request once, to the member that was asked first.
@@ -72,11 +77,9 @@ impl Cluster {
         &self,
         request: &str,
     ) -> Result<S, RequestError> {
-        self.members.retry(|node| {
-            match successful(admin::request(node, request, SNAPSHOT_TIMEOUT))? {
-                response if response.status == 204 => Ok(S::default()),
-                response => Ok(read_snapshot(&mut BufReader::with_capacity(1 << 18, response))?),
-            }
+        self.members.retry(|node| match successful(request_snapshot(node, request))? {
+            response if response.status == 204 => Ok(S::default()),
+            response => Ok(read_snapshot(&mut BufReader::with_capacity(1 << 18, response))?),
         })
     }
 
@@ -146,8 +149,13 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    fn new(addresses: Vec<Address>, stride: usize) -> Self {
-        let all = addresses.into_iter().map(|address| (address, Instant::now())).collect();
+    fn new(addresses: Vec<Address>, down: &[String], stride: usize) -> Self {
+        let now = Instant::now();
+        let entry = |address: Address| {
+            let until = if down.contains(&address.to_string()) { now + AVOID_FOR } else { now };
+            (address, until)
+        };
+        let all = addresses.into_iter().map(entry).collect();
         Self { all: Mutex::new(all), turn: AtomicUsize::new(0), stride, retry_for: RETRY_FOR }
     }
 
@@ -172,7 +180,7 @@ impl Nodes {
                 result => return result,
             };
             let now = Instant::now();
-            lock(&self.all)[at].1 = now + self.retry_for;
+            lock(&self.all)[at].1 = now + AVOID_FOR;
             if now >= *deadline.get_or_insert(now + self.retry_for) {
                 return Err(RequestError::Transient(format!("{node}: {cause}")));
             }
@@ -183,7 +191,8 @@ impl Nodes {
     /// Returns the body of the reply, or `None` for status 204.
     pub(crate) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, RequestError> {
         self.retry(|node| {
-            let mut response = successful(admin::send(node, request, body, TIMEOUT))?;
+            let sent = waiting::send(node, request, TIMEOUT, &|it, head| it.exchange(head, body));
+            let mut response = successful(sent)?;
             let length = response.header("content-length").and_then(|it| it.parse().ok());
             // Leave room for what the repository appends to a piece.
             let mut bytes = Vec::with_capacity(length.unwrap_or(0_usize).min(8 << 20) + 64);

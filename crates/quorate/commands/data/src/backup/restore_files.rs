@@ -7,7 +7,6 @@ use std::io::{self, BufReader};
 use std::sync::Mutex;
 
 use quorate_backup::{StoreError, files_lacking, joined};
-use quorate_cli::admin;
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::terminal::Progress;
@@ -21,11 +20,12 @@ use quorate_runtime::os::unix_ms;
 use quorate_runtime::sync::lock;
 use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 
-use super::nodes::{RequestError, SNAPSHOT_TIMEOUT, TIMEOUT, successful};
+use super::nodes::{RequestError, successful};
 use super::options::unreadable;
 use super::privacy::Privacy;
 use super::restore::{Report, Restoring, not_in_backup};
 use super::saved::{namespace_of, not_loaded};
+use super::waiting::{self, TIMEOUT, request_snapshot};
 use super::{FILES, paused};
 use crate::repository::{Index, PieceId, Stored, THREADS};
 
@@ -278,8 +278,7 @@ impl Restoring {
 
     fn live_namespace(&self) -> Result<Namespace, Failure> {
         let read = self.cluster.members.retry(|node| {
-            let response =
-                successful(admin::request(node, "GET /backup/services/files", SNAPSHOT_TIMEOUT))?;
+            let response = successful(request_snapshot(node, "GET /backup/services/files"))?;
             match load_snapshot(&mut BufReader::new(response)) {
                 Ok(state) => Ok(state.namespace().clone()),
                 Err(LoadError::Snapshot(error)) => Err(error.into()),
@@ -342,7 +341,7 @@ impl Restoring {
             }
         };
         self.cluster.gateways.retry(|node| {
-            let response = admin::send_with(node, "POST /backup/files/write", TIMEOUT, &exchange);
+            let response = waiting::send(node, "POST /backup/files/write", TIMEOUT, &exchange);
             match store_error.get() {
                 Some(error) => Err(unreadable(error.clone().into()).into()),
                 None if is_unread.get() => Ok(()),

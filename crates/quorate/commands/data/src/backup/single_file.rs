@@ -20,7 +20,8 @@ use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;
 
 use super::new_cluster::{FirstStates, service};
-use super::nodes::{Cluster, SNAPSHOT_TIMEOUT};
+use super::nodes::Cluster;
+use super::waiting::request_snapshot;
 use super::{Backup, Restore, file_writer};
 use crate::import::{NewCluster, count_keys};
 
@@ -97,7 +98,7 @@ fn fetch(admin: &str, path: &Path) -> Result<(), Failure> {
 
 /// A node of an older build sends only the whole file. Any other node says here why it refuses.
 fn fetch_whole(admin: Address, path: &Path) -> io::Result<()> {
-    let mut answer = admin::request(admin, "GET /backup", SNAPSHOT_TIMEOUT)?;
+    let mut answer = request_snapshot(admin, "GET /backup")?;
     if !answer.is_success() {
         return Err(io::Error::other(admin::text_of(&answer.text()?, "error")));
     }

@@ -1,0 +1,136 @@
+//! Tells a slow node from a silent one. A node takes a whole snapshot before it sends anything, and an
+//! open socket proves nothing. So a request waits only while the node answers other requests.
+
+use std::fmt::{self, Debug, Formatter};
+use std::io::{self, ErrorKind, Read, Write};
+use std::time::Duration;
+
+use quorate_cli::admin::{self, Address};
+use quorate_cli::failure::print_message;
+use quorate_http1::{Connection, Head, Response, Wire};
+
+/// How long a connection may be idle before its node is probed, and how long the probe may take.
+pub(super) const IDLE: Duration = Duration::from_secs(10);
+/// How long a node that answers probes may take to begin a reply.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(620);
+/// How long such a node may pause within a reply.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn request_snapshot(node: Address, request: &str) -> io::Result<Response> {
+    send(node, request, SNAPSHOT_TIMEOUT, &|connection, head| connection.exchange(head, &[]))
+}
+
+/// Like [`admin::send_with`], but fails before the timeout if the node is silent.
+pub(super) fn send(
+    node: Address,
+    request: &str,
+    timeout: Duration,
+    exchange: &dyn Fn(Connection, Head) -> io::Result<Response>,
+) -> io::Result<Response> {
+    admin::send_with(node.clone(), request, IDLE, &|connection, head| {
+        let node = node.clone();
+        let probe = Box::new(move || probe(&node));
+        exchange(connection.wrapped(|wire| Probed { wire, timeout, probe }), head)
+    })
+}
+
+fn probe(node: &Address) -> bool {
+    let answer = admin::request(node.clone(), "GET /health", IDLE);
+    answer.inspect_err(|_| print_message(&format!("{node} has stopped answering"))).is_ok()
+}
+
+struct Probed {
+    /// Fails with `WouldBlock` after [`IDLE`].
+    wire: Box<dyn Wire>,
+    timeout: Duration,
+    probe: Box<dyn Fn() -> bool + Send>,
+}
+
+impl Probed {
+    fn repeat<T>(&mut self, mut call: impl FnMut(&mut dyn Wire) -> io::Result<T>) -> io::Result<T> {
+        let mut idle = Duration::ZERO;
+        loop {
+            match call(&mut *self.wire) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => idle += IDLE,
+                result => return result,
+            }
+            if idle >= self.timeout || !(self.probe)() {
+                let cause = format!("the request has made no progress for {} s", idle.as_secs());
+                return Err(io::Error::new(ErrorKind::WouldBlock, cause));
+            }
+        }
+    }
+}
+
+impl Read for Probed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.repeat(|wire| wire.read(buffer)).inspect(|_| self.timeout = BODY_TIMEOUT)
+    }
+}
+
+impl Write for Probed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.repeat(|wire| wire.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.repeat(|wire| wire.flush())
+    }
+}
+
+impl Debug for Probed {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        self.wire.fmt(out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each dot is an idle period, and anything else is data.
+    #[derive(Debug)]
+    struct Script(io::Cursor<String>);
+
+    impl Read for Script {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            match self.0.read(&mut buffer[..1])? {
+                1 if buffer[0] == b'.' => Err(ErrorKind::WouldBlock.into()),
+                count => Ok(count),
+            }
+        }
+    }
+
+    impl Write for Script {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_slow_snapshot_is_awaited_and_a_silent_node_is_not() {
+        for (before, within, answers, succeeds) in [
+            (0, 0, false, true),
+            (60, 2, true, true),
+            (1, 0, false, false),
+            (0, 1, false, false),
+            (0, 3, true, false),
+            (62, 0, true, false),
+        ] {
+            let script = format!("{}a{}b", ".".repeat(before), ".".repeat(within));
+            let wire = Box::new(Script(io::Cursor::new(script.clone())));
+            let wire = Probed { wire, timeout: SNAPSHOT_TIMEOUT, probe: Box::new(move || answers) };
+            assert_eq!(
+                io::read_to_string(wire).ok().as_deref(),
+                succeeds.then_some("ab"),
+                "{script}"
+            );
+        }
+    }
+}
