@@ -27,8 +27,8 @@ pub(super) struct Placement<'a> {
 }
 
 impl Placement<'_> {
-    /// Chooses the replication chain for a new chunk. The servers in `avoid`, and after them those
-    /// whose disks hang, are used only if the chain would otherwise be too short.
+    /// Chooses the replication chain for a new chunk. The servers in `avoid`, after them those whose
+    /// disks hang, and last the draining ones, are used only if the chain would otherwise be too short.
     pub(super) fn chain(
         &self,
         replication: usize,
@@ -51,6 +51,9 @@ impl Placement<'_> {
         let needed = self.needed(replication);
         let mut suspects: Vec<&Server> = self.servers.able(avoid).chain(stalled).collect();
         suspects.sort_by_key(|server| server.is_stalled());
+        if self.servers.summary.working < needed {
+            suspects.extend(self.servers.all().filter(|it| it.draining && it.has_room()));
+        }
         suspects.truncate(needed.saturating_sub(chain.len()));
         chain.extend(suspects.iter().map(|server| server.node));
         if chain.len() < needed { Err(self.shortage(needed, chain.len())) } else { Ok(chain) }

@@ -109,7 +109,11 @@ impl Server {
     }
 
     pub(super) fn takes_chunks(&self) -> bool {
-        self.is_working() && self.working_disks().any(|disk| !disk.full)
+        !self.draining && self.has_room()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.is_live() && self.working_disks().any(|disk| !disk.full)
     }
 
     /// Whether a new chunk would go to a disk that hangs.

@@ -71,3 +71,18 @@ fn a_drain_keeps_the_only_replica_of_a_freed_chunk() {
     assert_eq!(case.write(4, "/a", create(true), 0), DONE);
     assert_eq!(drain(&mut case), Some(1));
 }
+
+#[test]
+fn a_draining_server_takes_chunks_only_while_writes_need_it() {
+    for (is_other_down, held) in [(false, 0), (true, 1)] {
+        let mut case = with_long_timeouts(3);
+        case.set_draining(N4);
+        if is_other_down {
+            case.site.crash(NodeId(6));
+        }
+        case.wait(6_000);
+        assert_eq!(case.write(5, "/a", create(true), LARGE), DONE);
+        case.wait(1_000);
+        assert_eq!(case.holdings(N4), Some(held));
+    }
+}
