@@ -24,11 +24,27 @@ pub(super) enum Event {
 /// client has concurrent operations, an operation id.
 pub(super) type Thread = (ClientId, Option<u64>);
 
-/// The server name and position reported in a completion.
+/// An event's optional fields.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Answered<'a> {
+pub(super) struct Details<'a> {
+    /// The name, key and argument. A completion that repeats them must agree with its invocation.
+    pub(super) f: Option<&'a str>,
+    pub(super) key: Option<&'a Value>,
+    pub(super) argument: Option<&'a Value>,
     pub(super) server: Option<&'a str>,
     pub(super) position: Option<Position>,
+}
+
+impl Details<'_> {
+    /// The first field that contradicts the invocation.
+    fn mismatch(&self, invocation: &Invocation) -> Option<&'static str> {
+        let fields = [
+            ("f", self.f.is_some_and(|f| f != &*invocation.f)),
+            ("key", self.key.is_some_and(|key| Some(key.as_key()) != invocation.key)),
+            ("value", self.argument.is_some_and(|value| *value != invocation.value)),
+        ];
+        fields.into_iter().find_map(|(name, differs)| differs.then_some(name))
+    }
 }
 
 /// A history under construction.
@@ -66,12 +82,15 @@ impl Events {
         thread: Thread,
         at: Nanos,
         event: Event,
-        answered: Answered<'_>,
+        details: Details<'_>,
     ) -> Result<(), ReadError> {
         let client = thread.0;
         if let Event::Invoke(invocation) = event {
             let id = self.history.invoke(client, at, invocation);
             self.lines.push(line);
+            if let Some(server) = details.server {
+                self.history.served_by(id, server);
+            }
             if let Some(earlier) = self.open.insert(thread, id) {
                 let began = self.lines[earlier.index()];
                 let reason =
@@ -84,15 +103,20 @@ impl Events {
             let reason = format!("an operation of {client} ends that never began");
             return Err(ReadError::new(line, reason));
         };
+        if let Some(field) = details.mismatch(&self.history.operation(id).input) {
+            let began = self.lines[id.index()];
+            let reason = format!("`{field}` differs from that of the call in line {began}");
+            return Err(ReadError::new(line, reason));
+        }
         match event {
             Event::Ok(value) => self.history.returned(id, at, value),
             Event::Fail => self.history.refused(id, at),
             Event::Info | Event::Invoke(_) => self.history.unknown(id, at),
         }
-        if let Some(server) = answered.server {
+        if let Some(server) = details.server {
             self.history.served_by(id, server);
         }
-        if let Some(position) = answered.position {
+        if let Some(position) = details.position {
             self.history.stands_at(id, position);
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Jepsen's log lines: `INFO  jepsen.util - 3 :invoke :cas [1 2]`.
+//! Jepsen's log lines: `INFO  jepsen.util - 3 :invoke :cas [1 2]`. `history.txt` has the same
+//! columns without the prefix: process, type, name, value and an optional error.
 //!
 //! Only lines with a process number followed by `:invoke`, `:ok`, `:fail` or `:info` are parsed.
 //! Events are ordered as they appear in the log. A write marked `:timed-out` may still have taken
@@ -6,8 +7,8 @@
 
 use super::ReadError;
 use super::edn::Reader;
-use super::edn_history::failed;
-use super::events::{Answered, Event, Events};
+use super::events::{Details, Event, Events};
+use super::jepsen::{failed, finish};
 use crate::history::{ClientId, History};
 use crate::models::Invocation;
 use crate::value::Value;
@@ -32,7 +33,7 @@ pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>),
                 "no line tells of an operation: this is no Jepsen log; is it another format?";
             Err(ReadError::new(line, reason))
         }
-        _ => Ok(events.finish()),
+        _ => finish(events),
     }
 }
 
@@ -65,13 +66,18 @@ fn add(events: &mut Events, line: u32, found: Found<'_>) -> Result<(), ReadError
     let f = reader.form()?.ok_or_else(no_f)?.to_value();
     let f = f.as_text().ok_or_else(no_f)?.to_owned();
     let value = reader.form()?.map(|form| form.to_value()).unwrap_or_default();
-    let timed_out = value.as_text().is_some_and(|text| text.starts_with("timed-out"));
+    // The last column is free text, so it is not parsed.
+    let error = reader.rest().trim();
+    let has_error = !matches!(error, "" | "nil");
     let event = match found.kind {
+        ":invoke" if has_error => {
+            return Err(ReadError::new(line, format!("`{error}` follows the call's value")));
+        }
         ":invoke" => Event::Invoke(Invocation { f: events.word(&f), key: None, value }),
         ":ok" => Event::Ok(value),
         ":info" => Event::Info,
-        _ => failed(&f, timed_out || value == Value::Nil),
+        _ => failed(&f, Some(&value), has_error),
     };
     let at = events.time(None);
-    events.add(line, (found.client, None), at, event, Answered::default())
+    events.add(line, (found.client, None), at, event, Details { f: Some(&f), ..Details::default() })
 }

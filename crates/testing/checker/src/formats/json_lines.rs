@@ -20,7 +20,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::ReadError;
-use super::events::{Answered, Event, Events};
+use super::events::{Details, Event, Events};
 use crate::check::HistoryOf;
 use crate::history::{ClientId, History, Interval, Nanos, Outcome, Position};
 use crate::models::{HistoryFormat, Invocation};
@@ -63,9 +63,47 @@ struct Line<'a> {
     note: Option<String>,
 }
 
+impl Line<'_> {
+    /// Whether the line has any field besides `note` and `time`.
+    fn has_operation(&self) -> bool {
+        [self.client, self.id, self.call, self.ret, self.position].iter().any(Option::is_some)
+            || [&self.kind, &self.f, &self.server].iter().any(|text| text.is_some())
+            || self.key.is_some()
+            || self.value != Value::Nil
+            || self.result != Value::Nil
+    }
+
+    /// Explains a field that has no meaning in this kind of line.
+    fn misplaced_field(&self) -> Option<&'static str> {
+        let kind = self.kind.as_deref();
+        let has_result = self.result != Value::Nil;
+        let is_interval = self.call.is_some();
+        Some(match kind {
+            _ if !is_interval && self.ret.is_some() => "`return` needs `call`; an event has `time`",
+            _ if is_interval && self.time.is_some() && self.note.is_none() => {
+                "a line has either `call` or `time`, not both"
+            }
+            Some("invoke" | "fail" | "info") if has_result => "only the type `ok` has a `result`",
+            Some("invoke") if self.position.is_some() => "`position` belongs to the completion",
+            Some("ok") if is_interval && self.ret.is_none() => "the type `ok` needs `return`",
+            None if is_interval
+                && self.ret.is_none()
+                && (has_result || self.position.is_some()) =>
+            {
+                "`result` and `position` need `return`"
+            }
+            _ => return None,
+        })
+    }
+}
+
 pub(super) fn read(text: &str) -> Result<(History<Invocation, Value>, Vec<u32>), ReadError> {
     let mut reader = LineReader::default();
     for (number, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
+        if text.trim_start().starts_with('[') {
+            let reason = "this is a JSON array; write one object per line, as `jq -c '.[]'` does";
+            return Err(ReadError::new(number, reason));
+        }
         let mut line: Line<'_> = serde_json::from_str(text).map_err(|error| {
             ReadError::new(number, format!("{error}").replace(" at line 1 column", ", column"))
         })?;
@@ -85,10 +123,15 @@ struct LineReader {
 
 impl LineReader {
     fn add(&mut self, number: u32, line: &mut Line<'_>) -> Result<(), ReadError> {
+        if let Some(reason) = line.misplaced_field() {
+            return Err(ReadError::new(number, reason));
+        }
         if let Some(note) = line.note.take() {
-            let at = Nanos(line.time.unwrap_or(self.last_time));
+            let at = Nanos(line.time.or(line.call).unwrap_or(self.last_time));
             self.events.history.note(at, note);
-            return Ok(());
+            if !line.has_operation() {
+                return Ok(());
+            }
         }
         let client = line.client.ok_or_else(|| ReadError::new(number, "there is no `client`"))?;
         if line.kind.is_none() || line.call.is_some() {
@@ -118,11 +161,10 @@ impl LineReader {
         let thread = (client, line.id);
         let event = match line.kind.as_deref() {
             Some("invoke") => Event::Invoke(self.invocation(number, line)?),
-            Some("ok") => {
-                let result =
-                    if line.value == Value::Nil { &mut line.result } else { &mut line.value };
-                Event::Ok(take(result))
+            Some("ok") if line.result == Value::Nil || line.result == line.value => {
+                Event::Ok(take(&mut line.value))
             }
+            Some("ok") => Event::Ok(take(&mut line.result)),
             Some("fail") => Event::Fail,
             Some("info") => Event::Info,
             other => {
@@ -130,14 +172,14 @@ impl LineReader {
                 return Err(ReadError::new(number, reason));
             }
         };
-        let position = line.position.map(Position);
-        self.events.add(
-            number,
-            thread,
-            at,
-            event,
-            Answered { server: line.server.as_deref(), position },
-        )
+        let details = Details {
+            f: line.f.as_deref(),
+            key: line.key.as_ref(),
+            argument: (line.value != Value::Nil).then_some(&line.value),
+            server: line.server.as_deref(),
+            position: line.position.map(Position),
+        };
+        self.events.add(number, thread, at, event, details)
     }
 
     fn add_interval(

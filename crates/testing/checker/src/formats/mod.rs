@@ -6,6 +6,8 @@
 //! | EDN | `{:process 3, :type :invoke, :f :cas, :value [1 2]}`, one map per line or a vector of maps | `edn`, `edn_history` |
 //! | JSON lines | `{"type":"invoke","client":3,"f":"cas","value":[1,2]}` | `json_lines` |
 //!
+//! `jepsen` has the rules that the first two share.
+//!
 //! Every parser produces a history of [`Invocation`] values, which [`understand`] converts to a model's
 //! types. `docs/testing/histories.md` documents the formats.
 
@@ -13,6 +15,7 @@ mod edn;
 mod edn_history;
 mod events;
 mod guess;
+mod jepsen;
 mod jepsen_log;
 pub mod json_lines;
 
@@ -92,6 +95,9 @@ pub fn understand<M: HistoryFormat>(
     written: Written,
 ) -> Result<History<M::Input, M::Output>, ReadError> {
     let Written { history, lines, .. } = written;
+    if !model.has_keys() {
+        check_one_key(&history, &lines)?;
+    }
     history.translate(|id: OpId, client, invocation, outcome| {
         let parse_outcome = model.hear(&invocation, outcome);
         let (mut input, outcome) =
@@ -101,13 +107,29 @@ pub fn understand<M: HistoryFormat>(
     })
 }
 
+fn check_one_key(history: &History<Invocation, Value>, lines: &[u32]) -> Result<(), ReadError> {
+    let operations = history.operations();
+    let Some(other) = operations.iter().position(|it| it.input.key != operations[0].input.key)
+    else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the key differs from that of line {}, but this model has one object; check each key alone",
+        lines[0]
+    );
+    Err(ReadError::new(lines[other], reason))
+}
+
 /// Detects the format from the first non-blank line.
 fn format_of(text: &str) -> Format {
     let first = text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     let after_brace = first.strip_prefix('{').map(str::trim_start);
+    let start = text.chars().filter(|it| !it.is_whitespace()).take(3);
+    let is_json_array = start.eq(['[', '{', '"']);
     match after_brace {
         Some(rest) if rest.starts_with('"') => Format::JsonLines,
         Some(_) => Format::Edn,
+        None if is_json_array => Format::JsonLines,
         None if first.starts_with(['[', '#', ';', '(']) && !first.starts_with("[20") => Format::Edn,
         None => Format::JepsenLog,
     }

@@ -174,10 +174,15 @@ impl HistoryFormat for Lock {
         let granted = |value| match value {
             Value::Bool(false) => Ok(Output::Busy),
             Value::Int(token) => Ok(Output::Granted(Some(token))),
-            _ => Ok(Output::Granted(None)),
+            other => invocation.check_done(&other).map(|()| Output::Granted(None)),
         };
-        let accepted =
-            |value| Ok(if value == Value::Bool(false) { Output::Rejected } else { Output::Done });
+        let accepted = |value| match value {
+            Value::Bool(false) => Ok(Output::Rejected),
+            other => invocation.check_done(&other).map(|()| Output::Done),
+        };
+        if matches!(&*invocation.f, "acquire" | "release") {
+            invocation.check_no_argument(&outcome)?;
+        }
         let (ask, outcome) = match (&*invocation.f, &invocation.value) {
             ("acquire", _) => (Ask::Acquire, parse_outcome(outcome, granted)?),
             ("release", _) => (Ask::Release, parse_outcome(outcome, accepted)?),

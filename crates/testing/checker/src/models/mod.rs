@@ -46,6 +46,31 @@ pub struct Invocation {
     pub value: Value,
 }
 
+impl Invocation {
+    /// Refuses the value of a call that takes no argument, unless it repeats the result.
+    fn check_no_argument(&self, outcome: &Outcome<Value>) -> Result<(), String> {
+        let Self { f, value, .. } = self;
+        if *value == Value::Nil || outcome.output() == Some(value) {
+            return Ok(());
+        }
+        Err(format!(
+            "`{f}` takes no argument, but its call has the value {value}; a result belongs in `result`, or in the `ok` event"
+        ))
+    }
+
+    /// Refuses a result that says more than "done". Jepsen's completions repeat the argument.
+    fn check_done(&self, result: &Value) -> Result<(), String> {
+        let is_ok = result.as_text().is_some_and(|text| text.eq_ignore_ascii_case("ok"));
+        if is_ok || matches!(result, Value::Nil | Value::Bool(true)) || *result == self.value {
+            return Ok(());
+        }
+        Err(format!(
+            "{result} is not a result of this `{}`; an operation without effect has the type `fail`",
+            self.f
+        ))
+    }
+}
+
 /// An input and its outcome.
 pub type ParsedOperation<M> = (<M as Model>::Input, Outcome<<M as Model>::Output>);
 
@@ -60,6 +85,12 @@ pub trait HistoryFormat: Model {
         invocation: &Invocation,
         outcome: Outcome<Value>,
     ) -> Result<ParsedOperation<Self>, String>;
+
+    /// Whether the model tells objects apart by an invocation's key. If not, a history may name
+    /// only one key.
+    fn has_keys(&self) -> bool {
+        true
+    }
 
     /// Adds the calling client to the input, for models that need it.
     fn asked_by(&self, _client: ClientId, _input: &mut Self::Input) {}

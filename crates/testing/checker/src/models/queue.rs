@@ -91,18 +91,23 @@ impl Model for Queue {
 }
 
 impl HistoryFormat for Queue {
+    fn has_keys(&self) -> bool {
+        false
+    }
+
     fn hear(
         &self,
         invocation: &Invocation,
         outcome: Outcome<Value>,
     ) -> Result<ParsedOperation<Self>, String> {
+        let done = |result| invocation.check_done(&result).map(|()| Output::Done);
         let taken = |value| Ok(Output::Taken(Some(value).filter(|value| *value != Value::Nil)));
         Ok(match &*invocation.f {
-            "enqueue" => (
-                Input::Enqueue(invocation.value.clone()),
-                parse_outcome(outcome, |_| Ok(Output::Done))?,
-            ),
-            "dequeue" => (Input::Dequeue, parse_outcome(outcome, taken)?),
+            "enqueue" => (Input::Enqueue(invocation.value.clone()), parse_outcome(outcome, done)?),
+            "dequeue" => {
+                invocation.check_no_argument(&outcome)?;
+                (Input::Dequeue, parse_outcome(outcome, taken)?)
+            }
             other => return Err(unknown_name("queue", other, "enqueue, dequeue")),
         })
     }

@@ -146,6 +146,10 @@ pub(super) fn refusal(state: &Value, input: &Input, output: Option<&Output>) -> 
 }
 
 impl HistoryFormat for Register {
+    fn has_keys(&self) -> bool {
+        false
+    }
+
     fn hear(
         &self,
         invocation: &Invocation,
@@ -164,7 +168,12 @@ pub(super) fn hear(
     outcome: Outcome<Value>,
 ) -> Result<(Input, Outcome<Output>), String> {
     let value = operation.value.clone();
-    let done = |outcome| parse_outcome(outcome, |_| Ok(Output::Done));
+    let done = |outcome| {
+        parse_outcome(outcome, |result| operation.check_done(&result).map(|()| Output::Done))
+    };
+    if matches!(&*operation.f, "read" | "get" | "delete" | "del") {
+        operation.check_no_argument(&outcome)?;
+    }
     Ok(match &*operation.f {
         "read" | "get" => (Input::Read, parse_outcome(outcome, |seen| Ok(Output::Value(seen)))?),
         "write" | "put" | "set" => (Input::Write(value), done(outcome)?),
@@ -174,7 +183,10 @@ pub(super) fn hear(
             let Some([from, to]) = value.as_list() else {
                 return Err(format!("`cas` needs [from to], not {value}"));
             };
-            let swapped = |value| Ok(Output::Swapped(value != Value::Bool(false)));
+            let swapped = |result| match result {
+                Value::Bool(swapped) => Ok(Output::Swapped(swapped)),
+                other => operation.check_done(&other).map(|()| Output::Swapped(true)),
+            };
             (Input::Cas(from.clone(), to.clone()), parse_outcome(outcome, swapped)?)
         }
         other => return Err(unknown_name("register", other, "read, write, cas, append, delete")),

@@ -115,6 +115,10 @@ impl Model for Set {
 }
 
 impl HistoryFormat for Set {
+    fn has_keys(&self) -> bool {
+        false
+    }
+
     fn hear(
         &self,
         invocation: &Invocation,
@@ -125,8 +129,10 @@ impl HistoryFormat for Set {
             Value::Bool(yes) => Ok(Output::Told(yes)),
             other => Err(format!("`contains` is answered by true or false, not {other}")),
         };
-        let changed =
-            |value| Ok(if let Value::Bool(yes) = value { Output::Told(yes) } else { Output::Done });
+        let changed = |result| match result {
+            Value::Bool(yes) => Ok(Output::Told(yes)),
+            other => invocation.check_done(&other).map(|()| Output::Done),
+        };
         let members = |value: Value| match value.as_list() {
             Some(members) => Ok(Output::Members(members.iter().cloned().collect())),
             None if value == Value::Nil => Ok(Output::Members(BTreeSet::new())),
@@ -136,7 +142,10 @@ impl HistoryFormat for Set {
             "add" => (Input::Add(value), parse_outcome(outcome, changed)?),
             "remove" => (Input::Remove(value), parse_outcome(outcome, changed)?),
             "contains" => (Input::Contains(value), parse_outcome(outcome, parse_answer)?),
-            "read" => (Input::Read, parse_outcome(outcome, members)?),
+            "read" => {
+                invocation.check_no_argument(&outcome)?;
+                (Input::Read, parse_outcome(outcome, members)?)
+            }
             other => return Err(unknown_name("set", other, "add, remove, contains, read")),
         })
     }

@@ -107,6 +107,10 @@ impl Model for Txn {
 }
 
 impl HistoryFormat for Txn {
+    fn has_keys(&self) -> bool {
+        false
+    }
+
     fn hear(
         &self,
         invocation: &Invocation,
@@ -115,8 +119,14 @@ impl HistoryFormat for Txn {
         if &*invocation.f != "txn" {
             return Err(unknown_name("txn", &invocation.f, "txn"));
         }
-        let micros: Vec<_> =
-            micros(&invocation.value)?.into_iter().map(|(micro, _)| micro).collect();
+        let asked = micros(&invocation.value)?;
+        let has_result = |(micro, value): &(Micro, Value)| {
+            matches!(micro, Micro::Read(_)) && *value != Value::Nil
+        };
+        if asked.iter().any(has_result) && outcome.output() != Some(&invocation.value) {
+            return Err("a read has a value in the call; it belongs in the result".to_owned());
+        }
+        let micros: Vec<_> = asked.into_iter().map(|(micro, _)| micro).collect();
         let outcome = parse_outcome(outcome, |value| reads(&micros, &value))?;
         Ok((micros, outcome))
     }

@@ -2,6 +2,7 @@
 
 mod brute_force;
 mod engines;
+mod fields;
 mod formats;
 mod generate;
 mod models;
