@@ -50,6 +50,9 @@ def redis_instances(console: Console) -> None:
     assert cache() == ["cache", 32 << 20, "noeviction", "memory"]
     ping = f'redis-cli --tls --cacert "$1/ca.pem" -h {HOST} -p {REDIS} --user admin.cache set key value'
     console.until("a write to the instance", lambda: console.cluster.run(console.user, ping).stdout == "OK\n")
+    console.open("cluster")
+    console.sees("a.card[href='#redis']", "Keys: 1,")
+    console.open("redis")
     console.act("Change cache", mebibytes="48", policy="allkeys-lru")
     assert cache() == ["cache", 48 << 20, "allkeys-lru", "memory"]
     console.sees("#redis-named", "allkeys-lru")

@@ -93,10 +93,12 @@ export function summarize(cluster) {
 function summarizeUse(cluster) {
   const nodes = nodesOf(cluster);
   if (!nodes.some(({ redis }) => redis && redis.state !== "off")) return { state: "off", text: "It is off in the configuration." };
-  const named = shards(nodes).length;
+  const named = shards(nodes);
   const serving = nodes.flatMap(({ redis }) => (redis?.state === "serving" ? [redis] : []));
-  if (!newestView(nodes) && !named) return { state: "unused", text: "No client has connected yet." };
-  const parts = [serving.length && `Keys: ${whole(serving[0].keys)}, in ${bytes(serving[0].memory_bytes)}.`, named && `Chains of named instances: ${named}.`];
+  if (!newestView(nodes) && !named.length) return { state: "unused", text: "No client has connected yet." };
+  const counted = [...serving.slice(0, 1), ...named.flatMap(({ newest }) => newest ?? [])];
+  const total = (/** @type {"keys" | "memory_bytes"} */ figure) => counted.reduce((sum, replica) => sum + replica[figure], 0);
+  const parts = [counted.length && `Keys: ${whole(total("keys"))}, in ${bytes(total("memory_bytes"))}.`, named.length && `Chains of named instances: ${named.length}.`];
   return { state: serving.some((it) => it.in_flight) ? "busy" : "healthy", text: parts.filter(Boolean).join(" ") };
 }
 
