@@ -61,11 +61,17 @@ class Login:
         def enter(text):
             page.run(f"document.getElementById('token').value = {json.dumps(text)}; document.getElementById('login').requestSubmit()")
 
+        def edit():
+            return page.run("import('/dashboard/edits.js').then((it) => it.send({ act: 'create_znode', path: '/from-the-page', data: '' }))")
+
         with self.browser.page() as page:
             link = self.link("ann")
             page.go(link)
             logged_in("ann")
             assert page.run("location.href") == self.site + "/" and not page.problems, page.problems
+            assert edit() == {"done": True, "revision": None}
+            page.run("location.hash = 'znodes'")
+            page.wait("the new znode", "document.getElementById('page-znodes').textContent.includes('from-the-page')")
             page.run("document.querySelector('#account button').click()")
             page.wait("the login", AT_LOGIN)
             page.go(link)
@@ -77,6 +83,7 @@ class Login:
             assert not page.run(FAINT), page.run(FAINT)
             enter(token("bob"))
             logged_in("bob")
+            assert "needs the role" in edit()["error"]
             page.go(self.site + "/dashboard/sign-in")
             page.wait("the login, for an admin's token", AT_LOGIN)
 
@@ -91,7 +98,12 @@ class Login:
             (ann, "POST /dashboard/links", 401),
             (ann, "POST /dashboard/session", 401),
             (bob, "GET /status", 200),
-            (bob, "POST /dashboard/edits", 403),
+            (ann, "POST /dashboard/edits", 401),
+            (ann, "GET /dashboard/znodes/", 401),
+            (ann, "GET /dashboard/keys/0/", 401),
+            (ann, "GET /dashboard/webhdfs/v1/?op=LISTSTATUS", 401),
+            (ann, "GET /jobs/1/logs/1-map-0.0", 401),
+            (ann, "GET /redis/instances/cache/password", 401),
             (ann[:-1], "GET /status", 401),
             ("", "GET /dashboard/app.js", 401),
             ("", "GET /dashboard/login", 200),
@@ -116,7 +128,7 @@ def main():
         write_tokens(place, USERS)
         Path(place, "ann").write_text(token("ann"))
         os.environ["QUORATE_ADMIN_TOKEN_FILE"] = os.path.join(place, "ann")  # for `quorate up`
-        Path(place, "config.toml").write_text('[admin_access]\ntokens = "tokens"\n')
+        Path(place, "config.toml").write_text('dashboard_edits = "admins"\n[admin_access]\ntokens = "tokens"\n')
         with QuorateCluster(binary, 1, config=os.path.join(place, "config.toml")) as cluster, Browser() as browser:
             login = Login(cluster, browser, place)
             record.case("a link logs in once, and so does a token", login.in_browser)

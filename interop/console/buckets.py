@@ -141,7 +141,7 @@ def stored_page_is_only_saved(console: Console) -> None:
     client(console.cluster).put_object(Bucket="many", Key="page.html", Body=PAGE, ContentType="text/html", ContentDisposition="inline")
     console.open("s3")
     for query in ("", "?response-content-type=text/html&response-content-disposition=inline"):
-        console.page.go(f"{SITE}/dashboard/s3/many%2Fpage.html{query}")
+        console.page.go(SITE + console.page.run(f"import('/dashboard/session.js').then((it) => it.withTicket('/dashboard/s3/many%2Fpage.html{query}'))"))
         file = console.cluster.dir / "page.html"
         console.until("the download", file.exists)
         assert file.read_bytes() == PAGE
@@ -162,7 +162,7 @@ def scoped_user(console: Console) -> None:
         console.sees("#s3-list", "0\u2009B")
         assert "private" not in console.text("#s3-list")
         for path in ("many/size", "private/size", "many%2Fpage.html"):
-            assert console.page.run(f"fetch('/dashboard/s3/{path}').then((it) => it.status)") == 403, path
+            assert console.page.run(f"import('/dashboard/session.js').then((it) => it.fetchWithKey('/dashboard/s3/{path}')).then((it) => it.status)") == 403, path
         assert console.page.run("import('/dashboard/requests.js').then((it) => it.send('POST', '/dashboard/s3/many%2Fpage.html/link/60')).catch((it) => it.status)") == 403
         console.refused("Create a bucket", "Denied", name="other")
         console.open("s3/private/")

@@ -120,7 +120,7 @@ def from_another_origin(console: Console) -> str:
 
 
 def with_half_a_session(console: Console) -> None:
-    """The cookie alone changes nothing, and a whole session is refused from another origin, for backups' data, and for a further session."""
+    """The cookie alone reads no data and changes nothing, and a whole session is refused from another origin, for backups' data, and for a further session."""
     [cookie] = console.page.call("Network.getCookies", urls=[SITE])["cookies"]
     only_cookie = {"Cookie": f"{cookie['name']}={cookie['value']}"}
     session = only_cookie | {KEY_HEADER: key_of(console)}
@@ -133,7 +133,6 @@ def with_half_a_session(console: Console) -> None:
     for request in sent_by_the_pages(console):
         assert status(request, session | {"Origin": f"https://{HOST}:1"}) == 403, request
         assert status(request, {KEY_HEADER: session[KEY_HEADER]}) == 401, request
-        if request.method != "GET":
-            assert status(request, only_cookie) == status(request, only_cookie | {KEY_HEADER: "wrong"}) == 401, request
+        assert status(request, only_cookie) == status(request, only_cookie | {KEY_HEADER: "wrong"}) == 401, request
     for method, path, expected in (("GET", "/backup", 401), ("POST", "/dashboard/links", 401), ("POST", "/dashboard/session", 401), ("POST", "/drain/99", 404)):
         assert status(Request(method, path, ""), session) == expected, path

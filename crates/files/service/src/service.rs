@@ -106,7 +106,7 @@ pub const WEB: Web = Web {
     admin_routes: crate::backup::routes,
     rules: &[
         // The handler shows only the health to those who are not admins.
-        Rule::status("/dashboard/webhdfs/v1/"),
+        Rule::get("/dashboard/webhdfs/v1/", Need::Grant(STATUS)),
         // The handlers also check the user's grants for S3.
         Rule::any("/dashboard/s3/*", Need::Grant(STATUS)),
         Rule::any("/backup/files/lease/*", Need::Grant(BACKUP)),

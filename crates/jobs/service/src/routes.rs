@@ -44,6 +44,7 @@ pub(super) const GRANT: &str = "jobs";
 /// What the routes need. [`Client`] decides who sees the progress of jobs.
 pub(super) const RULES: &[Rule] = &[
     Rule::any("/jobs/{id}/logs/{attempt}", Need::Grant(GRANT)),
+    Rule::common_status("/jobs"),
     Rule::get("/jobs*", Need::User),
     Rule::any("/jobs*", Need::Grant(GRANT)),
 ];

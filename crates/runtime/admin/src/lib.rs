@@ -269,7 +269,7 @@ fn router(
     may_back_up: bool,
 ) -> Router {
     let dashboard = dashboard::router(admin.clone(), config, web, may_back_up);
-    let logins = dashboard::login::Logins::new(config);
+    let logins = dashboard::login::Logins::new(config, web);
     let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
     of_services
         .fold(nodes::routes().merge(enrolment::routes()), Router::merge)

@@ -21,6 +21,7 @@ pub enum Need {
 #[derive(Clone, Copy, Debug)]
 pub struct Rule {
     only_reads: bool,
+    is_status: bool,
     path: &'static str,
     need: Need,
 }
@@ -28,17 +29,23 @@ pub struct Rule {
 impl Rule {
     /// A rule for `GET` and `HEAD`.
     pub const fn get(path: &'static str, need: Need) -> Self {
-        Self { only_reads: true, path, need }
+        Self { only_reads: true, is_status: false, path, need }
     }
 
     /// A rule for all methods.
     pub const fn any(path: &'static str, need: Need) -> Self {
-        Self { only_reads: false, path, need }
+        Self { only_reads: false, is_status: false, path, need }
     }
 
-    /// A rule for a page that shows no data of the services' clients.
+    /// A rule for a page that shows no data of the services' clients. A dashboard's cookie opens it
+    /// without the session's key.
     pub const fn status(path: &'static str) -> Self {
-        Self::get(path, Need::Grant(STATUS))
+        Self { is_status: true, ..Self::get(path, Need::Grant(STATUS)) }
+    }
+
+    /// Like [`Rule::status`], for a page that every user may read.
+    pub const fn common_status(path: &'static str) -> Self {
+        Self { need: Need::User, ..Self::status(path) }
     }
 }
 
@@ -51,9 +58,9 @@ const RULES: &[Rule] = &[
     Rule::any("/renew", Need::Nothing),
     Rule::get("/authority", Need::Nothing),
     // Commands find the services' ports here.
-    Rule::get("/status", Need::User),
-    Rule::get("/cluster", Need::User),
-    Rule::get("/roles", Need::User),
+    Rule::common_status("/status"),
+    Rule::common_status("/cluster"),
+    Rule::common_status("/roles"),
     Rule::status("/findings"),
     Rule::status("/metrics"),
     Rule::status("/"),
@@ -110,11 +117,19 @@ fn matches(pattern: &str, path: &str) -> bool {
     wanted.clone().count() == names.clone().count() && wanted.zip(names).all(fits)
 }
 
+fn find(method: &Method, path: &str, web: &[&Web]) -> Option<Rule> {
+    let mut rules = RULES.iter().chain(web.iter().flat_map(|web| web.rules));
+    rules.find(|rule| (is_read(method) || !rule.only_reads) && matches(rule.path, path)).copied()
+}
+
 /// What a request needs.
 pub(crate) fn need(method: &Method, path: &str, web: &[&Web]) -> Need {
-    let mut rules = RULES.iter().chain(web.iter().flat_map(|web| web.rules));
-    let rule = rules.find(|rule| (is_read(method) || !rule.only_reads) && matches(rule.path, path));
-    rule.map_or(Need::Grant(ADMIN), |rule| rule.need)
+    find(method, path, web).map_or(Need::Grant(ADMIN), |rule| rule.need)
+}
+
+/// Whether a request reads a page that shows no data of the services' clients.
+pub(crate) fn is_status(method: &Method, path: &str, web: &[&Web]) -> bool {
+    find(method, path, web).is_some_and(|rule| rule.is_status)
 }
 
 #[cfg(test)]

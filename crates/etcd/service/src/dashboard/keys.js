@@ -4,6 +4,7 @@ import { byId, bytes, fillTable, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, rights, send } from "./edits.js";
 import { summarizeGroup, withFindings } from "./services.js";
+import { fetchWithKey } from "./session.js";
 import { askWatches } from "./watches.js";
 
 let begun = false;
@@ -40,7 +41,7 @@ function revision() {
 }
 
 async function ask(kind, key, at = revision(), query = "") {
-  const answer = await fetch(`/dashboard/${kind}/${at}/${encodeURIComponent(key)}${query}`);
+  const answer = await fetchWithKey(`/dashboard/${kind}/${at}/${encodeURIComponent(key)}${query}`);
   return answer.json();
 }
 

@@ -6,6 +6,7 @@ import { pack, showData } from "./data.js";
 import { byId, bytes, fillTable, make, say, span, whole } from "./dom.js";
 import { leading, membersOf } from "./members.js";
 import { withFindings } from "./services.js";
+import { fetchWithKey } from "./session.js";
 
 /**
  * @typedef {"files" | "bytes" | "repair_bytes"} Figure
@@ -214,7 +215,7 @@ function preview(path, file) {
 
 /** @param {string} path @param {string} operation */
 async function request(path, operation) {
-  const reply = await fetch(`/dashboard/webhdfs/v1${encodePath(path)}?op=${operation}`);
+  const reply = await fetchWithKey(`/dashboard/webhdfs/v1${encodePath(path)}?op=${operation}`);
   if (reply.ok) return reply;
   const { RemoteException, error } = await reply.json().catch(() => ({}));
   throw new Error(RemoteException?.message ?? error ?? `The node answered with status ${reply.status}.`);

@@ -4,6 +4,7 @@ import { actionButton, buttons, copyable, flags } from "./actions.js";
 import { bytes, date, fillTable, make } from "./dom.js";
 import { Failure, ask, send } from "./requests.js";
 import { hashOf, urlOf } from "./s3-requests.js";
+import { withTicket } from "./session.js";
 
 /**
  * @typedef {import("./actions.js").Action} Action
@@ -51,7 +52,7 @@ function download(bucket, { key, version, size }) {
     async run() {
       // A browser does not say why a download was refused.
       await send("HEAD", url);
-      make("a", { href: url, download: "" }).click();
+      make("a", { href: await withTicket(url), download: "" }).click();
     },
   };
 }

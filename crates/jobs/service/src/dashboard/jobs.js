@@ -2,6 +2,7 @@
 
 import { byId, clock, draw, fillTable, make, say, span, whole } from "./dom.js";
 import { withFindings } from "./services.js";
+import { fetchWithKey, withTicket } from "./session.js";
 
 /**
  * @typedef {{ total: number, done: number }} Tasks
@@ -79,7 +80,7 @@ async function refresh(note) {
 
 /** @param {string} path */
 async function get(path) {
-  const response = await fetch(path);
+  const response = await fetchWithKey(path);
   const body = await response.json();
   if (!response.ok) throw new Error(body.error);
   return body;
@@ -193,7 +194,13 @@ function timeline(job, rows) {
     for (const attempt of row) {
       const width = Math.max(1, x(attempt.ended_ms ?? end) - x(attempt.started_ms) - 1);
       const bar = draw("rect", { x: x(attempt.started_ms), y, width, height: ROW - 4, rx: 2, fill: `var(${COLOURS[category(attempt)]})` });
-      picture.append(draw("a", { href: `/jobs/${job.id}/logs/${attempt.id}`, tabindex: attempt.failure ? 0 : -1 }, draw("title", { text: describe(attempt) }), bar));
+      const href = `/jobs/${job.id}/logs/${attempt.id}`;
+      const link = draw("a", { href, tabindex: attempt.failure ? 0 : -1 }, draw("title", { text: describe(attempt) }), bar);
+      link.addEventListener("click", async (/** @type {Event} */ event) => {
+        event.preventDefault();
+        location.assign(await withTicket(href));
+      });
+      picture.append(link);
     }
   });
   return picture;

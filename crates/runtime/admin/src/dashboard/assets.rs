@@ -93,6 +93,7 @@ const ASSETS: &[Asset] = &[
     asset!("compare.js", "text/javascript"),
     asset!("watches.js", "text/javascript"),
     asset!("clients.js", "text/javascript"),
+    asset!("session.js", "text/javascript"),
     asset!("requests.js", "text/javascript"),
     asset!("actions.js", "text/javascript"),
     asset!("nodes.js", "text/javascript"),

@@ -4,6 +4,7 @@ import { byId, bytes, make, say, whole } from "./dom.js";
 import { pack, showData, unpack } from "./data.js";
 import { actions, confirm, editor, notice, send } from "./edits.js";
 import { summarizeGroup, withFindings } from "./services.js";
+import { fetchWithKey } from "./session.js";
 import { askWatches } from "./watches.js";
 
 /** Counts requests for details, so that a late response does not replace a newer one, or a form opened on it. */
@@ -37,7 +38,7 @@ function placeOf(path) {
 }
 
 async function ask(path) {
-  const answer = await fetch(`/dashboard/${placeOf(path)}`);
+  const answer = await fetchWithKey(`/dashboard/${placeOf(path)}`);
   if (answer.headers.get("content-type") !== "application/json") throw new Error(await answer.text());
   return answer.json();
 }

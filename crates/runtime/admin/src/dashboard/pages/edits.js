@@ -4,6 +4,7 @@
 import { make, say } from "./dom.js";
 import { hexdump } from "./data.js";
 import { compare, steps } from "./compare.js";
+import { fetchWithKey } from "./session.js";
 
 /** Longer texts are compared as a whole. */
 const LINES_MOST = 400;
@@ -22,7 +23,7 @@ export function rights() {
 export async function send(edit) {
   try {
     const headers = { "content-type": "application/json", "x-quorate-edit": "1" };
-    const answer = await fetch("/dashboard/edits", { method: "POST", headers, body: JSON.stringify(edit) });
+    const answer = await fetchWithKey("/dashboard/edits", { method: "POST", headers, body: JSON.stringify(edit) });
     return await answer.json();
   } catch {
     return { error: "The node did not answer, so the outcome is unknown: check before you try again." };

@@ -1,11 +1,10 @@
 // Sends requests to the admin port in the user's name, and knows the user's grants.
 
 import { rights } from "./edits.js";
+import { fetchWithKey } from "./session.js";
 
 /** The event on `window` after an action, upon which pages load their data again. */
 export const ACTED = "quorate-acted";
-/** Where the login page keeps the session's key, which every change needs besides the cookie. */
-const SESSION_KEY = "quorate-session-key";
 
 /** @typedef {{ name?: string, grants?: string[], has_users?: boolean, data?: boolean }} Account */
 
@@ -39,8 +38,7 @@ async function causeOf(answer) {
 
 /** Returns a successful response, or throws a `Failure`. @param {string} method @param {string} path @param {BodyInit} [body] @param {Record<string, string>} [headers] */
 export async function send(method, path, body, headers = {}) {
-  const key = { "x-quorate-session-key": localStorage.getItem(SESSION_KEY) ?? "" };
-  const answer = await fetch(path, { method, body, headers: { ...headers, ...key } }).catch(() => {
+  const answer = await fetchWithKey(path, { method, body, headers }).catch(() => {
     throw new Failure(0, method === "GET" ? "The node does not answer." : "The node did not answer, so the outcome is unknown: check before you try again.");
   });
   if (!answer.ok) throw new Failure(answer.status, await causeOf(answer));
