@@ -12,7 +12,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 import namespaces
 from cluster import Record, require
-from secure_cluster import HOST, REDIS, SecureCluster
+from secure_cluster import ADMIN, HOST, REDIS, Proof, SecureCluster
 
 USERS = {
     "owner": ["zookeeper:/app", "etcd:/app/", "redis:app:*", "files:/app", "s3:bucket"],
@@ -97,6 +97,25 @@ def mistakes_are_refused_by_name(cluster: SecureCluster) -> None:
         cluster.refused(cluster.admin, f"quorate user grant owner '{grant}'", cause)
 
 
+def zk_create_takes_over_a_granted_znode_once(cluster: SecureCluster) -> None:
+    admin = cluster.admin
+    user = cluster.add("taker", *(f"zookeeper:/{it}" for it in ("a", "b/c", "own", "closed", "set", "parent", "emptied")))
+    cluster.shell(admin, """quorate zk create /plain; quorate zk set /set ''; quorate zk create /parent/x
+        quorate zk create /emptied/x; quorate zk rm /emptied/x""")
+    for words in ("/plain", "/set", "/parent", "/emptied", "--ephemeral /a"):
+        cluster.refused(admin, f"quorate zk create {words} x", "exists")
+    cluster.refused(user, "quorate zk create /b x", "exists")
+    cluster.refused(admin, "quorate zk create /closed x --acl nonsense:x:r", "check the schemes")
+    for folder, path, data, options in [(admin, "/a", "x", ""), (admin, "/b", "", ""), (admin, "/b/c", "x", ""), (user, "/own", "x", ""),
+                                        (admin, "/closed", "x", "--acl world:anyone:r")]:
+        cluster.shell(folder, f"quorate zk create {path} '{data}' {options}")
+        cluster.refused(folder, f"quorate zk create {path} again", "exists")
+        assert cluster.quorate("zk", "get", path).strip() == data
+    assert cluster.quorate("zk", "get-acl", "/closed").strip() == "world:anyone:r"
+    _, grants = cluster.request(Proof.of(cluster.dir / "uploader"), ADMIN, "GET", "/grants")
+    assert json.loads(grants) == USERS["uploader"]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quorate", required=True)
@@ -104,7 +123,8 @@ def main() -> int:
     namespaces.enter()
     record = Record()
     with SecureCluster(args.quorate, "--nodes", "1") as cluster:
-        for case in (every_kind_of_grant, refusals_are_explained, a_user_has_several_access_keys, mistakes_are_refused_by_name):
+        for case in (every_kind_of_grant, refusals_are_explained, a_user_has_several_access_keys, mistakes_are_refused_by_name,
+                     zk_create_takes_over_a_granted_znode_once):
             record.case(case.__name__.replace("_", " "), case, cluster)
     return int(record.close())
 

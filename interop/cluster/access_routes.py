@@ -12,6 +12,7 @@ ROUTES = {
     "/renew": [("POST", "/renew", NOTHING)],
     "/status": [("GET", "/status", USER)],
     "/ready/{protocol}": [("GET", "/ready/s3", NOTHING)],
+    "/grants": [("GET", "/grants", USER)],
     "/findings": [("GET", "/findings", "status")],
     "/cluster": [("GET", "/cluster", USER)],
     "/roles": [("GET", "/roles", USER)],

@@ -13,6 +13,7 @@
 //! | `/config` | the settings of the whole cluster (`settings`) |
 //! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |
 //! | `/health` | 200 once the node serves the clients of every service that is not parked; 503 before, and while it stops |
+//! | `/grants` | the caller's grants, or for an admin those of all users (`grants`) |
 //! | `/ready/PROTOCOL` | 200 while a load balancer should send this node the clients of that protocol (`health`) |
 //! | `/findings` | JSON: the cluster's health |
 //! | `/metrics` | Prometheus text |
@@ -35,6 +36,7 @@ mod clock;
 mod connections;
 mod dashboard;
 mod enrolment;
+mod grants;
 mod health;
 mod nodes;
 mod owner;
@@ -276,6 +278,7 @@ fn router(
         .merge(settings::routes())
         .merge(clock::routes())
         .merge(skip::routes())
+        .merge(grants::routes())
         .merge(health::routes())
         .merge(users::routes(web, config.managed))
         .merge(backup::routes(may_back_up))

@@ -61,6 +61,7 @@ const RULES: &[Rule] = &[
     Rule::common_status("/status"),
     Rule::common_status("/cluster"),
     Rule::common_status("/roles"),
+    Rule::get("/grants", Need::User),
     Rule::status("/findings"),
     Rule::status("/metrics"),
     Rule::status("/"),

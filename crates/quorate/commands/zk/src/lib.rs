@@ -1,6 +1,7 @@
 //! `quorate zk`: a command-line ZooKeeper client.
 
 mod acl;
+mod granted;
 mod lock;
 
 use std::io::BufRead;
@@ -192,9 +193,11 @@ impl Zk {
             connection.authenticate("digest", digest.as_bytes()).map_err(explain)?;
         }
         match &self.act {
-            Action::Shell => shell(&mut connection, self.json),
+            Action::Shell => shell(&mut connection, &self.servers, self.json),
             Action::Lock(_) | Action::Elect(_) => {}
-            Action::Command(command) => command.run(&mut connection, self.json).map_err(explain)?,
+            Action::Command(command) => {
+                command.run(&mut connection, &self.servers, self.json).map_err(explain)?
+            }
         }
         connection.close().map_err(explain)?;
         Ok(Done::Yes)
@@ -236,7 +239,7 @@ fn advice(code: i32) -> &'static str {
     found.map_or("nothing was changed", |(_, advice)| advice)
 }
 
-fn shell(connection: &mut Connection, json: bool) {
+fn shell(connection: &mut Connection, servers: &[String], json: bool) {
     print_message("get, set, create, ls, stat, rm, get-acl, set-acl, watch -n; Ctrl-D ends");
     for line in std::io::stdin().lock().lines() {
         let Ok(line) = line else { break };
@@ -244,7 +247,7 @@ fn shell(connection: &mut Connection, json: bool) {
             continue;
         }
         match ShellLine::try_parse_from(line.split_whitespace()) {
-            Ok(ShellLine { command }) => match command.run(connection, json) {
+            Ok(ShellLine { command }) => match command.run(connection, servers, json) {
                 Ok(()) => {}
                 Err(error @ ClientError::Unknown(_)) => return print_message(&error.to_string()),
                 Err(error) => print_message(&error.to_string()),
@@ -255,7 +258,12 @@ fn shell(connection: &mut Connection, json: bool) {
 }
 
 impl Command {
-    fn run(&self, connection: &mut Connection, json: bool) -> Result<(), ClientError> {
+    fn run(
+        &self,
+        connection: &mut Connection,
+        servers: &[String],
+        json: bool,
+    ) -> Result<(), ClientError> {
         match self {
             Self::Get { path } => {
                 let (data, stat) = connection.get(path, false)?;
@@ -281,8 +289,16 @@ impl Command {
                     (true, true, _) => CreateMode::EphemeralSequential,
                     (false, false, true) => CreateMode::Container,
                 };
-                let path =
-                    connection.create_with_acl(path, data.as_bytes(), mode, acl.0.clone())?;
+                let data = data.as_bytes();
+                let path = match connection.create_with_acl(path, data, mode, acl.0.clone()) {
+                    Err(ClientError::Refused(granted::EXISTS))
+                        if mode == CreateMode::Persistent =>
+                    {
+                        granted::take_over(connection, servers, path, data, &acl.0)?;
+                        path.clone()
+                    }
+                    created => created?,
+                };
                 print(json, &json!({"path": path}), &path);
             }
             Self::GetAcl { path } => {
