@@ -1,11 +1,10 @@
 //! Reports what the node has, and each service's share. If the node is not running, the limits of
 //! the current process count.
 
-use quorate_cli::cluster::ask_status;
 use quorate_cli::terminal::bytes;
-use quorate_server::{Plan, ServeConfig, ServicesStatus};
+use quorate_server::{Plan, ServeConfig};
 
-use super::{Findings, running};
+use super::{Findings, admin, running};
 
 /// The smallest node on which all services are tested together.
 const MEMORY_BYTES_FEW: u64 = 500_000_000;
@@ -14,8 +13,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     let pid = running(config);
     let nodes_per_host = config.budget.nodes_per_host.unwrap_or(1);
     let mut found = describe(&config.plan(pid), nodes_per_host);
-    let admin = pid.and(config.own_address()).map(|own| own.admin);
-    if let Some(Ok(status)) = admin.map(ask_status::<ServicesStatus>) {
+    if let Some(Ok(status)) = pid.and(config.own_address()).map(admin::status_of) {
         let free =
             status.capacities.iter().map(|it| format!("{} {}", it.service, bytes(it.free_bytes)));
         let free = Vec::from_iter(free).join(", ");

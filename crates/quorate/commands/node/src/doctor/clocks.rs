@@ -2,10 +2,9 @@
 //! minority of the voters, and logs and traces use each host's own.
 
 use quorate_cli::admin::is_closed;
-use quorate_cli::cluster::{ask_cluster, ask_status};
-use quorate_server::{DataDir, NodeStatus, ServeConfig, ServicesStatus, unix_ms};
+use quorate_server::{DataDir, NodeStatus, ServeConfig, unix_ms};
 
-use super::Findings;
+use super::{Findings, admin};
 
 /// The largest skew at which two clocks are still considered synchronized.
 const SKEW_MAX_MS: u64 = 500;
@@ -64,13 +63,13 @@ fn strangers(own: &str, nodes: &[NodeStatus]) -> Findings {
 /// Fetches the other members' status, through this node if possible. Also returns whether any
 /// member denied access.
 fn others(config: &ServeConfig) -> (Vec<NodeStatus>, bool) {
-    let own = config.own_address().and_then(|own| ask_cluster::<ServicesStatus>(own.admin).ok());
+    let own = admin::cluster_of(config);
     let mut nodes = own.map(|cluster| cluster.nodes).unwrap_or_default();
     nodes.retain(|node| node.id != config.node);
     let mut closed = false;
     if nodes.is_empty() {
         for member in config.members.iter().filter(|member| member.id != config.node) {
-            match ask_status::<ServicesStatus>(member.admin) {
+            match admin::status_of(member) {
                 Ok(node) => nodes.push(node),
                 Err(error) => closed |= is_closed(&error),
             }

@@ -1,16 +1,21 @@
 //! Shows the findings of the health model, if the node runs.
 
-use quorate_cli::cluster::ask_cluster;
+use quorate_server::ServeConfig;
 use quorate_server::health::assess_gathered;
-use quorate_server::{ServeConfig, ServicesStatus};
 
-use super::{Findings, running};
+use super::{Findings, admin, running};
 
 /// Even an error is only a warning here, because the exit code says whether this host is fit.
 pub(super) fn examine(config: &ServeConfig) -> Findings {
     let mut found = Findings::about("cluster");
-    let own = config.own_address().filter(|_| running(config).is_some());
-    let Some(cluster) = own.and_then(|own| ask_cluster::<ServicesStatus>(own.admin).ok()) else {
+    if running(config).is_none() {
+        return found;
+    }
+    let Some(cluster) = admin::cluster_of(config) else {
+        found.warn(
+            "its health is unknown: the node runs, but has not given the cluster's status",
+            "run `quorate status`; see `quorate help credentials` for TLS and tokens",
+        );
         return found;
     };
     let health = assess_gathered(&cluster);

@@ -73,7 +73,7 @@ fn remedy(error: &io::Error, directory: &Path) -> String {
     match error.kind() {
         ErrorKind::ReadOnlyFilesystem => format!(
             "mount it for writing; the systemd unit lets the node write in /var/lib/quorate alone, unless `systemctl edit quorate` adds \
-             `ReadWritePaths={}` to [Service]",
+             `ReadWritePaths={}` to [Service]; `systemctl restart quorate` applies that",
             directory.display()
         ),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "make room".to_string(),

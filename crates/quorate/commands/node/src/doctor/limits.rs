@@ -56,7 +56,7 @@ fn hard_limit(limits: &str, name: &str) -> Option<u64> {
 fn open_files(found: &mut Findings, files: u64, whose: &str, connections_max: u64) {
     let what = format!("the limit of open files of {whose} is {files}, and each client needs one");
     let needed = connections_max.saturating_add(256).max(FILES_FEW);
-    let remedy = "raise it (`ulimit -Hn 1048576`, LimitNOFILE=1048576 in the unit)";
+    let remedy = "raise it (`ulimit -Hn 1048576`, LimitNOFILE=1048576 in the unit and `systemctl restart quorate`)";
     match files {
         files if files < needed => found.bad(what, remedy),
         files if files < FILES_MANY && connections_max == 0 => found.warn(what, remedy),

@@ -12,9 +12,11 @@
 //! | `clocks` | the other members' clock skew and cluster id |
 //! | `cluster` | the findings of `quorate status`, if the node runs |
 //!
+//! The checks reach running nodes through `admin`.
 //! The command creates one temporary file next to the log and removes it afterwards.
 
 mod access;
+mod admin;
 mod budgets;
 mod certificates;
 mod clocks;
@@ -30,11 +32,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate_cli::admin::is_closed;
 use quorate_cli::cluster::ports::{Layout, Shape};
-use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, ask_status, node_config};
+use quorate_cli::cluster::{ClusterFile, DEFAULT_DIRECTORY, node_config};
 use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::process::is_alive;
 use quorate_cli::target::resolve;
-use quorate_server::{ServeConfig, ServicesStatus};
+use quorate_server::ServeConfig;
 use serde::Serialize;
 
 use crate::local_config::local_config;
@@ -185,7 +187,7 @@ fn examine(config: &ServeConfig) -> Vec<Finding> {
 fn running(config: &ServeConfig) -> Option<u32> {
     let lock = std::fs::read_to_string(config.data_dir.join("lock")).ok()?;
     let pid = lock.trim().parse().ok()?;
-    let is_it = match ask_status::<ServicesStatus>(config.own_address()?.admin) {
+    let is_it = match admin::status_of(config.own_address()?) {
         Ok(status) => (status.id, status.pid) == (config.node, pid),
         Err(error) => is_closed(&error) && is_alive(pid),
     };
