@@ -30,7 +30,7 @@ from cluster import Record, wait_until  # isort: skip
 
 PATIENCE_S, NAMED_WITHIN_S, DAY_S = 120, 60, 86_400
 Fault = Callable[[Site], Iterator[None]]
-PROTOCOLS = ("zookeeper", "etcd", "redis", "s3", "webhdfs", "jobs", "guests")
+PROTOCOLS = ("zookeeper", "etcd", "redis", "s3", "webhdfs", "jobs", "guests", "node")
 
 
 def one_voter_is_wanted(site: Site) -> Iterator[None]:

@@ -23,6 +23,7 @@ import namespaces
 from cluster import Record, wait_until
 
 MANIFEST = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "packaging", "kubernetes", "quorate.yaml")
+READINESS, = re.findall(r"httpGet: \{path: (\S+),", Path(MANIFEST).read_text())
 HOME, SECRET = "/var/lib/quorate", "/etc/quorate-secret/secret"
 
 
@@ -52,7 +53,7 @@ class Pods(namespaces.Network):
         assert process.wait(30) == 0, f"pod {i} ended with {process.returncode}"
 
     def is_ready(self, i: int) -> bool:
-        probe = ["curl", "-ksf", "--max-time", "2", f"https://{self.address(i)}:8080/health"]
+        probe = ["curl", "-ksf", "--max-time", "2", f"https://{self.address(i)}:8080{READINESS}"]
         return subprocess.run(probe, check=False, capture_output=True).returncode == 0
 
     def are_ready(self) -> None:
@@ -105,6 +106,27 @@ def every_port_has_every_name(pods: Pods) -> None:
             context.wrap_socket(socket.create_connection((pods.address(2), int(port)), 30), server_hostname=name).close()
 
 
+def doctor_reaches_the_nodes(pods: Pods) -> None:
+    """Unlike those of `quorate up`, these admin ports listen on all addresses."""
+    for i in (1, 2):
+        inside = ["nsenter", "--target", str(pods.running[i].pid), "--mount", "--net"]
+        command = [*inside, "quorate", "doctor", "--config", f"{HOME}/node/quorate.toml"]
+
+        def is_complete(command: list[str] = command) -> bool:
+            report = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60).stdout
+            return report.count("the clock of node") == 2 and "health is unknown" not in report
+        wait_until(f"the other clocks in the report of pod {i}", is_complete, 60, 1)
+
+
+def one_is_cut_off(pods: Pods) -> None:
+    for other in (1, 2):
+        pods.part(other, 3)
+    wait_until("only the majority being ready", lambda: [pods.is_ready(i) for i in pods.hosts] == [True, True, False], 60, 0.2)
+    for other in (1, 2):
+        pods.join(other, 3)
+    pods.are_ready()
+
+
 def one_comes_back(pods: Pods) -> None:
     pods.stop(2)
     pods.kv(1, "put", "greeting", "again")
@@ -137,6 +159,8 @@ def main() -> int:
     pods, record = Pods("/run/start.sh"), Record()
     record.case("three pods serve", all_serve, pods)
     record.case("every port has every name", every_port_has_every_name, pods)
+    record.case("doctor compares the clocks", doctor_reaches_the_nodes, pods)
+    record.case("a pod that is cut off is not ready", one_is_cut_off, pods)
     record.case("a pod that was deleted comes back with its data", one_comes_back, pods)
     record.case("the first pod joins again after it has lost its volume", the_first_loses_its_volume, pods)
     return record.close()

@@ -97,8 +97,8 @@ spec:
           ports:
             - {name: members, containerPort: 7400}
             - {name: admin, containerPort: 8080}
-          readinessProbe:
-            httpGet: {path: /health, port: admin, scheme: HTTPS}
+          readinessProbe:                # fails on a pod that is cut off from the majority
+            httpGet: {path: /ready/node, port: admin, scheme: HTTPS}
           startupProbe:
             tcpSocket: {port: admin}
             failureThreshold: 60         # a pod listens only once it has joined

@@ -111,6 +111,8 @@ fn examine_stores(status: &NodeStatus, found: &mut Findings) {
 }
 
 /// Whether a load balancer should send this node the clients of a protocol, if there is such a one.
+/// `node` stands for all that the node offers. A group that is parked everywhere does not count
+/// against it, or one service would take the others' clients away.
 fn is_ready(
     status: &quorate_runtime::status::NodeStatus<Sections>,
     protocol: &str,
@@ -128,6 +130,7 @@ fn is_ready(
         }
         "s3" | "webhdfs" => ("files", has_port(protocol) && files != FilesState::Failed),
         "jobs" => (protocol, status.services.get::<quorate_jobs_service::Status>().slots.is_some()),
+        "node" => (protocol, status.is_ready() && !status.failures.iter().any(|it| it.is_down)),
         "guests" => (protocol, has_port(protocol)),
         _ => return None,
     };
