@@ -31,22 +31,34 @@ def prepare_api_server(recipe: Recipe) -> str:
     for phase in ("certs all", "kubeconfig super-admin", "control-plane apiserver"):
         recipe.run(f"kubeadm init phase {phase} --config {CONFIG}")
     flags = re.findall(r"^ +- (--.*)$", Path("/etc/kubernetes/manifests/kube-apiserver.yaml").read_text(), re.MULTILINE)
-    return shlex.join(["kube-apiserver", *flags, "--etcd-compaction-interval=5s"])
+    return shlex.join(["kube-apiserver", *flags])
 
 
 def read_stored(recipe: Recipe, name: str, revision: int = 0) -> bytes:
     """Asks Quorate itself for a ConfigMap, and returns the gateway's reply."""
-    key = base64.b64encode(f"/registry/configmaps/shop/{name}".encode()).decode()
+    key = base64.b64encode(f"/prod/configmaps/shop/{name}".encode()).decode()
     _, reply = recipe.cluster.request(Proof.of(recipe.cluster.admin), ETCD, "POST", "/v3/kv/range", {"key": key, "revision": revision})
     return reply
 
 
+def check_second_cluster_is_apart(recipe: Recipe) -> None:
+    cluster = recipe.cluster
+    cluster.shell(cluster.admin, recipe.block("user").replace("sudo ", "").replace("prod", "prod2"))
+    cluster.wait_for_user("prod2")
+    second = cluster.dir / "prod2"
+    cluster.shell(second, "quorate kv put /prod2/own x")
+    for verb in ("get", "del"):
+        cluster.refused(second, f"quorate kv {verb} /prod/configmaps/shop/before", "permission denied")
+
+
 def check(recipe: Recipe) -> None:
-    recipe.add_user("apiserver", "/etc/kubernetes/quorate")
+    recipe.add_user("prod", "/etc/kubernetes/quorate")
     with recipe.serving(prepare_api_server(recipe), ready=f"{KUBECTL} get --raw /readyz", stop=signal.SIGKILL):
         recipe.run(f"{KUBECTL} create namespace shop")
         first = json.loads(recipe.run(f"{KUBECTL} -n shop create configmap before --from-literal=text=hello-before -o json"))
         revision = int(first["metadata"]["resourceVersion"])
+        check_second_cluster_is_apart(recipe)
+        recipe.cluster.quorate("config", "set", "etcd.history_ms", "20s")
         recipe.kill_leader()
         recipe.run(f"{KUBECTL} -n shop create configmap after --from-literal=text=hello-after")
 
