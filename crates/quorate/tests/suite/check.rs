@@ -153,6 +153,15 @@ fn an_empty_history_is_linearizable_in_every_model() {
     }
 }
 
+#[test]
+fn a_jepsen_log_need_not_be_utf8() {
+    let start = b"Good! \xa9c\n0 :invoke :write \xa1\n0 :ok :write \xa1\n0 :invoke :read nil\n";
+    for (seen, code) in [(0xa1, 0), (0xa2, 1)] {
+        let log = [start.as_slice(), b"0 :ok :read ", &[seen]].concat();
+        assert_eq!(HistoryFile::new("encoding", &log).check(&[]).code, Some(code));
+    }
+}
+
 /// LIN-3: a parse error reports the line number and the reason.
 #[test]
 fn bad_input_is_named_by_line_and_reason() {

@@ -121,13 +121,22 @@ fn seconds(text: &str) -> Result<f64, String> {
     units::parse_seconds(text, 0.0..=1e9)
 }
 
+/// Replaces each byte that is not UTF-8 with its own private-use character, so that different
+/// values stay different.
+fn escape_invalid(bytes: &[u8]) -> String {
+    let escape = |byte: &u8| char::from_u32(0xF_0000 + u32::from(*byte));
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().filter_map(escape));
+    }
+    text
+}
+
 impl Check {
     /// Runs the command.
     pub fn run(&self) -> Result<Done, Failure> {
-        let text = self.text()?;
-        let written =
-            formats::read(&text, self.format()).map_err(|error| self.unreadable(&error))?;
-        drop(text);
+        let written = self.read()?;
         let guess = guess_model(&written.history);
         match (self.model, guess) {
             (Some(ModelName::Register), _) | (None, Guess::Register) => {
@@ -154,7 +163,7 @@ impl Check {
         }
     }
 
-    fn text(&self) -> Result<String, Failure> {
+    fn read(&self) -> Result<Written, Failure> {
         let mut bytes = Vec::new();
         let read = if self.file == Path::new("-") {
             std::io::stdin().lock().read_to_end(&mut bytes).map(drop)
@@ -170,8 +179,14 @@ impl Check {
                 "give the file of a recorded history, or - for standard input",
             )
         })?;
-        String::from_utf8(bytes).map_err(|error| {
-            let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let parse = |text: &str| formats::read(text, self.format());
+        let good = match str::from_utf8(&bytes) {
+            Ok(text) => return parse(text).map_err(|error| self.unreadable(&error)),
+            Err(error) => &bytes[..error.valid_up_to()],
+        };
+        // Jepsen writes its log in the host's encoding.
+        let log = parse(&escape_invalid(&bytes)).ok().filter(|it| it.format == Format::JepsenLog);
+        log.ok_or_else(|| {
             let line = good.iter().filter(|byte| **byte == b'\n').count() + 1;
             self.unreadable(&format!("line {line}: this is not UTF-8 text"))
         })
