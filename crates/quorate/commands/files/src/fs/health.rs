@@ -73,6 +73,7 @@ pub(super) fn drain(session: &Session, node: u64, cancel: bool, wait: bool) -> R
         (true, _) => ("cancelled", "accepts replicas again"),
         (_, false) => ("draining", "is draining; `quorate fs health` shows the progress"),
         (_, true) => {
+            print_message(&format!("waiting for the chunks of n{node} to move to other nodes"));
             wait_until_drained(&session.files, node)?;
             ("drained", "is drained and can be removed")
         }
