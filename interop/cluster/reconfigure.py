@@ -9,6 +9,7 @@ cluster when old ones are killed, and that those removed serve nobody.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import shutil
@@ -208,6 +209,22 @@ def refusals(cluster, admin):
     assert servers(config(admin)[0]) == servers(before[0])
 
 
+def beside_a_silent_server(cluster, loads):
+    """Of servers 1 and 3, one is stopped by a signal, so they cannot take over."""
+    admin = connect(cluster.host(1), auth_data=SUPER)
+    before = config(admin)[0]
+    os.kill(cluster.pid(3), signal.SIGSTOP)
+    try:
+        with contextlib.suppress(NewConfigNoQuorumError):
+            admin.retry(admin.reconfig, joining=None, leaving="2,4,5", new_members=None)
+        admin.sync("/")
+        assert config(admin)[0] == before
+    finally:
+        os.kill(cluster.pid(3), signal.SIGCONT)
+    close(admin)
+    wait_for_progress(loads)
+
+
 def carried_by_the_new(cluster, loads):
     """Two of the old servers die: there is a majority of five only because the new ones vote."""
     leader = cluster.leader_among([1, 2, 3, 4, 5])
@@ -273,6 +290,7 @@ def main():
         record.case("reconfig: an observer comes and goes", observe, cluster, admin, loads)
         record.case("reconfig: one is added by command, promoted, removed", by_command, cluster, admin, loads)
         record.case("reconfig: refusals", refusals, cluster, admin)
+        record.case("reconfig: refused beside a silent server", beside_a_silent_server, cluster, loads)
         record.case("reconfig: two old servers die, the new ones carry on", carried_by_the_new, cluster, loads)
 
         def shrunk():
