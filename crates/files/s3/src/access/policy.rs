@@ -263,7 +263,7 @@ impl Policy {
         Self { digest, bytes: document.len(), statements }
     }
 
-    /// Refuses a new policy with a resource or a statement that could have no effect in its bucket.
+    /// Refuses a new policy with a resource or a denial that could have no effect in its bucket.
     pub(crate) fn check_bucket(&self, bucket: &str) -> Result<()> {
         for pattern in self.statements.iter().flat_map(|it| &it.resources.values) {
             ensure!(
@@ -272,7 +272,8 @@ impl Policy {
                 "The resource {BUCKET_ARN}{pattern} is not in this bucket"
             );
         }
-        for statement in &self.statements {
+        // A useless Allow opens nothing, and Ceph's tests expect it to be accepted.
+        for statement in self.statements.iter().filter(|it| !it.allows) {
             ensure!(
                 statement.has_effect_in(bucket),
                 MalformedPolicy,

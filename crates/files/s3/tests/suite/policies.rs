@@ -335,6 +335,7 @@ fn a_stored_policy_may_have_a_useless_statement() {
     let mut server = with_objects();
     server.apply("/one", Change::Object(change.into())).unwrap();
     server.expect(&[("- GET /one/in/a", 200, ""), ("all DELETE /one/in/a", 204, "")]);
+    server.expect(&[(&policy(&["Allow * PutObject one"]), 204, ""), ("- PUT /one/k||x", 403, "")]);
 }
 
 #[test]
