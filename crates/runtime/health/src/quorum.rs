@@ -62,7 +62,16 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
     let working = judged.iter().filter(|node| node.status.is_some_and(works)).count();
     let is_available = working > judged.len() / 2;
     let is_parked = cluster.answers().flat_map(|it| &it.groups).any(|it| it.parked_at().is_some());
-    if !is_available && !is_parked {
+    let voters = voters(cluster);
+    // A removal is pending while the remaining voters lack a majority.
+    let is_unlisted = |id: &&NodeId| judged.iter().all(|node| node.id != Some(**id));
+    let unlisted = voters.iter().find(is_unlisted).filter(|_| !is_available);
+    let commits = cluster.answers().any(|it| !it.is_worker() && works(it) && hears_majority(it));
+    if let Some(id) = unlisted.filter(|_| commits) {
+        let cause = format!("too few of the listed voters serve, so writes depend on {id}");
+        let next = "keep it running, and start or remove the voters that are down";
+        found.add(Name::NoMajority, cause, next);
+    } else if !is_available && !is_parked {
         let cause =
             format!("only {working} of {} voters serve, so no write can commit", judged.len());
         let next =
@@ -70,7 +79,6 @@ pub(crate) fn examine<S: ServiceStatuses>(cluster: &Cluster<'_, S>, found: &mut 
         found
             .about(cluster.replicated_services(), |found| found.add(Name::NoMajority, cause, next));
     }
-    let voters = voters(cluster);
     found.limit(if is_available { spare_voters(cluster, &voters) } else { 0 }, "the voters");
     examine_number(cluster, voters.len(), found);
     is_available

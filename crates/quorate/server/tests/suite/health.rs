@@ -235,3 +235,20 @@ fn the_manual_explains_each_name_with_its_severity() {
         assert!(page.contains(&format!("| `{name}` | {} |", name.severity())), "{name}");
     }
 }
+
+/// n3 has failed just as n2 was being removed.
+#[test]
+fn a_voter_whose_removal_is_pending_must_keep_running() {
+    let statuses = [1, 2].map(|id| serde_json::from_value::<NodeStatus>(healthy(id)).unwrap());
+    let node = |id: u64| Node {
+        id: Some(NodeId(id)),
+        status: statuses.get(id as usize - 1),
+        is_worker: false,
+        is_removed: id == 2,
+    };
+    let health = assess(&Cluster { nodes: [1, 2, 3].map(node).into() });
+    for name in [Name::NoMajority, Name::NodeRejected] {
+        let finding = health.findings.iter().find(|it| it.name == name).unwrap();
+        assert!(finding.next.starts_with("keep it running"), "{}", finding.next);
+    }
+}
