@@ -5,13 +5,16 @@
 
 import argparse
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
+import redis
 from backup_cluster import MIB, Cluster, Record, Repository, b64
 from s3_targets import BUCKET, second_quorate
 
@@ -19,6 +22,9 @@ from s3_targets import BUCKET, second_quorate
 import namespaces
 
 FILES = {"/large": os.urandom(MIB), "/small": b"small"}
+# A named instance, and a key in each of its shards.
+INSTANCE, SHARDS = "redis/cache", {"redis/cache/0": "b", "redis/cache/1": "a"}
+LOADED_LATER = (*FILES, INSTANCE, *SHARDS)
 SETTING = "redis.replicas"
 # What each part of the backup brings back.
 CHECKS: dict[str, Callable[[Cluster], object]] = {
@@ -29,11 +35,18 @@ CHECKS: dict[str, Callable[[Cluster], object]] = {
 }
 
 
+def connect_to_instance(cluster: Cluster) -> Any:
+    return redis.Redis.from_url(cluster.quorate("redis", "url", "cache").strip(), socket_timeout=60)
+
+
 def fill(cluster: Cluster) -> None:
     cluster.quorate("config", "set", SETTING, 1)
     cluster.quorate("zk", "create", "/kept", "value")
     cluster.etcd("kv/put", key=b64("kept"), value=b64("value"))
     cluster.redis().set("kept", "value")
+    cluster.quorate("redis", "create", "cache", "--shards", 2, "--maxmemory", "32M")
+    for key in SHARDS.values():
+        connect_to_instance(cluster).set(key, "value")
     for path, content in FILES.items():
         cluster.put(path, content)
 
@@ -43,7 +56,7 @@ def names(report: dict[str, list[str]]) -> list[str]:
 
 
 def restore_the_rest(repository: Repository, lost: list[str]) -> None:
-    parts = [it for it in lost if it not in FILES]
+    parts = [it for it in lost if it not in LOADED_LATER]
     without = [f"--without={it}" for it in parts]
     place = tempfile.mkdtemp(dir=repository.path.parent)
     node = Path(place, "data/n1")
@@ -51,11 +64,14 @@ def restore_the_rest(repository: Repository, lost: list[str]) -> None:
         assert f"--without {parts[0]}" in repository.run("restore", "--to", node, status=74) and not node.exists()
     assert names(repository.run("restore", *without, "--to", node, status=len(parts))) == parts
     with Cluster(repository.binary, 1, place) as new:
-        unfinished = [it for it in lost if it in (*FILES, "files")]
+        unfinished = [it for it in lost if it in (*LOADED_LATER, "files")]
         assert names(repository.run("restore", "--admin", new.admin(), "--finish", *without, status=len(unfinished))) == unfinished
         assert {name for name, check in CHECKS.items() if not check(new)} == CHECKS.keys() & lost
+        if INSTANCE not in lost:
+            assert {name for name, key in SHARDS.items() if not connect_to_instance(new).get(key)} == SHARDS.keys() & lost
         if "files" not in lost:
             assert all(new.fs("GET", path, "OPEN") == content for path, content in FILES.items() if path not in lost)
+    shutil.rmtree(place)
 
 
 def damage_each(repository: Repository, objects: dict[str, bytes], write: Callable[[str, bytes], object]) -> None:
@@ -73,7 +89,7 @@ def damage_each(repository: Repository, objects: dict[str, bytes], write: Callab
             else:
                 assert repository.run("backup", "verify", "--repair", status=1)["repaired"] == [key]
     repository.run("backup", "verify")
-    assert sorted(losses) == sorted([*CHECKS, *FILES, "jobs", "records"]), losses
+    assert sorted(losses) == sorted([*CHECKS, *LOADED_LATER, "jobs", "records"]), losses
 
 
 def directory(cluster: Cluster, repository: Repository) -> None:

@@ -1,7 +1,8 @@
 //! Restores the named Redis instances.
 //!
 //! The part `redis/NAME` describes an instance in JSON, and `redis/NAME/SHARD` is the snapshot of
-//! one of its shards. A backup has all parts of an instance, or none.
+//! one of its shards. A backup has all parts of an instance, or none. A shard whose snapshot is
+//! damaged comes back empty.
 
 use quorate_backup::INSTANCE_PREFIX as PREFIX;
 use quorate_cli::failure::{Failure, Kind, print_message};
@@ -74,6 +75,7 @@ impl Restoring {
         if from != to {
             options["password"].take();
         }
+        let (parts, damaged) = self.split_off_damaged(parts)?;
         let store_of = |part: &str| state_of::<Store>(&self.repository, &self.manifest, part);
         // All shards have the same settings and users.
         let first = store_of(&parts[0])?;
@@ -100,8 +102,31 @@ impl Restoring {
         }
         let origin = Origin::Backup;
         let is_memory_given = size.maxmemory.is_some();
-        Load { name: to, options, is_memory_given, inputs, origin, settings, users }
-            .run(&self.cluster)
+        let load = Load { name: to, options, is_memory_given, inputs, origin, settings, users };
+        let mut loaded = load.run(&self.cluster)?;
+        loaded.left_out.extend(damaged);
+        Ok(loaded)
+    }
+
+    /// Returns the shards to load, which are at least one, and a line for each of the others.
+    fn split_off_damaged(
+        &self,
+        shards: Vec<String>,
+    ) -> Result<(Vec<String>, Vec<String>), Failure> {
+        let mut readable = Vec::new();
+        let mut damaged = Vec::new();
+        for shard in &shards {
+            let is_only_one = damaged.len() + 1 == shards.len();
+            match (!is_only_one).then(|| state_of::<Store>(&self.repository, &self.manifest, shard))
+            {
+                None | Some(Ok(_)) => readable.push(shard.clone()),
+                Some(Err(it)) if it.kind() == Kind::Data => {
+                    damaged.push(format!("{shard}: {}", it.cause()))
+                }
+                Some(Err(failure)) => return Err(failure),
+            }
+        }
+        Ok((readable, damaged))
     }
 
     fn saved_instance(&self, name: &str) -> Result<Listed, Failure> {
