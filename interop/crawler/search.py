@@ -69,14 +69,14 @@ class Search:
     def the_script_runs_while_nodes_die(self):
         script = subprocess.Popen([ROOT / "examples/search/run", *self.site, "--rate=20"], stderr=subprocess.STDOUT)
         for kills, node in enumerate(itertools.cycle(self.cluster.ids), 1):
-            time.sleep(0.5)
+            time.sleep(0.5 * kills)  # The pauses grow until even a slow build's task fits between two kills of its node.
             self.cluster.kill(node)
             time.sleep(0.5)
             self.restart(node)
             if script.poll() is not None:
                 assert script.returncode == 0
                 return f"{kills} kills"
-            assert kills < 200, "the script makes no progress"
+            assert kills < 50, "the script makes no progress"
 
     def the_pages_are_those_of_one_undisturbed_worker(self):
         output("quorate", "crawl", *self.site, "--rate=0", "--workers=1", "--text", "--output=/alone", "--servers", os.environ["ZOOKEEPER"])
