@@ -82,7 +82,7 @@ OTHER_VERBS: list[Verb] = [
     ("mr list", DONE, ""),
     ("guest list", DONE, ""),
     ("log skip --group kv --index 1", REFUSED, ""),
-    (f"backup {REPOSITORY}", REFUSED, "queue"),
+    (f"backup {REPOSITORY}", WAITS, "no replica of queue"),
     (f"restore {REPOSITORY} --path /file --as /restored", DONE, ""),
     (f"backup schedule set {REPOSITORY} --every 1d", DONE, ""),
     ("backup schedule remove", DONE, ""),
@@ -163,6 +163,8 @@ def main() -> int:
         site.quorate("zk", "create", "/znode", "")
         (site.dir / "password").write_text("a long password for the backups\n")
         record.case("a voter with the only replica stays", a_voter_with_the_only_replica_stays, site)
+        if args.all_verbs:
+            site.quorate("backup", *REPOSITORY.format(dir=site.dir).split())
         if args.stopped:
             stop_processes(site.processes[1].pid)
         else:

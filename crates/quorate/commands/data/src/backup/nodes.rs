@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_cli::admin::{self, Address};
 use quorate_cli::cluster::ask_status_within;
-use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_cli::target::{Survey, one_admin};
 use quorate_contracts::StateMachine;
 use quorate_http1::Response;
@@ -23,6 +23,8 @@ use super::waiting::{self, IDLE, TIMEOUT, request_snapshot};
 const AVOID_FOR: Duration = Duration::from_secs(300);
 /// How long a request is repeated after its first failure.
 const RETRY_FOR: Duration = Duration::from_secs(30);
+/// A request that still fails after this long says why, once.
+const QUIET_FOR: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) struct Cluster {
@@ -173,6 +175,7 @@ impl Nodes {
         mut attempt: impl FnMut(Address) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         let mut deadline = None;
+        let mut quiet_until = Some(Instant::now() + QUIET_FOR);
         loop {
             let (at, node) = self.choose();
             let cause = match attempt(node.clone()) {
@@ -183,6 +186,9 @@ impl Nodes {
             lock(&self.all)[at].1 = now + AVOID_FOR;
             if now >= *deadline.get_or_insert(now + self.retry_for) {
                 return Err(RequestError::Transient(format!("{node}: {cause}")));
+            }
+            if quiet_until.take_if(|until| *until <= now).is_some() {
+                print_message(&format!("waiting for the cluster: {node}: {cause}"));
             }
             std::thread::sleep(PAUSE);
         }
