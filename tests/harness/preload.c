@@ -1,10 +1,13 @@
-// A preloaded library that puts the time of day ahead by the seconds in the file $WALL_CLOCK_FILE, a native 64-bit integer.
-// Unlike with libfaketime, all processes see a change at the same moment, and the other clocks and all sleeps are left alone.
+// A library that is preloaded into nodes, so that a test can set their clocks and make their disks hang.
+// - The time of day is ahead by the seconds in the file $WALL_CLOCK_FILE, a native 64-bit integer. Other clocks and sleeps are left alone.
+// - A sync waits while the file's directory, or one above it, holds a file named `.hang`.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/time.h>
 #include <time.h>
@@ -43,3 +46,20 @@ time_t time(time_t *copy) {
     if (copy) *copy = exact.tv_sec;
     return exact.tv_sec;
 }
+
+static int sync_later(const char *function, int file) {
+    char link[64], path[4096] = "", *slash;
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    if (readlink(link, path, sizeof path - 8) > 0) {
+        while ((slash = strrchr(path, '/'))) {
+            strcpy(slash, "/.hang");
+            while (access(path, F_OK) == 0) usleep(20000);
+            *slash = 0;
+        }
+    }
+    return ((int (*)(int))dlsym(RTLD_NEXT, function))(file);
+}
+
+int fdatasync(int file) { return sync_later("fdatasync", file); }
+
+int fsync(int file) { return sync_later("fsync", file); }
