@@ -1,5 +1,16 @@
-"""A headless Chromium, driven through its DevTools protocol over a pipe: nothing but Python and the browser is needed."""
+"""A headless Chromium, driven through the DevTools protocol over a pipe.
 
+    with Browser() as browser, browser.page() as page:
+        page.log_in(cluster.admin, "files")
+        page.sees("#page-files", "words.txt")
+
+Start it after the cluster: Chromium aborts its requests when the host's addresses change.
+"""
+
+from __future__ import annotations
+
+import base64
+import itertools
 import json
 import os
 import select
@@ -7,10 +18,20 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Self
 
-COMMAND = ["--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--no-first-run", "--disable-extensions",
-           "--remote-debugging-pipe", "about:blank"]
-# Texts whose contrast with what is behind them is below 4.5, as WCAG 2 reckons it (1.4.3); buttons that cannot be pressed are left out there too.
+from . import processes
+from .waiting import PATIENCE_S, wait_until
+
+if TYPE_CHECKING:
+    from .user import At, User
+
+Message = dict[str, Any]
+FLAGS = ("--headless=new --no-sandbox --disable-gpu --hide-scrollbars --no-first-run --disable-extensions --disable-background-networking "
+         "--disable-component-update --remote-debugging-pipe")
+# Lists the texts whose contrast is below 4.5, as WCAG 2 defines it (1.4.3). Disabled controls are exempt.
 FAINT = """(() => {
   const parts = (colour) => colour.match(/[\\d.]+/g).map(Number);
   const over = ([r, g, b, a = 1], under, share = 1) => [r, g, b].map((part, i) => part * a * share + under[i] * (1 - a * share));
@@ -28,66 +49,54 @@ FAINT = """(() => {
 })()"""
 
 
-def find_chromium():
-    for name in ("chromium", "chromium-browser", "google-chrome"):
-        if path := shutil.which(name):
-            return path
-    raise SystemExit("no chromium: apt-get install chromium")
+def element(selector: str) -> str:
+    """The JavaScript expression for the first match."""
+    return f"document.querySelector({json.dumps(selector)})"
 
 
 class Browser:
-    """One browser process; `page()` opens a page in it."""
-
-    def __enter__(self):
-        self.profile = tempfile.mkdtemp(prefix="quorate-browser-")
-        (to_read, self.to), (self.back, to_write) = os.pipe(), os.pipe()
-
-        def wire():
-            # Out of the way of the numbers that the browser wants.
-            a, b = os.dup(to_read), os.dup(to_write)
-            os.dup2(a, 3)
-            os.dup2(b, 4)
-
-        self.process = subprocess.Popen([find_chromium(), "--user-data-dir=" + self.profile] + COMMAND, stdin=subprocess.DEVNULL,
-                                        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, close_fds=False, preexec_fn=wire)
-        os.close(to_read)
-        os.close(to_write)
-        self.number, self.rest, self.listeners = 0, b"", {}
+    def __enter__(self) -> Self:
+        self.profile = tempfile.mkdtemp(prefix="browser-")
+        (commands, self._commands), (self._replies, replies) = os.pipe(), os.pipe()
+        # Chromium reads from descriptor 3 and writes to 4.
+        line = f"exec chromium --user-data-dir={self.profile} {FLAGS} about:blank 3<&0 4>&1 </dev/null >/dev/null 2>&1"
+        self.process = subprocess.Popen(["sh", "-c", line], stdin=commands, stdout=replies)
+        os.close(commands)
+        os.close(replies)
+        self._ids, self._unread = itertools.count(1), b""
+        # What receives the events of each session.
+        self.listeners: dict[str, Callable[[Message], None]] = {}
         return self
 
-    def __exit__(self, *_):
-        self.process.kill()
+    def __exit__(self, *_: object) -> None:
+        processes.kill(self.process.pid, *processes.descendants(self.process.pid))
         self.process.wait()
-        os.close(self.to)
-        os.close(self.back)
+        os.close(self._commands)
+        os.close(self._replies)
         shutil.rmtree(self.profile, ignore_errors=True)
 
-    def page(self, width=1280, height=900, dark=False):
+    def page(self, width: int = 1280, height: int = 900, dark: bool = False) -> Page:
         return Page(self, width, height, dark)
 
-    def call(self, method, session=None, **params):
-        self.number += 1
-        number = self.number
-        message = {"id": number, "method": method, "params": params}
-        if session:
-            message["sessionId"] = session
-        os.write(self.to, json.dumps(message).encode() + b"\0")
-        end = time.monotonic() + 30
+    def call(self, method: str, session: str | None = None, **params: Any) -> Any:
+        request = {"id": next(self._ids), "method": method, "params": params, **({"sessionId": session} if session else {})}
+        os.write(self._commands, json.dumps(request).encode() + b"\0")
+        end = time.monotonic() + PATIENCE_S
         while time.monotonic() < end:
-            for answer in self.read(0.5):
-                if answer.get("id") == number:
-                    if "error" in answer:
-                        raise AssertionError("%s: %s" % (method, answer["error"]))
-                    return answer["result"]
-        raise AssertionError("the browser does not answer %s" % method)
+            for reply in self.read(0.5):
+                if reply.get("id") == request["id"]:
+                    assert "error" not in reply, f"{method}: {reply['error']}"
+                    return reply["result"]
+        raise AssertionError(f"the browser does not answer {method}")
 
-    def read(self, patience):
-        """What has arrived; events go to whoever listens to their page."""
-        if not select.select([self.back], [], [], patience)[0]:
+    def read(self, timeout: float) -> list[Message]:
+        """Returns the messages that have arrived, and passes each to its listener."""
+        if not select.select([self._replies], [], [], timeout)[0]:
             return []
-        self.rest += os.read(self.back, 1 << 20)
-        *whole, self.rest = self.rest.split(b"\0")
-        messages = [json.loads(message) for message in whole]
+        received = os.read(self._replies, 1 << 20)
+        assert received, "the browser has ended"
+        *whole, self._unread = (self._unread + received).split(b"\0")
+        messages = [json.loads(it) for it in whole]
         for message in messages:
             if listener := self.listeners.get(message.get("sessionId")):
                 listener(message)
@@ -95,58 +104,102 @@ class Browser:
 
 
 class Page:
-    """A page, and what went wrong in it."""
+    """A tab. `problems` collects the errors of its console."""
 
-    def __init__(self, browser, width, height, dark):
-        self.browser, self.problems = browser, []
+    def __init__(self, browser: Browser, width: int, height: int, dark: bool) -> None:
+        self.browser = browser
+        self.problems: list[str] = []
         self.target = browser.call("Target.createTarget", url="about:blank")["targetId"]
         self.session = browser.call("Target.attachToTarget", targetId=self.target, flatten=True)["sessionId"]
         browser.listeners[self.session] = self.hear
         for domain in ("Runtime", "Log", "Page", "DOM"):
-            self.call(domain + ".enable")
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 600)
-        scheme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
-        self.call("Emulation.setEmulatedMedia", features=[scheme])
+            self.call(f"{domain}.enable")
+        # Each test cluster has its own CA.
+        self.call("Security.setIgnoreCertificateErrors", ignore=True)
+        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}])
+        self.resize(width, height)
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.browser.listeners.pop(self.session)
         self.browser.call("Target.closeTarget", targetId=self.target)
 
-    def call(self, method, **params):
+    def call(self, method: str, **params: Any) -> Any:
         return self.browser.call(method, self.session, **params)
 
-    def hear(self, message):
+    def hear(self, message: Message) -> None:
         method, params = message.get("method"), message.get("params", {})
         if method == "Runtime.exceptionThrown":
             details = params["exceptionDetails"]
             self.problems.append(details.get("exception", {}).get("description", details["text"]))
         elif method == "Log.entryAdded" and params["entry"]["level"] == "error":
-            self.problems.append("%(text)s %(url)s" % {"url": "", **params["entry"]})
+            self.problems.append(f"{params['entry']['text']} {params['entry'].get('url', '')}")
         elif method == "Runtime.consoleAPICalled" and params["type"] == "error":
             self.problems.append(str([argument.get("value") for argument in params["args"]]))
 
-    def go(self, url):
+    def resize(self, width: int, height: int) -> None:
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 600)
+
+    def go(self, url: str) -> None:
         self.call("Page.navigate", url=url)
 
-    def run(self, script):
-        """The value of an expression in the page."""
+    def log_in(self, user: User, fragment: str = "", at: At = None) -> None:
+        """Opens a page of a node's dashboard. All tabs share the session, which ends when the node does."""
+        site = user.url("admin", at)
+        if user.token:
+            self.go(f"{site}/dashboard/login")
+            self.wait("the login form", "location.pathname === '/dashboard/login' && document.readyState === 'complete'")
+            self.submit("#token", user.token)
+            self.sees("#account span", user.name)
+            self.run(f"location.hash = {json.dumps(fragment)}")
+        else:
+            self.go(f"{site}/#{fragment}")
+
+    def run(self, script: str) -> Any:
+        """The value of an expression."""
         result = self.call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
-        if "exceptionDetails" in result:
-            raise AssertionError("%s: %s" % (script, result["exceptionDetails"].get("exception", {}).get("description")))
+        assert "exceptionDetails" not in result, f"{script}: {result['exceptionDetails'].get('exception', {}).get('description')}"
         return result["result"].get("value")
 
-    def wait(self, what, script, seconds=15.0):
-        """Waits until an expression is true; returns it."""
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
-            if value := self.run("((value) => (value instanceof Node ? true : value))(document.readyState !== 'loading' && (%s))" % script):
-                return value
-            time.sleep(0.05)
-        raise AssertionError("%s did not happen within %.0f s; the page says: %s; its errors: %s" % (what, seconds, self.run("document.body.innerText.slice(0, 600)"), self.problems))
+    def wait(self, what: str, script: str, seconds: float = PATIENCE_S) -> Any:
+        """Returns the first true value of an expression."""
+        guarded = f"((value) => (value instanceof Node ? true : value))(document.readyState !== 'loading' && ({script}))"
+        try:
+            return wait_until(what, lambda: self.run(guarded), seconds)
+        except BaseException as error:
+            error.add_note(f"the page says: {self.run('document.body?.innerText.slice(0, 900)')}\nits errors: {self.problems}")
+            raise
 
-    def press(self, key):
+    def text(self, selector: str) -> str:
+        return str(self.run(f"{element(selector)}.innerText"))
+
+    def sees(self, selector: str, text: str, is_there: bool = True) -> None:
+        """Waits until an element has been filled, and has or lacks a text."""
+        content = f"{element(selector)}?.textContent"
+        self.wait(f"{text!r} in {selector} being {is_there}", f"{content} && {content}.includes({json.dumps(text)}) === {json.dumps(is_there)}")
+
+    def click(self, selector: str, text: str = "") -> None:
+        """Waits for an enabled element, with exactly this text if one is given."""
+        fits = f"!it.disabled && it.textContent === {json.dumps(text)}" if text else "!it.disabled"
+        self.wait(f"{selector} {text}", f"[...document.querySelectorAll({json.dumps(selector)})].some((it) => {fits} && (it.click(), true))")
+
+    def type(self, selector: str, value: str | bool) -> None:
+        self.run(f"""((it) => {{ it.{"checked" if isinstance(value, bool) else "value"} = {json.dumps(value)};
+            for (const name of ["input", "change"]) it.dispatchEvent(new Event(name, {{ bubbles: true }})); }})({element(selector)})""")
+
+    def submit(self, selector: str, value: str) -> None:
+        """Fills in a field, and submits its form."""
+        self.run(f"((it) => {{ it.value = {json.dumps(value)}; it.form.requestSubmit(); }})({element(selector)})")
+
+    def choose_files(self, selector: str, *files: Path) -> None:
+        chooser = self.call("Runtime.evaluate", expression=element(selector))["result"]["objectId"]
+        self.call("DOM.setFileInputFiles", files=[str(file) for file in files], objectId=chooser)
+
+    def press(self, key: str) -> None:
         for kind in ("keyDown", "keyUp"):
             self.call("Input.dispatchKeyEvent", type=kind, key=key, text=key if len(key) == 1 else "")
+
+    def screenshot(self, file: Path) -> None:
+        file.write_bytes(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
