@@ -45,11 +45,16 @@ class RedisLoad(Workload):
 
     def compete(self, client: Client) -> None:
         number = next(self.numbers)
-        key = f"{self.name}:list:{number // NUMBERS_PER_LIST}"
-        self.read(client.number, client.connection, key)
-        with self.history.record(client.number, "append", key, number) as append:
+        self.read_and_append(client.number, client.connection, self.list_of(number), number)
+
+    def list_of(self, number: int) -> str:
+        return f"{self.name}:list:{number // NUMBERS_PER_LIST}"
+
+    def read_and_append(self, client: int, connection: Any, key: str, number: int) -> None:
+        self.read(client, connection, key)
+        with self.history.record(client, "append", key, number) as append:
             try:
-                self.append(client.connection, key, number)
+                self.append(connection, key, number)
             except redis.ResponseError:
                 # A refused write must not take effect: the checker rejects a read that returns it.
                 append["type"] = "fail"
