@@ -39,6 +39,8 @@ class LocalCluster(Nodes):
         self.port_offset = free_offset(voters + workers + 5) if port_offset is None else port_offset
         self.data_dir, self.log = self.dir / "data", Log(self.dir / "up.log")
         self.flags = f"--nodes {voters} {f'--workers {workers}' if workers else ''} {flags}"
+        # A test of `up`'s defaults gives the whole command, and sets `data_dir`.
+        self.command: list[str] = []
         self.process: subprocess.Popen[bytes] | None = None
 
     def open(self) -> None:
@@ -51,7 +53,7 @@ class LocalCluster(Nodes):
             command += ["--config", str(self.dir / "up.toml")]
         start = len(self.log.read())
         with self.log.path.open("ab") as log:
-            process = self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            process = self.process = subprocess.Popen(self.command or command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         wait_until("the start of `quorate up`", lambda: process.poll() is not None or "Ctrl-C" in self.log.read()[start:])
         self.find_nodes()
         assert process.poll() is None, self.log.read()[start:]
