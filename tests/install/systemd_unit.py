@@ -1,7 +1,7 @@
 """Starts a process as systemd would start a unit's, with the restrictions that the unit file names.
 
 systemd itself cannot run inside a test without changing the machine's cgroups. This module applies the settings with the same
-means: mounts, libseccomp and `prctl`. It refuses a setting that it does not know. Needs root, and `namespaces.enter()`.
+means: mounts, libseccomp and `prctl`. It refuses a setting that it does not know. It needs root.
 """
 
 import ctypes
@@ -18,6 +18,10 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
+from tests.harness import processes, tools
+from tests.harness.verdict import Log
+
+NEEDS = (tools.REAL_ROOT, tools.Program("systemd-analyze"))
 LIBC = ctypes.CDLL(None, use_errno=True)
 CLONE_NEWNS, CLONE_NAMESPACES = 0x20000, (0x80, 0x20000, 0x2000000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000)
 PR_CAPBSET_DROP, PR_SET_NO_NEW_PRIVS, PR_SET_MDWE = 24, 38, 65
@@ -96,8 +100,8 @@ def prctl(option: int, value: int) -> None:
     assert LIBC.prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0))) == 0, os.strerror(ctypes.get_errno())
 
 
-class Unit:
-    """What a unit file says, and a process started as it says."""
+class Unit(Log):
+    """What a unit file says, and a process started as it says. The `with` block judges its journal and its exit."""
 
     def __init__(self, path: Path) -> None:
         self.lines = [line for line in path.read_text().splitlines() if "=" in line and not line.startswith("#")]
@@ -106,7 +110,8 @@ class Unit:
         assert not unknown, f"teach systemd_unit.py these settings: {unknown}"
         self.user, self.scratch = pwd.getpwnam(self.one("User")), Path(tempfile.mkdtemp())
         self.scratch.chmod(0o755)
-        self.journal = self.scratch / "journal"
+        super().__init__(self.scratch / "journal")
+        self.is_running = False
         self.filters = [self.restrictions(), self.allow_list()]
 
     def all(self, key: str) -> list[str]:
@@ -193,19 +198,26 @@ class Unit:
         address.chmod(0o666)
         self.notified.settimeout(float(self.one("TimeoutStartSec")))
         variables = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "HOME": self.user.pw_dir, "NOTIFY_SOCKET": str(address)}
-        with self.journal.open("ab") as journal:
+        with self.path.open("ab") as journal:
             self.process = subprocess.Popen(
                 [*wrapper, *shlex.split(self.one("ExecStart"))],
-                preexec_fn=self.become if wrapper else self.confine,  # noqa: PLW1509 (the tests have no threads)
+                preexec_fn=self.become if wrapper else self.confine,  # noqa: PLW1509 (no other thread is at work)
                 env=variables, stdin=subprocess.DEVNULL, stdout=journal, stderr=journal)
+        self.is_running = True
         assert b"READY=1" in self.notified.recv(4096)
+        self.pid = processes.descendants(self.process.pid)[0] if wrapper else self.process.pid
 
     def reload(self) -> None:
         command = shlex.split(self.one("ExecReload").replace("${MAINPID}", str(self.process.pid)))
         subprocess.run(command, preexec_fn=self.confine, check=True)
 
     def stop(self) -> None:
-        self.process.send_signal(getattr(signal, self.one("KillSignal")))
+        self.is_running = False
+        os.kill(self.pid, getattr(signal, self.one("KillSignal")))
         status = self.process.wait(float(self.one("TimeoutStopSec")))
-        assert status == 0, f"it ended with {status}: {self.journal.read_text()[-2000:]}"
+        assert status == 0, f"it ended with {status}: {self.read()[-2000:]}"
         assert b"STOPPING=1" in self.notified.recv(4096)
+
+    def problems(self) -> list[str]:
+        has_ended = self.is_running and self.process.poll() is not None
+        return super().problems() + ([f"the unit has ended without a plan, with {self.process.returncode}"] if has_ended else [])
