@@ -1,0 +1,1 @@
+"""`quorate verify` and `quorate check`, against Quorate and against its rivals."""
