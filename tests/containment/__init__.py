@@ -1,0 +1,1 @@
+"""A Raft group that stalls or panics leaves the other services alone."""
