@@ -2,35 +2,38 @@
 
 import json
 import shlex
-from typing import Any
 
-from recipe import Recipe
-from secure_cluster import REDIS
+import pytest
+
+from tests.harness import faults, tools
 
 TASKS = 20
 SUMS = [number + 100 for number in range(TASKS)]
 
 
-def evaluate(recipe: Recipe, expression: str) -> Any:
+def evaluate(recipe, expression):
     """Evaluates an expression in a new client of the page's application."""
     program = f"import json; from tasks import add, app; print(json.dumps({expression}))"
     return json.loads(recipe.run(shlex.join(["python", "-c", program])))
 
 
-def submit(recipe: Recipe, queue: str) -> list[str]:
+def submit(recipe, queue):
     return list(evaluate(recipe, f"[add.apply_async((number, 100), queue={queue!r}).id for number in range({TASKS})]"))
 
 
-def results(recipe: Recipe, tasks: list[str]) -> list[int]:
+def results(recipe, tasks):
     return list(evaluate(recipe, f"[app.AsyncResult(task).get() for task in {tasks}]"))
 
 
-def master(recipe: Recipe) -> int:
-    _, port = evaluate(recipe, "app.backend.client.connection_pool.get_master_address()")
-    return int(port) - REDIS + 1
+def master(recipe):
+    address, _ = evaluate(recipe, "app.backend.client.connection_pool.get_master_address()")
+    return next(node for node in recipe.cluster if node.host.address == address)
 
 
-def check(recipe: Recipe) -> None:
+@pytest.mark.long
+@pytest.mark.needs(tools.REAL_ROOT, tools.Script("tests/recipes/setup celery"))
+@pytest.mark.parametrize("fault", [faults.cut, faults.killed])
+def test_no_task_or_result_is_lost_with_the_master(recipe, fault):
     recipe.add_user("celery", "/etc/celery/quorate")
     recipe.write_file("tasks.py")
     with recipe.serving(recipe.block("worker"), ready="celery --app tasks inspect ping --timeout 5"):
@@ -38,9 +41,9 @@ def check(recipe: Recipe) -> None:
         assert results(recipe, finished) == SUMS
         waiting = submit(recipe, "backlog")
 
-        killed = master(recipe)
-        recipe.cluster.kill(killed)
-        recipe.wait_until("another master", lambda: master(recipe) != killed)
+        lost = master(recipe)
+        faults.lasting(fault, lost)
+        recipe.wait_until("another master", lambda: master(recipe) is not lost)
         assert results(recipe, submit(recipe, "celery")) == SUMS
         assert evaluate(recipe, "app.control.add_consumer('backlog', reply=True, timeout=120, limit=1)")
         assert results(recipe, finished + waiting) == SUMS + SUMS

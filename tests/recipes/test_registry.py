@@ -2,7 +2,9 @@
 
 import os
 
-from recipe import Recipe
+import pytest
+
+from tests.harness import faults, tools
 
 # Above 32 MiB, the registry both uploads and moves a layer in parts.
 LARGE_LAYER_BYTES = 34 << 20
@@ -11,7 +13,7 @@ REPOSITORY = "docker://127.0.0.1:5000/shop"
 READY = "curl -fs http://127.0.0.1:5000/v2/"
 
 
-def push(recipe: Recipe, tag: str, size: int) -> str:
+def push(recipe, tag, size):
     """Pushes an image with one layer, and returns the layer's digest."""
     (recipe.home / "content").write_bytes(os.urandom(size))
     recipe.run(f"tar -c content | gzip -1 >{tag}.tar.gz")
@@ -19,21 +21,24 @@ def push(recipe: Recipe, tag: str, size: int) -> str:
     return recipe.run(f"sha256sum {tag}.tar.gz").split()[0]
 
 
-def check_pull(recipe: Recipe, tag: str, layer: str) -> None:
+def check_pull(recipe, tag, layer):
     recipe.run(f"skopeo copy --src-tls-verify=false {REPOSITORY}:{tag} dir:{tag}")
     recipe.run(f"cmp {tag}/{layer} {tag}.tar.gz")
 
 
-def is_stored(recipe: Recipe, layer: str) -> bool:
-    return layer in recipe.cluster.quorate("fs", "ls", "-R", "/registry/docker/registry/v2/blobs")
+def is_stored(recipe, layer):
+    return layer in recipe.cluster.quorate("fs ls -R /registry/docker/registry/v2/blobs")
 
 
-def check(recipe: Recipe) -> None:
+@pytest.mark.long
+@pytest.mark.needs(tools.REAL_ROOT, tools.Program("curl", "curl"), tools.Script("tests/recipes/setup registry", base=("apt-get",)))
+@pytest.mark.parametrize("fault", [faults.cut, faults.killed])
+def test_images_survive_the_leader_and_only_garbage_is_collected(recipe, fault):
     recipe.add_user("registry", "/etc/docker/registry/quorate")
     recipe.write_file("/etc/docker/registry/config.yml")
     with recipe.serving(recipe.block("serve"), READY):
         old = push(recipe, "old", LARGE_LAYER_BYTES)
-        recipe.kill_leader()
+        recipe.lose_leader(fault)
         new = push(recipe, "new", SMALL_LAYER_BYTES)
         check_pull(recipe, "old", old)
         recipe.run(f"skopeo delete --tls-verify=false {REPOSITORY}:old")

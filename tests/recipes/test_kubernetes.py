@@ -7,8 +7,9 @@ import shlex
 import signal
 from pathlib import Path
 
-from recipe import Recipe
-from secure_cluster import ETCD, Proof
+import pytest
+
+from tests.harness import b64, faults, tools
 
 CONFIG = "/etc/kubernetes/kubeadm.yaml"
 ADDRESS = "10.0.0.11"
@@ -22,7 +23,7 @@ nodeRegistration: {{name: control, criSocket: "unix:///run/no-runtime.sock"}}
 KUBECTL = "kubectl --kubeconfig /etc/kubernetes/super-admin.conf"
 
 
-def prepare_api_server(recipe: Recipe) -> str:
+def prepare_api_server(recipe):
     """Returns the command of the static pod."""
     recipe.write_file(CONFIG)
     with open(CONFIG, "a") as config:
@@ -34,36 +35,34 @@ def prepare_api_server(recipe: Recipe) -> str:
     return shlex.join(["kube-apiserver", *flags])
 
 
-def read_stored(recipe: Recipe, name: str, revision: int = 0) -> bytes:
+def read_stored(recipe, name, revision=0):
     """Asks Quorate itself for a ConfigMap, and returns the gateway's reply."""
-    key = base64.b64encode(f"/prod/configmaps/shop/{name}".encode()).decode()
-    _, reply = recipe.cluster.request(Proof.of(recipe.cluster.admin), ETCD, "POST", "/v3/kv/range", {"key": key, "revision": revision})
-    return reply
+    with recipe.cluster.admin.etcd() as etcd:
+        return etcd.request("POST", "/v3/kv/range", {"key": b64(f"/prod/configmaps/shop/{name}"), "revision": revision}).body
 
 
-def check_second_cluster_is_apart(recipe: Recipe) -> None:
-    cluster = recipe.cluster
-    cluster.shell(cluster.admin, recipe.block("user").replace("sudo ", "").replace("prod", "prod2"))
-    cluster.wait_for_user("prod2")
-    second = cluster.dir / "prod2"
-    cluster.shell(second, "quorate kv put /prod2/own x")
+def check_second_cluster_is_apart(recipe):
+    second = recipe.create_user("prod2", recipe.block("user").replace("prod", "prod2"))
+    second.quorate("kv put /prod2/own x")
     for verb in ("get", "del"):
-        cluster.refused(second, f"quorate kv {verb} /prod/configmaps/shop/before", "permission denied")
+        second.fails(f"quorate kv {verb} /prod/configmaps/shop/before", "permission denied")
 
 
-def check(recipe: Recipe) -> None:
+@pytest.mark.long
+@pytest.mark.needs(tools.REAL_ROOT, tools.Script("tests/recipes/setup kubernetes", base=("micromamba",)))
+def test_the_api_server_stores_and_watches_without_the_leader(recipe):
     recipe.add_user("prod", "/etc/kubernetes/quorate")
     with recipe.serving(prepare_api_server(recipe), ready=f"{KUBECTL} get --raw /readyz", stop=signal.SIGKILL):
         recipe.run(f"{KUBECTL} create namespace shop")
         first = json.loads(recipe.run(f"{KUBECTL} -n shop create configmap before --from-literal=text=hello-before -o json"))
         revision = int(first["metadata"]["resourceVersion"])
         check_second_cluster_is_apart(recipe)
-        recipe.cluster.quorate("config", "set", "etcd.history_ms", "20s")
-        recipe.kill_leader()
+        recipe.cluster.quorate("config set etcd.history_ms 20s")
+        recipe.lose_leader(faults.killed)
         recipe.run(f"{KUBECTL} -n shop create configmap after --from-literal=text=hello-after")
 
         # Version 0 is served from the API server's cache, which only its watch on Quorate fills.
-        def cached() -> list[str]:
+        def cached():
             listing = json.loads(recipe.run(f"{KUBECTL} get --raw '/api/v1/namespaces/shop/configmaps?resourceVersion=0'"))
             return sorted(item["data"]["text"] for item in listing["items"])
         recipe.wait_until("both objects in the watch cache", lambda: cached() == ["hello-after", "hello-before"])

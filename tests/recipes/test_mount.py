@@ -5,28 +5,33 @@ import os
 import shutil
 from pathlib import Path
 
-from cluster import Missing
-from recipe import Recipe
+import pytest
+
+from tests.harness import faults, tools
 
 MOUNT = Path("/mnt/documents")
 READY = f"mountpoint {MOUNT}"
 
 
-def require_fuse() -> None:
-    try:
-        os.close(os.open("/dev/fuse", os.O_RDWR))
-    except OSError as error:
-        raise Missing("fuse") from error
+class Fuse(tools.Tool):
+    def lack(self):
+        try:
+            os.close(os.open("/dev/fuse", os.O_RDWR))
+        except OSError:
+            return "fuse"
+        return None
 
 
-def wait_for_upload(recipe: Recipe, name: str, content: bytes) -> None:
+def wait_for_upload(recipe, name, content):
     digest = hashlib.sha256(content).hexdigest()
     script = f"quorate fs cat '/documents/{name}' | sha256sum"
-    recipe.wait_until(f"the upload of {name}", lambda: digest in recipe.cluster.shell(recipe.cluster.admin, script))
+    recipe.wait_until(f"the upload of {name}", lambda: digest in recipe.cluster.admin.run(script).stdout)
 
 
-def check(recipe: Recipe) -> None:
-    require_fuse()
+@pytest.mark.long
+@pytest.mark.needs(tools.REAL_ROOT, Fuse(), tools.Script("tests/recipes/setup mount", base=("apt-get",)))
+@pytest.mark.parametrize("fault", [faults.cut, faults.killed])
+def test_a_second_mount_shows_every_change(recipe, fault):
     recipe.add_user("documents", "/etc/rclone/quorate")
     recipe.write_file("/etc/rclone/rclone.conf")
     scan = os.urandom(3 << 20)
@@ -38,10 +43,10 @@ def check(recipe: Recipe) -> None:
         for name, content in files.items():
             wait_for_upload(recipe, name, content)
 
-        recipe.kill_leader()
+        recipe.lose_leader(fault)
         recipe.run(f"cd {MOUNT}; mv inbox archive; rm draft.txt; echo two >>notes.txt")
         wait_for_upload(recipe, "notes.txt", b"one\ntwo\n")
-        recipe.cluster.shell(recipe.cluster.admin, "echo hello | quorate fs put - /documents/outside.txt")
+        recipe.cluster.admin.shell("echo hello | quorate fs put - /documents/outside.txt")
         recipe.wait_until("a file of another client", (MOUNT / "outside.txt").exists)
 
     shutil.rmtree(recipe.home / ".cache" / "rclone")

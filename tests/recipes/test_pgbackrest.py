@@ -4,7 +4,9 @@ import json
 import shlex
 import shutil
 
-from recipe import Recipe
+import pytest
+
+from tests.harness import faults, tools
 
 DATA = "/var/lib/postgresql/orders"
 SERVER = f"postgres -D {DATA}"
@@ -13,15 +15,18 @@ ROWS = 1000
 CONTENTS = "select count(*), md5(string_agg(item, ',' order by item)) from orders"
 
 
-def sql(recipe: Recipe, statement: str) -> str:
+def sql(recipe, statement):
     return recipe.run(shlex.join(["psql", "-Atc", statement]))
 
 
-def insert_rows(recipe: Recipe) -> None:
+def insert_rows(recipe):
     sql(recipe, f"insert into orders select random()::text from generate_series(1, {ROWS})")
 
 
-def check(recipe: Recipe) -> None:
+@pytest.mark.long
+@pytest.mark.needs(tools.REAL_ROOT, tools.Script("tests/recipes/setup pgbackrest", base=("apt-get",)))
+@pytest.mark.parametrize("fault", [faults.cut, faults.killed])
+def test_every_row_is_restored(recipe, fault):
     recipe.run("install -d -o postgres /run/postgresql; chmod 1777 /tmp")
     recipe.add_user("pgbackrest", "/etc/pgbackrest/quorate", unix_user="postgres")
     recipe.write_file("/etc/pgbackrest/pgbackrest.conf")
@@ -32,7 +37,7 @@ def check(recipe: Recipe) -> None:
         sql(recipe, "create table orders (item text)")
         insert_rows(recipe)
         recipe.run(recipe.block("backup"))
-        recipe.kill_leader()
+        recipe.lose_leader(fault)
         insert_rows(recipe)
         recipe.run(recipe.block("backup"))
         # These rows are only in the log, which `check` archives.
