@@ -1,0 +1,1 @@
+"""Upgrades from earlier builds: of stopped clusters, and node by node under load."""
