@@ -1,25 +1,17 @@
-"""The example guests, and the commands `solo` and `replay`.
+"""The example guests, and the commands `solo` and `replay` of quorate-guest, which need no cluster."""
 
-    examples.py --engine target/release/quorate-guest [CASE ...]
-
-VM-1: each example has the same conversation as a native program, as a guest, and as a guest that moves to a new instance after every turn.
-"""
-
-import argparse
 import socket
-import subprocess
-import sys
-import tempfile
-from collections.abc import Callable
-from functools import partial
-from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
-
+import pytest
 import redis
-from browser import Browser
-from cluster import Record, wait_until
-from solo_guest import ROOT, build, build_ledger, native, solo, started
+
+from tests.harness import ROOT, run, tools, wait_until
+from tests.harness.browser import Browser
+
+from .replicas import MODULES
+from .solo import ENGINE, build_ledger, native, solo, started
+
+pytestmark = pytest.mark.needs(tools.GUESTS)
 
 
 class Client:
@@ -96,26 +88,39 @@ def snakes(port: int) -> object:
     return greens, players[0].leave(b"q")
 
 
-def same_conversation(talk: Callable[[int], object], arguments: list[str], engine: str) -> str:
+def example(talk, *arguments, marks=()):
+    built = pytest.mark.needs(tools.Script(f"examples/guests/build --native {talk.__name__}"))
+    return pytest.param(talk, arguments, id=talk.__name__, marks=[built, *marks])
+
+
+# The modules of SQLite and Go take long to compile.
+@pytest.mark.parametrize(("talk", "arguments"), [
+    example(chat),
+    example(kv),
+    example(sqlite, marks=[pytest.mark.release]),
+    example(snakes, "-tick", "0", "-seed", "1", marks=[pytest.mark.release]),
+])
+def test_a_guest_talks_like_the_native_program_even_if_it_moves_after_every_turn(talk, arguments):
+    """VM-1"""
     with native(talk.__name__, *arguments) as server:
         expected = talk(server.port)
     for flags in [], ["--move-every", "1"]:
-        with solo(engine, build(talk.__name__), *flags, "--", *arguments) as server:
+        with solo(ENGINE, MODULES / f"{talk.__name__}.wasm", *flags, "--", *arguments) as server:
             assert talk(server.port) == expected
-            moves = server.log.read_text().count("captured")
-    assert moves > 0
-    return f"{moves} moves"
+            assert not flags or "captured" in server.log.read_text()
 
 
-def timers(engine: str) -> None:
-    with solo(engine, build("snakes"), "--move-every", "3", "--", "-tick", "20ms") as server:
+@pytest.mark.release
+def test_timers_fire_while_a_guest_moves():
+    with solo(ENGINE, MODULES / "snakes.wasm", "--move-every", "3", "--", "-tick", "20ms") as server:
         player = Client(server.port)
         for _ in range(20):
             player.hear(b"You are red")
 
 
-def browser(engine: str) -> None:
-    with solo(engine, build("chat"), "--move-every", "1") as server, Browser() as chromium, chromium.page() as page:
+@pytest.mark.needs(tools.CHROMIUM)
+def test_a_browser_and_a_terminal_meet_in_the_chat():
+    with solo(ENGINE, MODULES / "chat.wasm", "--move-every", "1") as server, Browser() as chromium, chromium.page() as page:
         terminal = Client(server.port)
         terminal.say(b"ann\n", b"welcome")
         page.go(f"http://127.0.0.1:{server.port}/")
@@ -126,12 +131,13 @@ def browser(engine: str) -> None:
         page.wait("the message", "log.textContent.includes('[1] ann: <b>hello')", 60)
 
 
-def search(engine: str) -> None:
+@pytest.mark.needs(tools.REDIS)
+def test_the_search_page_reconnects_to_redis_and_reports_its_loss():
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     with (
         started(["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]) as upstream,
-        solo(engine, build("search"), "--upstream", f"127.0.0.1:{port}", "--move-every", "1") as server,
+        solo(ENGINE, MODULES / "search.wasm", "--upstream", f"127.0.0.1:{port}", "--move-every", "1") as server,
     ):
         wait_until("Redis", lambda: "Ready to accept" in upstream.log.read_text())
         index, client = redis.Redis("127.0.0.1", port), Client(server.port)
@@ -147,11 +153,10 @@ def search(engine: str) -> None:
         client.say(b"GET /?q=raft HTTP/1.1\r\n\r\n", b"503 Service Unavailable")
 
 
-def preview2(engine: str) -> None:
-    """A component uses sockets and files while it moves after every turn."""
-    with tempfile.TemporaryDirectory() as folder, socket.create_server(("127.0.0.1", 0)) as upstream:
-        module = build_ledger(Path(folder), "1", "wasm32-wasip2")
-        with solo(engine, module, "--move-every", "1", "--env", "A=b", "--upstream", f"127.0.0.1:{upstream.getsockname()[1]}") as server:
+def test_a_component_uses_sockets_and_files_while_it_moves(tmp_path):
+    module = build_ledger(tmp_path, "1", "wasm32-wasip2")
+    with socket.create_server(("127.0.0.1", 0)) as upstream:
+        with solo(ENGINE, module, "--move-every", "1", "--env", "A=b", "--upstream", f"127.0.0.1:{upstream.getsockname()[1]}") as server:
             client = Client(server.port)
             client.say(b"peer\nenv A\nudp\nlisten\n", b"127.0.0.1:%d\nb\nfalse\naddress in use\n" % client.socket.getsockname()[1])
             client.say(b"add\nfiles\nfetch localhost:1\n", b'1 in memory, 1 in the file\n["b", "three", "two"] some Err(NotFound)\n')
@@ -160,53 +165,28 @@ def preview2(engine: str) -> None:
                 connection.sendall(b"from upstream")
             client.hear(b"from upstream\n")
             assert "captured" in server.log.read_text()
-        with solo(engine, module) as server:
+        with solo(ENGINE, module) as server:
             Client(server.port).say(b"fetch 127.0.0.1:%d\n" % upstream.getsockname()[1], b"permission denied\n")
 
 
-def replayed(engine: str, *arguments: str) -> tuple[int, str]:
-    done = subprocess.run([engine, "replay", *arguments], check=False, capture_output=True, text=True, timeout=120)
-    return done.returncode, done.stdout + done.stderr
+def test_a_recording_is_replayed_up_to_any_event(tmp_path):
+    with solo(ENGINE, ROOT / "guest/engine/tests/engine/counter.wat", "--record", f"{tmp_path}/run") as server:
+        client = Client(server.port)
+        client.say(b"first", b"\x01")
+        client.say(b"second", b"\x02")
+        client.leave(b"!")
+        assert server.process.wait(60) == 1
+    done = run(ENGINE, "replay", tmp_path / "run", code=1)
+    assert (done.stdout + done.stderr).endswith('#1 -> "!"\nerror: the guest crashed: it aborted or panicked, in serve\n')
+    done = run(ENGINE, "replay", tmp_path / "run", "--until", 2, "--memory", "0x40:5", "--dump", tmp_path / "memory")
+    assert '#1 <- "\\x01"\n00000040  66 69 72 73 74' in done.stdout
+    assert (done.stdout + done.stderr).endswith("first\nstopped after event 2 of 4\n")
+    assert (tmp_path / "memory").read_bytes()[64:69] == b"first"
 
 
-def replay(engine: str) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        with solo(engine, str(ROOT / "guest/engine/tests/engine/counter.wat"), "--record", f"{folder}/run") as server:
-            client = Client(server.port)
-            client.say(b"first", b"\x01")
-            client.say(b"second", b"\x02")
-            client.leave(b"!")
-            assert server.process.wait(60) == 1
-        code, text = replayed(engine, f"{folder}/run")
-        assert code == 1 and text.endswith('#1 -> "!"\nerror: the guest crashed: it aborted or panicked, in serve\n'), text
-        code, text = replayed(engine, f"{folder}/run", "--until", "2", "--memory", "0x40:5", "--dump", f"{folder}/memory")
-        assert code == 0 and '#1 <- "\\x01"\n00000040  66 69 72 73 74' in text and text.endswith("first\nstopped after event 2 of 4\n"), text
-        assert Path(folder, "memory").read_bytes()[64:69] == b"first"
-
-
-def limits(engine: str) -> None:
-    """The recording includes the request that caused the failure."""
-    for request, cause in (b"c 4000000000\n", "endless loop"), (b"m 20\n", "it aborted"):
-        with tempfile.TemporaryDirectory() as folder, solo(engine, build("meter"), "--cpu", "1", "--memory", "16", "--record", f"{folder}/run") as server:
-            Client(server.port).leave(request)
-            assert server.process.wait(60) == 1 and cause in server.log.read_text()
-            code, text = replayed(engine, f"{folder}/run", "--cpu", "1")
-            assert code == 1 and cause in text, text
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--engine", required=True, type=Path)
-    parser.add_argument("cases", nargs="*")
-    args = parser.parse_args()
-    cases: dict[str, Callable[[str], str | None]] = {talk.__name__: partial(same_conversation, talk, []) for talk in (chat, kv, sqlite)}
-    cases["snakes"] = partial(same_conversation, snakes, ["-tick", "0", "-seed", "1"])
-    cases |= {case.__name__: case for case in (timers, browser, search, preview2, replay, limits)}
-    record = Record()
-    for name in args.cases or cases:
-        record.case(name, cases[name], str(args.engine.resolve()))
-    return int(record.close())
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize(("line", "cause"), [(b"c 4000000000\n", "endless loop"), (b"m 20\n", "it aborted")], ids=["cpu", "memory"])
+def test_the_recording_includes_the_request_that_exceeded_a_limit(tmp_path, line, cause):
+    with solo(ENGINE, MODULES / "meter.wasm", "--cpu", "1", "--memory", "16", "--record", f"{tmp_path}/run") as server:
+        Client(server.port).leave(line)
+        assert server.process.wait(60) == 1 and cause in server.log.read_text()
+    assert cause in run(ENGINE, "replay", tmp_path / "run", "--cpu", 1, code=1).stderr

@@ -1,0 +1,1 @@
+"""Guests: the examples, their commands, failover, durability and upgrades."""
