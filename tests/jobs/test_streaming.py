@@ -1,12 +1,10 @@
-"""The kinds of Hadoop Streaming commands that tutorials teach. `--hadoop COMMAND` runs them on Apache Hadoop, to check the expected output."""
+"""The kinds of Hadoop Streaming commands that tutorials teach. The expected results were recorded with Apache Hadoop 3.4.2."""
 
-import sys
-from functools import partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
+import pytest
 
-from job_user import User, arguments, run_cases, session
+from tests.harness import tools
 
+pytestmark = pytest.mark.needs(tools.Program("bzip2", "bzip2"))
 FILES = {
     "words": "foo foo quux\nlabs foo bar quux\né\n",
     "numbers": "11.12.1.2\n11.14.2.3\n11.9.4.1\n11.12.1.1\n10.14.2.2\n",
@@ -58,38 +56,26 @@ CASES = {
 }
 
 
-def check(hadoop: str, name: str, user: User) -> None:
-    (options, expected), output = CASES[name], name.replace(" ", "-")
-    user.run(f"{hadoop} jar hadoop-streaming.jar {options} -output {output}; {hadoop} fs -get {output} .; test -f {output}/_SUCCESS")
-    parts = [user.run(f"zcat -f {part}") for part in sorted((user.folder / output).glob("part-*"))]
-    assert parts == expected, parts
-
-
-def failures(hadoop: str, user: User) -> None:
-    command = f"{hadoop} jar hadoop-streaming.jar -mapper false"
-    user.fails(f"{command} -input absent -output new", 5, "Error Launching job : Input path does not exist", "Streaming Command Failed!")
-    user.fails(f"{command} -input words -output numbers", 5, "Error Launching job : Output directory", "already exists")
-    user.fails(f"{command} -input words -output new", 1, "Job not successful!", "Streaming Command Failed!")
-
-
-def run(user: User, hadoop: str, only: list[str]) -> int:
+@pytest.fixture(scope="module")
+def ann(hadoop_user):
     for name, text in FILES.items():
-        user.write(name, text)
-    user.run("chmod +x *.py; tar czf pack.tgz numbers; gzip -k numbers; bzip2 -k numbers")
-    user.run(f"{hadoop} fs -mkdir -p /user/$HADOOP_USER_NAME; {hadoop} fs -put words numbers* .")
-    return run_cases(user, [*((name, partial(check, hadoop, name)) for name in CASES), ("failures", partial(failures, hadoop))], only)
+        (hadoop_user.home / name).write_text(text)
+    hadoop_user.shell("chmod +x *.py; tar czf pack.tgz numbers; gzip -k numbers; bzip2 -k numbers")
+    hadoop_user.shell("hadoop fs -mkdir -p /user/$HADOOP_USER_NAME; hadoop fs -put words numbers* .")
+    return hadoop_user
 
 
-def main() -> int:
-    parser = arguments(__doc__)
-    parser.add_argument("--hadoop", metavar="COMMAND", help="the `hadoop` command of an empty HDFS without permission checks")
-    options = parser.parse_args()
-    if options.hadoop:
-        with TemporaryDirectory() as folder:
-            return run(User(Path(folder)), options.hadoop, options.only)
-    with session(options.quorate) as user:
-        return run(user, "hadoop", options.only)
+@pytest.mark.parametrize("name", CASES)
+def test_the_part_files_are_those_of_hadoop(ann, name):
+    (options, expected), output = CASES[name], name.replace(" ", "-")
+    ann.shell(f"hadoop jar hadoop-streaming.jar {options} -output {output}; hadoop fs -get {output} .; test -f {output}/_SUCCESS")
+    assert [ann.shell(f"zcat -f {part}") for part in sorted(ann.home.glob(f"{output}/part-*"))] == expected
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize(("paths", "code", "causes"), [
+    ("-input absent -output new", 5, ["Error Launching job : Input path does not exist", "Streaming Command Failed!"]),
+    ("-input words -output numbers", 5, ["Error Launching job : Output directory", "already exists"]),
+    ("-input words -output new", 1, ["Job not successful!", "Streaming Command Failed!"]),
+])
+def test_a_failure_has_the_exit_code_and_the_words_of_hadoop(ann, paths, code, causes):
+    ann.fails(f"hadoop jar hadoop-streaming.jar -mapper false {paths} >/dev/null", *causes, code=code)
