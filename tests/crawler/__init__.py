@@ -1,0 +1,1 @@
+"""`quorate crawl`, and the search engine that examples/search builds with it."""
