@@ -1,0 +1,1 @@
+"""Backups to files and repositories, schedules, restores, and the recovery from a lost majority."""

@@ -1,0 +1,1 @@
+"""What earlier builds have written stays readable. The generators of those fixtures are here too."""
