@@ -1,4 +1,4 @@
-"""Python libraries that bring their own S3 client. clients.py runs each as `libraries.py NAME BUCKET`."""
+"""Python libraries that bring their own S3 client. test_clients.py runs each as `libraries.py NAME BUCKET`."""
 
 import asyncio
 import sys

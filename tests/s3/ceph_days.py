@@ -1,10 +1,11 @@
 """A pytest plugin that stands in for Ceph's setting that makes a day last ten seconds. While a test of expiry sleeps, it advances the clocks.
 
-The nodes read their clocks through libfaketime, from the file in QUORATE_CLOCK. They would distrust a step of more than a day.
+The nodes read their clocks through tests/harness/preload.c, from the file in QUORATE_CLOCK. They would distrust a step of more than a day.
 """
 
 import importlib
 import os
+import struct
 import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -30,8 +31,8 @@ def let_days_pass(seconds: float) -> None:
     day_s, clock = suite.get_lc_debug_interval(), Path(os.environ["QUORATE_CLOCK"])
     for _ in range(int(seconds / day_s * STEPS_A_DAY)):
         ahead_s += STEP_S
-        clock.with_suffix(".new").write_text(f"{ahead_s:+d}\n")
-        clock.with_suffix(".new").rename(clock)
+        with clock.open("r+b") as file:
+            file.write(struct.pack("q", ahead_s))
         time.sleep(day_s / STEPS_A_DAY)
 
 
