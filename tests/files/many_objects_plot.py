@@ -1,4 +1,4 @@
-"""Draws the results of `many_objects.py`: memory, rates and restart time against the number of objects."""
+"""Draws the results of `test_many_objects.py`: memory, rates and restart time against the number of objects."""
 
 import math
 

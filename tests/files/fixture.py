@@ -1,21 +1,20 @@
 """Writes the files with which `cargo test` checks that later builds read this build's file system.
 
-    fixture.py --quorate target/release/quorate --to crates/quorate/tests/files-formats/VERSION
+    QUORATE_BINARY=target/release/quorate python -m tests.files.fixture crates/quorate/tests/files-formats/VERSION
 
 `n1` is a data directory with the effect of every change, both in a snapshot and in the log after it.
 `reads` is a JSON object of requests, with what this build answered. All are compressed.
 """
 
-import argparse
 import gzip
 import json
-import tempfile
+import sys
 import urllib.parse
 from pathlib import Path
 
-from file_cluster import QuorateCluster, WebHdfs, addresses, wait_until
+from tests.harness import LocalCluster, WebHdfs
 
-CONFIG = "segment_bytes = 65536\nlog_reserve_bytes = 65536\nsnapshot_log_bytes = 16384\n[files]\ntrash_ms = 9000000000000\n"
+CONFIG = {"segment_bytes": 65536, "log_reserve_bytes": 65536, "snapshot_log_bytes": 16384, "files.trash_ms": 9_000_000_000_000}
 # The method, the path below the top directory `@`, the operation, its parameters, and the number of lines in the body.
 CHANGES = [
     ("PUT", "/small", "CREATE", "client=@7&sequence=1", 3),
@@ -56,29 +55,21 @@ def fill(client: WebHdfs, top: str) -> dict[str, str]:
     return {f"/{top}{path}?op={op}": client.call("GET", f"/{top}{path}", op).decode() for path, op in READS}
 
 
-def make(binary: str, place: Path) -> dict[Path, bytes]:
-    config, data = place / "small.toml", place / "data"
-    config.write_text(CONFIG)
-    with QuorateCluster(binary, 1, str(place), str(config)) as cluster:
-        client = WebHdfs(addresses(cluster)[0])
-        reads = fill(client, "1")
-        wait_until("a snapshot", lambda: client.call("PUT", "/" + "x" * 200, "MKDIRS") and any(data.glob("n1/log/snapshot-5-*.snap")), 60, 0)
+def make() -> dict[Path, bytes]:
+    """The Rust test opens the directory with `quorate up`."""
+    with LocalCluster(voters=1, config=CONFIG, compare_digests=False) as cluster, cluster.admin.webhdfs() as client:
+        data, reads = cluster.data_dir, fill(client, "1")
+        while not any(data.glob("n1/log/snapshot-5-*.snap")):
+            client.call("PUT", "/" + "x" * 200, "MKDIRS")
         reads |= fill(client, "2")
-    kept = [data / "n1/identity.json", *data.glob("n1/log/*"), *data.glob("n1/files/**/*.*")]
-    return {path.relative_to(data): path.read_bytes() for path in kept} | {Path("reads"): json.dumps(reads).encode()}
+        cluster.down()
+        kept = [data / "n1/identity.json", *data.glob("n1/log/*"), *data.glob("n1/files/**/*.*"), *data.glob("n1/namespace/*")]
+        return {path.relative_to(data): path.read_bytes() for path in kept} | {Path("reads"): json.dumps(reads).encode()}
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True)
-    parser.add_argument("--to", required=True, type=Path)
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as place:
-        files = make(args.quorate, Path(place))
-    args.to.mkdir(parents=True)
-    for name, content in files.items():
-        (args.to / name.parent).mkdir(parents=True, exist_ok=True)
-        (args.to / f"{name}.gz").write_bytes(gzip.compress(content, mtime=0))
-
-
-main()
+if __name__ == "__main__":
+    (folder,) = map(Path, sys.argv[1:])
+    folder.mkdir(parents=True)
+    for name, content in make().items():
+        (folder / name.parent).mkdir(parents=True, exist_ok=True)
+        (folder / f"{name}.gz").write_bytes(gzip.compress(content, mtime=0))

@@ -1,28 +1,26 @@
-#!/usr/bin/env python3
-"""Replays requests that were recorded from Apache HDFS, and compares the replies (GFS-10).
-
-    recorded.py --quorate BINARY REPLIES.jsonl [NAME...]
+"""Replays requests that were recorded from Apache HDFS (GFS-10). They name their users without credentials, so they need `LocalCluster`.
 
 Each line of the file is a case: {"name", "setup": [REQUEST], "steps": [{"request": REQUEST, "replies": [REPLY]}]}.
 Compared are the statuses, including redirects, the content type and the body. Values that differed between two
 recordings ("varies") need only have the same type. differences.toml lists the cases that differ on purpose.
 """
 
-import argparse
-import contextlib
-import http.client
 import json
-import sys
 import tomllib
 import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from file_cluster import FileNodes
+import pytest
 
-# The users of the recording.
-USERS = 'superusers = ["hdfs"]\ngroups = { staff = ["alice", "bob"] }'
+from tests.harness import LocalCluster, tools
+from tests.harness.http import Http
+
+from .chunks import wait_for_replicas
+
+RECORDING = tools.Outside("testdata/webhdfs/replies.jsonl")
+USERS = {"files.superusers": ["hdfs"], "files.groups.staff": ["alice", "bob"]}
 # Replicas, addresses and disk sizes depend on the cluster, and HDFS numbers its blocks differently.
 OF_THE_CLUSTER = {"locations", "hosts", "names", "topologyPaths", "storageTypes", "generationStamp", "blockId", "capacity"}
 # The root's entries depend on the order of the cases.
@@ -33,10 +31,9 @@ def send(address: str, request: Any) -> list[Any]:
     """The first reply and, after a redirect, the second. Only the second request has the body."""
     replies, target, body = [], request["target"], None
     while True:
-        with contextlib.closing(http.client.HTTPConnection(address, timeout=60)) as connection:
-            connection.request(request["method"], target, body, request.get("headers", {}))
-            reply = connection.getresponse()
-            replies.append({"status": reply.status, "headers": dict(reply.headers), "body": reply.read().decode()})
+        with Http(address) as connection:
+            reply = connection.request(request["method"], target, body, request.get("headers"))
+        replies.append({"status": reply.status, "headers": dict(reply.headers), "body": reply.body.decode()})
         if reply.status != 307 or len(replies) == 2:
             return replies
         location = urllib.parse.urlsplit(reply.headers["Location"])
@@ -80,31 +77,15 @@ def replay(address: str, case: Any) -> Iterator[tuple[str, Any, Any]]:
             yield from compare(theirs, ours, "", varying)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True, metavar="BINARY")
-    parser.add_argument("replies", type=Path)
-    parser.add_argument("names", nargs="*")
-    options = parser.parse_args()
+@pytest.mark.needs(RECORDING)
+def test_replies_differ_from_those_of_hdfs_only_on_purpose():
+    """GFS-10"""
     groups = tomllib.loads(Path(__file__).with_name("differences.toml").read_text())["recorded"]
     allowed = {name: tuple(group["at"]) for group in groups for name in group["cases"]}
-    cases = [case for case in map(json.loads, options.replies.read_bytes().splitlines()) if case["name"] in (options.names or [case["name"]])]
-    equal = failed = 0
-    with FileNodes(options.quorate, files=USERS) as nodes:
-        nodes.start_all()
-        nodes.wait_healthy()
-        for number, case in enumerate(cases):
-            name, found = case["name"], list(replay(nodes.webhdfs(1 + number % 3), case))
-            wrong = [f"{at}: HDFS {theirs!r:.300}, Quorate {ours!r:.300}" for at, theirs, ours in found if not at.startswith(allowed.get(name, ()))]
-            if name in allowed and not found:
-                wrong.append("it no longer differs: remove it from differences.toml")
-            if wrong:
-                print(f"FAIL  {name}", *wrong, sep="\n      ")
-            equal, failed = equal + (not found and not wrong), failed + bool(wrong)
-    print(f"{equal} cases are equal, {len(cases) - equal - failed} differ on purpose")
-    print(f"{len(cases) - failed} passed, {failed} failed")
-    return int(failed > 0 or not cases)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    with LocalCluster(config=USERS) as cluster:
+        wait_for_replicas(cluster)
+        cases = map(json.loads, RECORDING.path.read_bytes().splitlines())
+        found = [(case["name"], *it) for number, case in enumerate(cases) for it in replay(cluster[1 + number % 3].address("webhdfs"), case)]
+    wrong = [f"{name} {at}: HDFS {theirs!r:.300}, Quorate {ours!r:.300}" for name, at, theirs, ours in found if not at.startswith(allowed.get(name, ()))]
+    assert not wrong, "\n".join(wrong)
+    assert {name for name, *_ in found} == set(allowed), "remove the cases that no longer differ from differences.toml"
