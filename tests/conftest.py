@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import Cluster, User, isolation, tools, verdict
-from tests.harness.paths import TARGET
+from tests.harness.paths import LOGS
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -18,6 +18,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--long", action="store_true", help="also run the tests that are marked long, timed or release")
     group.addoption("--seed", type=int, help="the seed of the tests' random choices (default: a fresh one)")
     group.addoption("--scale", type=float, default=1.0, help="multiply the rounds and sizes of the long tests")
+    group.addoption("--schedule", type=Path, help="a file that the soak plays instead of drawing a schedule")
     group.addoption("--install", action="store_true", help="only build and install what the selected tests need")
 
 
@@ -63,7 +64,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if lack := lack_of(item):
         pytest.skip(lack)
-    verdict.evidence_dir = TARGET / "test-logs" / re.sub(r"\W+", "-", item.nodeid.removeprefix("tests/"))[:200]
+    verdict.evidence_dir = LOGS / re.sub(r"\W+", "-", item.nodeid.removeprefix("tests/"))[:200]
     shutil.rmtree(verdict.evidence_dir, ignore_errors=True)
 
 
@@ -87,7 +88,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
 
 
 @pytest.fixture(scope="module", autouse=True)
-def isolated() -> Iterator[None]:
+def isolated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    tmp_path_factory.getbasetemp()  # It is made at its first use, and must outlast this file.
     with isolation.isolated():
         yield
         verdict.close_all()

@@ -16,7 +16,7 @@ from .waiting import wait_until
 Done = subprocess.CompletedProcess[str]
 
 
-def run(*words: object, code: int | None = 0, timeout: float = 600, **options: Any) -> Done:
+def run(*words: object, code: int | None = 0, timeout: float | None = 600, **options: Any) -> Done:
     """Runs a command, and checks its exit code unless `code` is None. A panic always fails the test. The options are `subprocess.run`'s."""
     command = [str(word) for word in words]
     stdin = {} if "input" in options else {"stdin": subprocess.DEVNULL}

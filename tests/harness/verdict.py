@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Self, TypeVar
 
-from .paths import TARGET
+from .paths import LOGS
 from .waiting import PATIENCE_S
 
 T = TypeVar("T")
@@ -19,7 +19,7 @@ PANIC = re.compile(r"this is a bug|panicked at|the backtrace of the panic")
 ERROR = re.compile(r'^\S+ +ERROR |"level":"ERROR"')
 
 # Receives the logs of the current test, if it fails.
-evidence_dir = TARGET / "test-logs" / "other"
+evidence_dir = LOGS / "other"
 _watched: list["Watched"] = []
 _reported: list[str] = []
 _expected_errors: list[str] = []

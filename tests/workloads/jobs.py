@@ -12,7 +12,7 @@ class JobsLoad(Workload):
     service, grants = "jobs", ("jobs", "files:/{name}")
 
     def __init__(self, cluster: Nodes, **options: Any) -> None:
-        options |= {"nodes": list(options.get("nodes") or cluster.voters)[:1], "pause_s": max(options.get("pause_s", 0), 2)}
+        options |= {"nodes": list(options.get("nodes") or cluster.voters)[:1], "pause_s": max(3 * options.get("pause_s", 0), 2)}
         super().__init__(cluster, **options)
 
     def connect(self, user: User, node: Node, timeout_s: float) -> contextlib.nullcontext[tuple[User, Node]]:

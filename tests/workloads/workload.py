@@ -47,7 +47,7 @@ class Workload(Watched):
     # Those of the workload's own user. `{name}` is the workload's name.
     grants: ClassVar[tuple[str, ...]]
     # After these errors, a client connects again. Any other fails the test.
-    transient: ClassVar[tuple[type[Exception], ...]] = (OSError,)
+    transient: tuple[type[Exception], ...] = (OSError,)
 
     def __init__(self, cluster: Nodes, *, user: User | None = None, nodes: Iterable[Node] = (), roaming: bool = False, local: bool = False,
                  pause_s: float = 0.05, timeout_s: float = 10, name: str = "") -> None:
