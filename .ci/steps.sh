@@ -1,7 +1,5 @@
 # Runs named steps, alone or side by side, and reports their results, times and skipped checks.
-# docs/testing/checks.md has the rules. The scripts in this folder source this file:
-#   . .ci/steps.sh PATTERN    runs only the steps whose names match this regular expression
-step_pattern=$1
+# docs/testing/checks.md has the rules. The scripts in this folder source this file.
 step_logs=$(mktemp -d "${TMPDIR:-/tmp}/quorate-steps.XXXXXX")
 touch "$step_logs"/{started,results,failures,skips}
 
@@ -10,27 +8,20 @@ skip_line='^SKIP  .+ \[needs [^] ]+\]$'
 
 # step NAME COMMAND...: runs the command, and succeeds unless the command fails.
 step() {
-  is_selected "$1" || return 0
   echo "=== $1"
   run_step live "$@"
 }
 
 # quiet_step NAME COMMAND...: like `step`, for background jobs. It prints the output at the end, in one piece.
 quiet_step() {
-  is_selected "$1" || return 0
   echo "=== $1: started"
   run_step quiet "$@"
 }
 
-# needs THING COMMAND...: runs the command if THING, a program or a path in ../shared, exists. Otherwise, skips the step.
+# needs PROGRAM COMMAND...: runs the command if the program exists. Otherwise, skips the step.
 needs() {
-  local thing=$1
-  shift
-  case $thing in
-  */shared/*) [ -e "$thing" ] || { skip shared; return; } ;;
-  *) command -v "$thing" >/dev/null || { skip "$thing"; return; } ;;
-  esac
-  "$@"
+  command -v "$1" >/dev/null || { skip "$1"; return; }
+  "${@:2}"
 }
 
 # skip THING: reports that the current step cannot run without THING.
@@ -56,7 +47,7 @@ counted() {
 summarize() {
   local status=0
   wait
-  [ -s "$step_logs/started" ] || { echo "no step matches '$step_pattern'" >&2; return 64; }
+  [ -s "$step_logs/started" ] || { echo "no step has run" >&2; return 64; }
   printf '\n%-46s %6s %6s  %s\n' step seconds CPU result
   cat "$step_logs/results"
   printf '%-46s %6d\n' "all steps" $SECONDS
@@ -70,9 +61,7 @@ summarize() {
   return $status
 }
 
-is_selected() { [[ $1 =~ $step_pattern ]]; }
-
-# run_step live|quiet NAME COMMAND...: sets `step_result` to `ok`, `SKIPPED` or `FAILED with STATUS`.
+# run_step live|quiet NAME COMMAND...
 run_step() {
   local mode=$1 step_name=$2 step_log job status result seconds user system TIMEFORMAT='%0R %0U %0S'
   shift 2
@@ -92,7 +81,6 @@ run_step() {
   elif [ "$status" = 0 ]; then
     result=ok
   fi
-  step_result=$result
   {
     flock 9
     [ "$mode" = live ] || cat "$step_log"
@@ -105,7 +93,7 @@ run_step() {
 
 describe_failure() {
   echo "--- $step_name"
-  { grep -aE -A 12 '^FAIL|panicked at|^error' "$step_log" | head -n 40; echo ...; tail -n 10 "$step_log"; } | cut -c 1-400
+  { grep -aE -A 12 '^FAIL|^ERROR|panicked at|^error' "$step_log" | head -n 40; echo ...; tail -n 10 "$step_log"; } | cut -c 1-400
 }
 
 # Names the skipped checks. With CI=true, fails unless ALLOWED_SKIPS lists everything that they need.

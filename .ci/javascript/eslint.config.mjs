@@ -4,5 +4,5 @@ import globals from "globals";
 export default [
   js.configs.recommended,
   { files: ["src/crates/**"], languageOptions: { globals: globals.browser } },
-  { files: ["src/examples/**", "src/interop/**"], languageOptions: { globals: globals.node } },
+  { files: ["src/examples/**", "src/tests/**"], languageOptions: { globals: globals.node } },
 ];

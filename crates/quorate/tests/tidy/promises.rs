@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Source, Workspace};
 
 /// The directories that are searched for promise ids.
-const PLACES: [&str; 7] = [".ci", "bench", "crates", "docs", "interop", "mutants", "packaging"];
+const PLACES: [&str; 7] = [".ci", "bench", "crates", "docs", "mutants", "packaging", "tests"];
 
 /// Prefixes that look like promise ids but are not: `SHA-256`, `UTF-8`, and ZooKeeper's issues.
 const OTHER_NAMES: [&str; 4] = ["PDF", "SHA", "UTF", "ZOOKEEPER"];
@@ -75,7 +75,7 @@ fn shown(workspace: &Workspace) -> BTreeSet<String> {
         .crates
         .values()
         .flat_map(|krate| [krate.files("src"), krate.files("tests"), krate.scripts()].concat())
-        .chain(Workspace::interop_tests())
+        .chain(Workspace::end_to_end_tests())
         .chain(Workspace::guest_files("tests"));
     let mut shown = BTreeSet::new();
     for path in files {
@@ -101,17 +101,11 @@ fn comments_of_tests(rust: &str) -> Vec<&str> {
     headers.filter(runs).flatten().copied().collect()
 }
 
-/// The docstrings of the top-level functions that the script also uses.
+/// The docstrings of the top-level functions that pytest runs.
 fn docstrings_of_cases(python: &str) -> Vec<&str> {
-    let functions = python.split("\ndef ").skip(1);
-    let docstrings = functions.filter_map(|function| {
-        let (name, rest) = function.split_once('(')?;
-        let body = rest.split_once(":\n")?.1.trim_start();
-        let docstring = body.strip_prefix(QUOTES)?.split(QUOTES).next()?;
-        Some((name, docstring))
-    });
-    let used = docstrings.filter(|(name, _)| python.matches(name).count() > 1);
-    used.map(|(_, docstring)| docstring).collect()
+    let tests = python.split("\ndef test_").skip(1);
+    let bodies = tests.filter_map(|test| Some(test.split_once(":\n")?.1.trim_start()));
+    bodies.filter_map(|body| body.strip_prefix(QUOTES)?.split(QUOTES).next()).collect()
 }
 
 /// Extracts promise ids, such as `RAFT-16`, from text.
@@ -140,6 +134,6 @@ fn promise_ids_are_extracted_from_comments() {
 fn only_the_description_of_a_test_that_runs_counts() {
     let rust = "//! file\n/// helper\nfn a() {}\n/// runs\n#[test]\nfn b() {\n// body\n}\n/// off\n#[test]\n#[ignore]\n";
     assert_eq!(comments_of_tests(rust), ["/// runs", "#[test]"]);
-    let python = "'file'\ndef used():\n    'runs'\ndef forgotten():\n    'off'\nused()\n";
+    let python = "'file'\ndef test_it():\n    'runs'\ndef helper():\n    'off'\n";
     assert_eq!(docstrings_of_cases(&python.replace('\'', QUOTES)), ["runs"]);
 }

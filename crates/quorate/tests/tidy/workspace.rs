@@ -36,10 +36,9 @@ impl Workspace {
         }
     }
 
-    /// The end-to-end tests.
-    pub(crate) fn interop_tests() -> Vec<PathBuf> {
+    pub(crate) fn end_to_end_tests() -> Vec<PathBuf> {
         let mut found = Vec::new();
-        collect(&Self::root().join("interop"), "py", &mut found);
+        collect(&Self::root().join("tests"), "py", &mut found);
         found
     }
 

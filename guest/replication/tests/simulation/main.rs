@@ -1,4 +1,5 @@
-//! Simulates replicas, edges and the registry around a model guest. `GUEST_SEEDS=N` runs N seeds of each scenario.
+//! Simulates replicas, edges and the registry around a model guest. `GUEST_SEEDS=N` runs N seeds of each scenario,
+//! from `GUEST_SEED` on.
 
 mod clients;
 mod disk;
@@ -15,13 +16,15 @@ use world::{ENDPOINTS, NODES, REGISTRY, World};
 
 /// Runs a scenario for each seed. A failure's message starts with the violated property, which `.ci/mutants` reads.
 fn for_seeds(usual: u64, scenario: fn(u64)) {
-    let seeds = std::env::var("GUEST_SEEDS").map_or(usual, |it| it.parse().expect("a number"));
-    for seed in 1..=seeds {
+    let variable = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect("a number"));
+    let first = variable("GUEST_SEED").unwrap_or(1);
+    for seed in first..first + variable("GUEST_SEEDS").unwrap_or(usual) {
         let Err(panic) = std::panic::catch_unwind(|| scenario(seed)) else { continue };
         let text =
             panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
         let property = text.and_then(|text| text.split_once(':')).map_or("assertion", |it| it.0);
-        panic!("caught by {property} after {seed} seeds");
+        eprintln!("to replay: GUEST_SEED={seed} GUEST_SEEDS=1");
+        panic!("caught by {property} after {} seeds", seed - first + 1);
     }
 }
 

@@ -259,8 +259,9 @@ fn new_keys_are_saved_at_once_if_backups_keep_the_authority() {
 #[test]
 fn after_any_faults_each_period_has_one_good_run() {
     const EVERY_S: u64 = 60;
-    let seeds = std::env::var("SCHEDULE_SEEDS").map_or(8, |count| count.parse().unwrap());
-    for seed in 0..seeds {
+    let variable = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
+    let first = variable("SCHEDULE_SEED").unwrap_or(0);
+    for seed in first..first + variable("SCHEDULE_SEEDS").unwrap_or(8) {
         let mut world = World::new(seed, &schedule_request(EVERY_S));
         while world.now_s < 600 {
             let id = world.random.between(1, 3);

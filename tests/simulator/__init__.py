@@ -1,0 +1,1 @@
+"""The simulators at length, with fresh seeds."""
