@@ -16,12 +16,13 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"local/etcd/credentials"
 )
 
 const writers = 8
 
 func main() {
-	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ","), DialTimeout: 5 * time.Second})
+	client, err := clientv3.New(clientv3.Config{TLS: credentials.TLS(), Endpoints: strings.Split(os.Args[1], ","), DialTimeout: 5 * time.Second})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

@@ -65,9 +65,7 @@ func startQuorate(t testing.TB, etcd *embed.Config) {
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
 		_ = server.Wait()
-		if t.Failed() {
-			t.Logf("node log:\n%s", log)
-		}
+		t.Logf("node log:\n%s", log)
 	})
 	for range 6000 {
 		if response, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/health", ports[0])); err == nil {

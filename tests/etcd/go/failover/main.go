@@ -1,4 +1,4 @@
-// The Go half of etcd_failover.py: etcd's own client at its defaults. No call is repeated here.
+// The Go half of test_failover.py: etcd's own client at its defaults. No call is repeated here.
 //
 //	failover PREFIX ENDPOINT...
 //
@@ -20,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"golang.org/x/sys/unix"
+	"local/etcd/credentials"
 )
 
 // A worker makes one call at a time.
@@ -151,7 +152,7 @@ func main() {
 	var ready, done sync.WaitGroup
 	var stop atomic.Bool
 	for _, endpoint := range os.Args[2:] {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
+		client, err := clientv3.New(clientv3.Config{TLS: credentials.TLS(), Endpoints: []string{endpoint}})
 		if err != nil {
 			log.Fatal(err)
 		}

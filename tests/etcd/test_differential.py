@@ -1,26 +1,13 @@
-"""The same random requests, seed by seed, to etcd and to Quorate, through the JSON gateway; every answer, refusal and event is compared.
+"""The same random requests go to the newest etcd and to Quorate, through the JSON gateway, and every answer, refusal and event is compared."""
 
-    etcd_differential.py --quorate target/release/quorate [--etcd BINARY] [--seeds 20] [--seed 1] [--ops 1000]
-
-One server of each is started. Seeds share the stores, so revisions go on from one to the next and must stay the same. After each seed the
-history since its beginning is watched on both sides, in several ways. Ids of clusters and members, terms and the time that leases have left
-differ by nature and are left out. The first difference of a seed is printed with what led to it, and ends the run: from there on the
-stores differ.
-"""
-
-import argparse
-import base64
 import json
 import random
-import shutil
-import sys
-import time
-from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
-from cluster import wait_until
-from etcd_kill import Gateway
-from etcdctl import Etcd, Quorate
+import pytest
+
+from tests.harness import Cluster, User, b64
+
+from .reference import NEWEST, needs_newest, real_etcd
 
 KEYS = ["a", "a/", "a/b", "a/c", "b", "b0", "c"]
 ENDS = ["", "", "\0", "a0", "a/c", "b", "z"]
@@ -28,10 +15,6 @@ LEASES = [7, 8, 9]
 # Who answered, and when; and `error`, which says `message` again, as etcd's gateway did until 3.5.
 LEFT_OUT = {"cluster_id", "member_id", "raft_term", "TTL", "error"}
 COMPARED = {"VERSION": "version", "CREATE": "create_revision", "MOD": "mod_revision", "LEASE": "lease"}
-
-
-def b64(text):
-    return base64.b64encode(text.encode()).decode()
 
 
 class Requests:
@@ -113,7 +96,9 @@ class Requests:
                        "request_txn": lambda: self.txn(depth + 1)}[kind]()}
 
     def txn(self, depth=0):
-        some = lambda make, most: [make() for _ in range(self.random.randint(0, most))]
+        def some(make, most):
+            return [make() for _ in range(self.random.randint(0, most))]
+
         return {"compare": some(self.compare, 2), "success": some(lambda: self.operation(depth), 3),
                 "failure": some(lambda: self.operation(depth), 2)}
 
@@ -159,104 +144,41 @@ def comparable(answer):
     return answer
 
 
-class Side:
-    """One server, asked through its gateway."""
-
-    def __init__(self, endpoint):
-        self.endpoint = endpoint
-        self.gateway = Gateway(endpoint)
-
-    def ask(self, path, request):
-        """The status, and what was answered."""
-        connection = self.gateway.connection
-        connection.request("POST", path, json.dumps(request), {"Content-Type": "application/json"})
-        answer = connection.getresponse()
-        text = answer.read().decode()
-        try:
-            return answer.status, comparable([json.loads(line) for line in text.splitlines()])
-        except ValueError:
-            return answer.status, text
-
-    def revision(self):
-        return int(self.gateway.call("/v3/kv/range", {"key": b64("a"), "count_only": True})["header"]["revision"])
-
-    def watched(self, create, until):
-        """The responses of a watch, up to a revision that is the last one."""
-        connection = Gateway(self.endpoint).connection
-        connection.request("POST", "/v3/watch", json.dumps({"create_request": create}), {"Content-Type": "application/json"})
-        answer, events = connection.getresponse(), []
-        while line := answer.readline():
-            told = json.loads(line)["result"]
-            events += told.get("events", [])
-            if told.get("canceled") or (events and int(events[-1]["kv"]["mod_revision"]) >= until):
-                events.append({name: told.get(name) for name in ("canceled", "compact_revision", "cancel_reason")})
-                break
-        connection.close()
-        return events
-
-
-def run_seed(seed, ops, sides, context):
-    """Whether both sides answered the same."""
-    requests = Requests(seed, sides[0].revision())
-    history = []
-    for _ in range(ops):
-        path, request = requests.next()
-        history.append("%s %s" % (path, json.dumps(request)))
-        theirs, ours = [side.ask(path, request) for side in sides]
-        if theirs != ours:
-            return tell(seed, history[-context:], theirs, ours)
-        if theirs[0] == 200 and "header" in theirs[1][0]:
-            requests.revision = int(theirs[1][0]["header"].get("revision", requests.revision))
-    # A last change that every watch sees.
-    last = [side.ask("/v3/kv/put", {"key": b64("a/b"), "value": b64("last")}) for side in sides][0]
-    until = int(last[1][0]["header"]["revision"])
-    for more in [{"prev_kv": True}, {"filters": ["NODELETE"]}, {"start_revision": str(until - 5), "prev_kv": True}, {"start_revision": "1"}]:
-        create = {"key": b64("a"), "range_end": b64("b"), "start_revision": str(requests.began), **more}
-        theirs, ours = [side.watched(create, until) for side in sides]
-        if theirs != ours:
-            return tell(seed, [json.dumps(create)], theirs, ours)
-    return True
-
-
-def tell(seed, led_to_it, theirs, ours):
-    print("seed %d differs" % seed)
-    for line in led_to_it:
-        print("   %s" % line)
-    print("   etcd:    %s\n   quorate: %s" % (json.dumps(theirs), json.dumps(ours)), flush=True)
-    return False
-
-
-def answers(side):
+def ask(gateway, path, request):
+    reply = gateway.request("POST", path, request)
     try:
-        return side.ask("/v3/kv/range", {"key": b64("a")})[0] == 200
-    except ConnectionRefusedError:
-        return False
+        return reply.status, comparable([json.loads(line) for line in reply.text.splitlines()])
+    except ValueError:
+        return reply.status, reply.text
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--quorate", metavar="BINARY", required=True)
-    parser.add_argument("--etcd", metavar="BINARY", default=shutil.which("etcd"))
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--seeds", type=int, default=20)
-    parser.add_argument("--ops", type=int, default=1000)
-    parser.add_argument("--context", type=int, default=5, help="how many requests before a difference are shown")
-    args = parser.parse_args()
-    if not args.etcd:
-        sys.exit("etcd_differential.py: install etcd-server, or name one with --etcd")
-    began, passed = time.monotonic(), 0
-    with Etcd(args.etcd, 1) as theirs, Quorate(args.quorate, 1) as ours:
-        sides = [Side(cluster.endpoints[0]) for cluster in (theirs, ours)]
-        for side in sides:
-            wait_until("a server that answers", lambda: answers(side), 60, 0.5)
-        for seed in range(args.seed, args.seed + args.seeds):
-            if not run_seed(seed, args.ops, sides, args.context):
-                break
-            passed += 1
-    print("%d requests in %.0f s" % (passed * args.ops, time.monotonic() - began))
-    print("%d passed, %d failed" % (passed, args.seeds - passed), flush=True)
-    return 0 if passed == args.seeds else 1
+def watch(gateway, request, last_revision):
+    events = []
+    with gateway:
+        for message in gateway.watch(**request):
+            result = message["result"]
+            events += result.get("events", [])
+            if result.get("canceled") or (events and int(events[-1]["kv"]["mod_revision"]) >= last_revision):
+                return events, [result.get(name) for name in ("canceled", "compact_revision", "cancel_reason")]
+    raise AssertionError(f"the watch at {gateway.address} has ended early")
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.long
+@needs_newest
+def test_random_requests_get_etcds_answers(tmp_path, seed, scaled):
+    """The seeds share the stores. After each, its history is watched in several ways."""
+    with real_etcd(NEWEST, tmp_path) as etcd, Cluster(1) as cluster, User().etcd(etcd.endpoints[0]) as theirs, cluster.admin.etcd() as ours:
+        revision = 1
+        for turn in range(scaled(20)):
+            requests, sent = Requests(seed + turn, revision), []
+            for _ in range(1000):
+                sent.append(request := requests.next())
+                status, answer = ask(theirs, *request)
+                assert ask(ours, *request) == (status, answer), f"after {sent[-5:]}"
+                if status == 200:
+                    requests.revision = int(answer[0].get("header", {}).get("revision", requests.revision))
+            # Every watch sees this change.
+            (revision,) = {side.put("a/b", "last") for side in (theirs, ours)}
+            for more in [{"prev_kv": True}, {"filters": ["NODELETE"]}, {"start_revision": str(revision - 5), "prev_kv": True}, {"start_revision": "1"}]:
+                create = {"key": b64("a"), "range_end": b64("b"), "start_revision": str(requests.began), **more}
+                assert watch(ours, create, revision) == watch(theirs, create, revision), create
