@@ -1,7 +1,8 @@
 """Every route of the admin port, with a harmless request and what it needs: nothing, any user, or a grant."""
 
 import re
-from pathlib import Path
+
+from tests.harness import ROOT, Reply
 
 NOTHING, USER = "nothing", "user"
 # Node 99 and job 99 do not exist, and no request has a valid body.
@@ -28,7 +29,7 @@ ROUTES = {
     "/dashboard/settings": [("GET", "/dashboard/settings", "status")],
     "/dashboard/history/{step_ms}/{steps}": [("GET", "/dashboard/history/60000/1", "status")],
     "/dashboard/audit/{through_ms}": [("GET", "/dashboard/audit/0", "admin")],
-    # These need `status` and `s3` together, which interop/console tests.
+    # These need `status` and `s3` together, which tests/dashboard tries.
     "/dashboard/s3/": [("GET", "/dashboard/s3/", "admin")],
     "/dashboard/s3/{target}": [(method, "/dashboard/s3/none%2Fa", "admin") for method in ("GET", "PUT", "DELETE")],
     "/dashboard/s3/{target}/size": [("GET", "/dashboard/s3/none/size", "admin")],
@@ -114,10 +115,10 @@ REQUESTS = [request for requests in ROUTES.values() for request in requests]
 
 def routes_in_the_source() -> set[str]:
     """The playground has a port of its own, with a key."""
-    files = [it for it in (Path(__file__).resolve().parents[2] / "crates").glob("**/src/**/*.rs") if "playground" not in it.parts]
+    files = [it for it in (ROOT / "crates").glob("**/src/**/*.rs") if "playground" not in it.parts]
     return {route for file in files for route in re.findall(r'\.route\(\s*"(/[^"]*)"', file.read_text())}
 
 
-def is_refusal(status: int, body: bytes) -> bool:
+def is_refusal(reply: Reply) -> bool:
     """After the port's check, an edit is refused because editing is off, and a login if the port has no credentials."""
-    return status in (401, 403) and b"editing is disabled" not in body and b"logging in needs" not in body
+    return reply.status in (401, 403) and b"editing is disabled" not in reply.body and b"logging in needs" not in reply.body

@@ -1,0 +1,185 @@
+"""The commands for users and their secrets. Repeated or mistaken, they spare the secrets in use and name the access that remains."""
+
+import hashlib
+
+import pytest
+
+from tests.harness import Cluster, eventually, faults, step, wait_until
+
+from .probes import APP, CLOSED, OK, SERVED, audit_log, copy_of, get, log_in, outcome, session, with_token
+
+VALID, ENDED = (SERVED, 200), (CLOSED, 401)
+
+
+@pytest.fixture(scope="module")
+def app(shared):
+    return shared.add_user("app", *APP)
+
+
+def validity(user):
+    """What the certificate gets, and what the token gets."""
+    return outcome(user.but(token=""), "etcd"), user.but(certificate=None).request("GET", "/roles").status
+
+
+@pytest.mark.parametrize(("command", "cause"), [
+    ("add x --grant mail", 'no grant "mail"'), ("add x --grant jobs:a", "no scopes"), ("add x --grant 'redis:*'", "prefix"),
+    ("add x --grant files:x", "such as `/app`"), ("add app --to elsewhere", "app exists"), ("add app", "not empty"),
+    ("revoke app backup", "does not have"), ("remove nobody", "no user"), ("remove admin", "last user with the grant `admin`"),
+    ("grant app write:etcd", 'no grant "write:etcd"'), ("grant app read:admin", "no grant"), ("grant app 's3:bucket/app/*'", "no pattern"),
+    ("grant app read:files:app", "such as `/app`"),
+])
+def test_a_mistake_is_refused_by_name(shared, app, command, cause):
+    shared.admin.fails(f"quorate user {command}", cause)
+    assert not (app.home / "x").exists()
+
+
+def test_a_powerful_grant_says_so(admin):
+    for command, note in [
+        ("add keeper --grant backup", "every user's S3 secret"), ("grant keeper members", "as carefully as `admin`"), ("grant keeper s3", "every directory"),
+        ("grant keeper s3:photos etcd guests", "all guests"), ("revoke keeper backup", "`quorate user rotate`"), ("remove keeper", "keep running"),
+    ]:
+        assert note in admin.run(f"quorate user {command}", 0).stderr
+    assert admin.run("quorate user add modest --grant etcd --grant s3:photos", 0).stderr == ""
+
+
+def test_users_rotate_only_their_own_credentials(shared, tmp_path):
+    user = shared.add_user("turner", "etcd")
+    first = copy_of(user, tmp_path / "first")
+    user.quorate("user rotate turner --keep-old")
+    second = copy_of(user, tmp_path / "second")
+    assert validity(first) == validity(second) == VALID
+    user.shell("quorate user rotate turner --finish; quorate user rotate turner")
+    assert [validity(it) for it in (first, second, user.reloaded())] == [ENDED, ENDED, VALID]
+    user.fails("quorate user rotate admin --to taken", "need the grant `admin`")
+
+
+def test_a_lost_rotation_spares_the_password_in_use(shared, admin):
+    deployed = shared.add_user("store", "redis").token
+    lost = admin.request("POST", "/users/store/rotate?confirm=true").json()["secrets"]["token"]
+    admin.fails("quorate user rotate store --finish", "may have reached no folder")
+    for flags, statuses in (("--keep-old --to next", [200, 401, 200]), ("--finish", [401, 401, 200])):
+        admin.quorate(f"user rotate store {flags}")
+        tokens = (deployed, lost, admin.with_folder(admin.home / "next").token)
+        assert [with_token(shared, it).request("GET", "/roles").status for it in tokens] == statuses
+
+
+def test_a_running_command_follows_its_folder(shared, tmp_path):
+    monitor, output = shared.add_user("monitor", "status"), tmp_path / "watched"
+    with output.open("w") as file, monitor.spawn("quorate status --watch --json", stdout=file) as watch:
+        try:
+            wait_until("the first status", output.read_text)
+            shared.quorate("user rotate monitor")
+            seen = len(output.read_text().splitlines())
+            wait_until("a status with the new credentials", lambda: any('"alive":true' in it for it in output.read_text().splitlines()[seen + 1 :]))
+            shared.quorate("user rotate monitor --to away")
+            wait_until("the refusal", lambda: "refuse the login" in output.read_text())
+        finally:
+            watch.kill()
+
+
+def test_a_renewal_replaces_only_the_certificate(shared, admin):
+    def is_announced():
+        metrics = shared[1].get("/metrics")
+        assert 'quorate_expiry_seconds{kind="user",name="shop"}' in metrics and '{kind="authority"' in metrics and "root@" not in metrics
+        return "run `quorate user renew shop`" in admin.quorate("status")
+
+    def unchanged(*names):
+        return [(folder / it).read_text() == (before.folder / it).read_text() for it in names]
+
+    admin.quorate("user add shop --grant etcd --grant zookeeper --days 2")
+    folder = admin.home / "shop"
+    shop = admin.but(name="shop").with_folder(folder)
+    before = copy_of(shop, admin.home / "before")
+    assert is_announced()
+    shared.wait_until_healthy()
+    with step("one renewal's reply is lost, and another stops between the certificate and its key"), session(with_token(shared)) as by_token:
+        assert log_in(by_token, "shop", shop.token) == OK
+        lost = shop.request("POST", "/users/shop/renew", {"token_sha256": hashlib.sha256(shop.token.encode()).hexdigest()}).ok().json()
+        assert is_announced()
+        (folder / "user.pem").write_text(lost["issued"]["certificate"])
+        (folder / "user.key").chmod(0o640)
+        shop.quorate("user renew shop")
+        wait_until("the renewal on every node", lambda: not is_announced())
+        assert (folder / "user.key").stat().st_mode & 0o777 == 0o640
+        assert unchanged("token", "s3.env", "user.pem") == [True, True, False]
+        assert validity(shop) == validity(before) == VALID and get(by_token, "/") == OK
+    with step("it repairs stale addresses and the CA"):
+        for name in ("user.json", "env", "s3.env"):
+            (folder / name).write_text((folder / name).read_text().replace(shared[1].host.address, "old.invalid"))
+        (folder / "ca.pem").write_text("")
+        admin.quorate("user renew shop --to shop")
+        assert all(unchanged("user.json", "env", "s3.env", "ca.pem"))
+    admin.fails(f"quorate user renew shop --to {admin.folder}", "not a folder of shop")
+    shop.fails(f"quorate user renew admin --to {admin.folder}", "need the grant `admin`")
+    shop.quorate("user rotate shop")
+    assert validity(before) == ENDED
+    admin.fails("quorate user renew shop --to before", "not valid any more")
+
+
+def test_a_grant_that_outlives_its_instance_is_named(shared):
+    assert "note" not in shared.quorate("redis create cache --maxmemory 16M 2>&1")
+    shared.add_user("former", "redis@cache")
+    assert "former" in shared.quorate("redis delete cache --yes 2>&1")
+    assert "former" in shared.quorate("redis create cache --maxmemory 16M 2>&1")
+    shared.quorate("redis delete cache --yes")
+
+
+def test_actions_are_audited_without_secrets(shared, app):
+    saver = shared.add_user("saver", "backup")
+    saver.quorate("backup --to all.backup --unencrypted-secrets")
+    saver.request("GET", "/backup").ok()
+    app.fails("quorate backup --to none.backup", "grant `backup`")
+    shared.quorate("user remove saver")
+    done = {(it["user"], it["action"]) for it in audit_log(shared[1]) if it["outcome"] == "200"}
+    assert {("admin", "POST /users/app " + " ".join(APP)), ("admin", "DELETE /users/saver")} <= done
+    assert {("saver", "GET /backup"), ("saver", "GET /backup/services/etcd")} <= done
+    text = str(audit_log(shared[1])) + shared.quorate("user list --json") + "".join(node.log.read() for node in shared)
+    assert not any(secret in text for secret in (app.token, app.s3_key[1], "PRIVATE KEY"))
+
+
+def test_a_restored_cluster_has_its_users(shared):
+    owner, saver = shared.add_user("owner", "files"), shared.add_user("archivist", "backup")
+    repository = f"{owner.home}/backups --password-file {owner.home}/password"
+    owner.shell("echo sesame >password; echo mine >mine; quorate fs put mine /user/owner/mine")
+    for target in ("--repository backups", "--to file"):
+        saver.fails(f"quorate backup {target}", "--unencrypted-secrets")
+    saver.quorate(f"backup --repository {repository}")
+    saver.fails(f"quorate restore --repository {repository} --path /user --as /taken", "grant `admin`")
+    with Cluster(1, init=f"--from {repository}", healthy=False) as new:
+        eventually(lambda: new.quorate("fs ls /"))
+        new.quorate(f"restore --repository {repository} --finish")
+        assert with_token(new, owner.token).webhdfs().get("/user/owner/mine") == b"mine\n"
+
+
+def test_keys_in_a_file_are_named():
+    with Cluster(1) as cluster:
+        node, keys = cluster[1], cluster[1].dir / "s3.keys"
+        for name in ("web", "plain"):
+            cluster.add_user(name, "s3:photos")
+        with faults.stopped(node):
+            # This code says that nothing was sent.
+            cluster.admin.fails(f"quorate invite --admin {node.address('admin')}", code=69)
+            keys.touch(0o600)
+            keys.write_text("FIRST only-for-this-test web photos\nOTHER only-for-this-test other\nSECOND only-for-this-test web\n")
+            node.configure({"files.s3.keys": keys})
+        cluster.wait_until_healthy()
+        named = f"FIRST, SECOND in the file {keys} on n1"
+        assert named in cluster.quorate("user revoke web s3 2>&1") and named in cluster.quorate("user remove web 2>&1")
+        cluster.admin.fails("quorate user remove web", named)
+        assert "warning" not in cluster.quorate("user remove plain 2>&1")
+
+
+def test_the_recovery_secret_is_replaced_only_on_request():
+    def secret_id():
+        return admin.json("backup authority show")["secret_id"]
+
+    with Cluster(1) as cluster:
+        admin, keep = cluster.admin, "quorate backup authority keep --recovery-secret-file secret"
+        admin.shell(keep)
+        first = secret_id()
+        admin.shell(f"{keep}; rm secret")
+        admin.fails(keep, "--replace")
+        assert admin.request("PUT", "/backup/authority", {"key": [7] * 32}).status == 409
+        assert secret_id() == first and not (admin.home / "secret").exists()
+        assert f"{first} is replaced" in admin.shell(f"{keep} --replace 2>&1") and secret_id() != first
+        assert f"recovery secret {secret_id()}" in admin.quorate("authority rotate 2>&1")
