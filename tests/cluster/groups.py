@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from tests.harness import Node, Nodes, User, wait_until
+from tests.harness import Node, Nodes, User, eventually, wait_until
 
 
 def admin_at(node: Node) -> User:
@@ -27,4 +27,9 @@ def follower(cluster: Nodes) -> Node:
 
 def wait_for_same_znodes(cluster: Nodes) -> None:
     """Unlike the comparison at a test's end, this requires every voter to catch up."""
-    wait_until("the same znodes everywhere", lambda: len({(it["applied"], it["digest"]) for it in map(Node.status, cluster.voters)}) == 1)
+
+    def check() -> None:
+        states = [(it.get("applied"), it.get("digest")) for it in cluster.status()["nodes"]]
+        assert None not in states[0] and states == states[:1] * len(cluster.voters), states
+
+    eventually(check)

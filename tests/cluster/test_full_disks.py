@@ -91,7 +91,7 @@ def test_full_disks_refuse_writes_and_lose_nothing():
         user = cluster.add_user("app", "zookeeper:/app", "etcd:/app/")
         lead(first := cluster[1])
         with user.zookeeper(2, 3) as session, contextlib.ExitStack() as full_disks:
-            session.create("/app", b"still here")
+            session.set("/app", b"still here")
             writer = Writer(session)
             with step("a leader whose disk is full hands over"):
                 with first.log.path.open("ab") as log:

@@ -97,4 +97,4 @@ def test_a_rolling_upgrade_keeps_sessions_and_leases_and_applies_each_write_once
     with Loads(cluster, [CountedCalls, KeptAlive, functools.partial(Holders, early_s=lease_early_s(PREVIOUS))], roaming=True, pause_s=0.05) as loads:
         assert restart_under_load(cluster, upgrade) < float(os.environ.get("E2E_GAP_MAX_S", "3"))
     assert all(QUORATE.samefile(f"/proc/{node.pid}/exe") for node in cluster)
-    wait_until("the same keys everywhere", lambda: len({node.status()["kv"]["digest"] for node in cluster}) == 1)
+    wait_until("the same keys everywhere", lambda: len({it["kv"]["digest"] for it in cluster.status()["nodes"]}) == 1)
