@@ -42,6 +42,9 @@ def isolated() -> Iterator[None]:
         try:
             run("sh", "-ec", "mount --make-rprivate /; mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /dev/shm; ip link set lo up")
             MARKER.touch()
+            # If the machine's name server has an address in the hosts' network, each look-up would wait for it.
+            if Path("/etc/resolv.conf").exists():
+                run("mount", "--bind", MARKER, "/etc/resolv.conf")
             yield
         finally:
             end_all_children()
