@@ -1,8 +1,6 @@
 """Floods of etcd: data, expensive requests, unread replies, watches, half-sent requests and idle connections."""
 
-import contextlib
 import re
-import socket
 import struct
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -10,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 
-from flood import CappedNodes, flood, idle_connections, wait_until
+from tests.harness import Nodes, Refused, b64, wait_until
+from tests.limits.caps import meter
 
-# `flood` has made this module available.
-from etcd_kill import Gateway, b64  # isort: skip
+from .flood import flood, idle_connections, send_on_many
 
 NO_SPACE = "etcdserver: mvcc: database space exceeded"
 EVERYTHING = {"key": b64("\0"), "range_end": b64("\0")}
@@ -43,9 +41,8 @@ ALL_KEYS = field(1, b"\0") + field(2, b"\0")
 class Grpc:
     """A gRPC connection that can leave replies unread, which no library does. A stream may send up to 256 KiB."""
 
-    def __init__(self, nodes: CappedNodes, clean_up: ExitStack, reads: bool = True, i: int = 2) -> None:
-        host, port = nodes.etcd(i).rsplit(":", 1)
-        self.socket = clean_up.enter_context(socket.create_connection((host, int(port)), 60))
+    def __init__(self, cluster: Nodes, clean_up: ExitStack, reads: bool = True, at: int = 2) -> None:
+        self.socket = clean_up.enter_context(cluster.admin.socket("etcd", at))
         self.input = clean_up.enter_context(self.socket.makefile("rb"))
         self.window, self.stream, self.refusal, self.is_shed = 65_535, -1, "", False
         self.open: set[int] = set()
@@ -105,32 +102,30 @@ class Grpc:
         return self.refusal
 
 
-def call(nodes: CappedNodes, path: str, body: object) -> Any:
-    gateway = Gateway(nodes.etcd(2), 60)
-    with contextlib.closing(gateway.connection):
-        return gateway.call(f"/v3/{path}", body)
+def call(cluster: Nodes, path: str, body: Any) -> Any:
+    with cluster.admin.etcd(2) as gateway:
+        return gateway.call(path, **body)
 
 
-def refusal(nodes: CappedNodes, path: str, bodies: Iterable[object]) -> str:
+def refusal(cluster: Nodes, path: str, bodies: Iterable[Any]) -> str:
     """Calls the JSON gateway until it refuses."""
-    gateway = Gateway(nodes.etcd(2), 60)
-    with contextlib.closing(gateway.connection):
+    with cluster.admin.etcd(2) as gateway:
         try:
             for body in bodies:
-                gateway.call(f"/v3/{path}", body)
-        except OSError as error:
+                gateway.call(path, **body)
+        except Refused as error:
             return str(error)
     return "never refused"
 
 
-def empty(nodes: CappedNodes) -> None:
+def empty(cluster: Nodes) -> None:
     """Deletes all keys, compacts, and disarms the alarms, as etcd's manual says."""
-    call(nodes, "kv/deleterange", EVERYTHING)
-    revision = call(nodes, "kv/range", {"key": b64("none")})["header"]["revision"]
-    said = refusal(nodes, "kv/compaction", [{"revision": revision, "physical": True}])
+    call(cluster, "kv/deleterange", EVERYTHING)
+    revision = call(cluster, "kv/range", {"key": b64("none")})["header"]["revision"]
+    said = refusal(cluster, "kv/compaction", [{"revision": revision, "physical": True}])
     assert said == "never refused" or "has been compacted" in said, said
-    for alarm in call(nodes, "maintenance/alarm", {}).get("alarms", []):
-        call(nodes, "maintenance/alarm", {"action": "DEACTIVATE", **alarm})
+    for alarm in call(cluster, "maintenance/alarm", {}).get("alarms", []):
+        call(cluster, "maintenance/alarm", {"action": "DEACTIVATE", **alarm})
 
 
 def puts(key: Callable[[int], str], count: int, size: int) -> Iterator[object]:
@@ -142,50 +137,50 @@ def small_keys(count: int) -> Iterator[object]:
     return ({"success": [{"request_put": {"key": b64(f"k{batch}/{key}")}} for key in range(128)]} for batch in range(count // 128))
 
 
-def with_small_keys(nodes: CappedNodes, clean_up: ExitStack) -> None:
+def with_small_keys(cluster: Nodes, clean_up: ExitStack) -> None:
     """Stores 100,000 keys, which are deleted afterwards."""
     # A compaction keeps the tombstones of its own revision, so those of the last flood need a second one.
-    empty(nodes)
-    clean_up.callback(empty, nodes)
-    said = refusal(nodes, "kv/txn", small_keys(100_000))
+    empty(cluster)
+    clean_up.callback(empty, cluster)
+    said = refusal(cluster, "kv/txn", small_keys(100_000))
     assert said == "never refused", said
 
 
-def with_values(nodes: CappedNodes, clean_up: ExitStack) -> int:
+def with_values(cluster: Nodes, clean_up: ExitStack) -> int:
     """Stores 20 MB, which are deleted afterwards. Returns the revision of the first value."""
-    clean_up.callback(empty, nodes)
-    first = int(call(nodes, "kv/range", {"key": b64("none")})["header"]["revision"]) + 1
-    assert refusal(nodes, "kv/put", puts(lambda number: f"k{number}", 200, 100_000)) == "never refused"
+    clean_up.callback(empty, cluster)
+    first = int(call(cluster, "kv/range", {"key": b64("none")})["header"]["revision"]) + 1
+    assert refusal(cluster, "kv/put", puts(lambda number: f"k{number}", 200, 100_000)) == "never refused"
     return first
 
 
 @flood("etcd", "large values", names=NO_SPACE, short=True)
-def large_values(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    clean_up.callback(empty, nodes)
-    said = refusal(nodes, "kv/put", puts(lambda number: f"k{number}", 1_000, 1_000_000))
-    wait_until("the status to name the limit", lambda: any("_bytes` of `[etcd]`" in it.get("refused", "") for it in nodes.report(1)["writes"]))
+def large_values(cluster: Nodes, clean_up: ExitStack) -> str:
+    clean_up.callback(empty, cluster)
+    said = refusal(cluster, "kv/put", puts(lambda number: f"k{number}", 1_000, 1_000_000))
+    wait_until("the status to name the limit", lambda: any("_bytes` of `[etcd]`" in it.get("refused", "") for it in cluster[1].status()["writes"]))
     return said
 
 
 @flood("etcd", "small keys", names=NO_SPACE)
-def many_keys(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    clean_up.callback(empty, nodes)
-    return refusal(nodes, "kv/txn", small_keys(10_000_000))
+def many_keys(cluster: Nodes, clean_up: ExitStack) -> str:
+    clean_up.callback(empty, cluster)
+    return refusal(cluster, "kv/txn", small_keys(10_000_000))
 
 
 @flood("etcd", "history", names=NO_SPACE)
-def history(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    clean_up.callback(empty, nodes)
-    return Grpc(nodes, clean_up).call_all("KV/Put", (field(1, b"key") + field(2, bytes(2_000)) for _ in range(500_000)), 256)
+def history(cluster: Nodes, clean_up: ExitStack) -> str:
+    clean_up.callback(empty, cluster)
+    return Grpc(cluster, clean_up).call_all("KV/Put", (field(1, b"key") + field(2, bytes(2_000)) for _ in range(500_000)), 256)
 
 
 @flood("etcd", "leases", names=NO_SPACE)
-def leases(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    clean_up.callback(empty, nodes)
-    client = Grpc(nodes, clean_up)
+def leases(cluster: Nodes, clean_up: ExitStack) -> str:
+    clean_up.callback(empty, cluster)
+    client = Grpc(cluster, clean_up)
 
     def revoke() -> None:
-        granted = call(nodes, "lease/leases", {}).get("leases", [])
+        granted = call(cluster, "lease/leases", {}).get("leases", [])
         assert client.call_all("Lease/LeaseRevoke", (field(1, int(lease["ID"])) for lease in granted), 256) == "never refused"
 
     clean_up.callback(revoke)
@@ -193,32 +188,32 @@ def leases(nodes: CappedNodes, clean_up: ExitStack) -> str:
 
 
 @flood("etcd", "users and roles", names=NO_SPACE)
-def users(nodes: CappedNodes, clean_up: ExitStack) -> str:
+def users(cluster: Nodes, clean_up: ExitStack) -> str:
     def delete() -> None:
         for kind, key in (("user", "name"), ("role", "role")):
-            for name in call(nodes, f"auth/{kind}/list", {}).get(f"{kind}s", []):
-                call(nodes, f"auth/{kind}/delete", {key: name})
+            for name in call(cluster, f"auth/{kind}/list", {}).get(f"{kind}s", []):
+                call(cluster, f"auth/{kind}/delete", {key: name})
 
-    clean_up.callback(empty, nodes)
+    clean_up.callback(empty, cluster)
     clean_up.callback(delete)
-    client = Grpc(nodes, clean_up)
+    client = Grpc(cluster, clean_up)
     client.call_all("Auth/UserAdd", (field(1, b"user%d" % number) + field(2, b"secret") for number in range(40)), 40)
     return client.call_all("Auth/RoleAdd", (field(1, (b"%d" % number).ljust(20_000)) for number in range(50_000)), 16)
 
 
 @flood("etcd", "transactions with many ranges", names="the reply would exceed reply_memory_bytes", short=True)
-def large_transaction(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    with_values(nodes, clean_up)
+def large_transaction(cluster: Nodes, clean_up: ExitStack) -> str:
+    with_values(cluster, clean_up)
     ranges = [{"request_range": EVERYTHING}] * 127
-    assert "reply_memory_bytes" in refusal(nodes, "kv/txn", [{"success": ranges}])
-    return refusal(nodes, "kv/txn", [{"success": [{"request_put": {"key": b64("new")}}, *ranges]}])
+    assert "reply_memory_bytes" in refusal(cluster, "kv/txn", [{"success": ranges}])
+    return refusal(cluster, "kv/txn", [{"success": [{"request_put": {"key": b64("new")}}, *ranges]}])
 
 
 @flood("etcd", "prev_kv and the JSON gateway", names="the reply would exceed reply_memory_bytes")
-def previous_values(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    with_values(nodes, clean_up)
-    assert "reply_memory_bytes" in refusal(nodes, "kv/range", [EVERYTHING])
-    return refusal(nodes, "kv/deleterange", [{**EVERYTHING, "prev_kv": True}])
+def previous_values(cluster: Nodes, clean_up: ExitStack) -> str:
+    with_values(cluster, clean_up)
+    assert "reply_memory_bytes" in refusal(cluster, "kv/range", [EVERYTHING])
+    return refusal(cluster, "kv/deleterange", [{**EVERYTHING, "prev_kv": True}])
 
 
 # A comparison that examines every key, and a branch that writes.
@@ -227,30 +222,30 @@ THEN_PUT = field(2, field(2, field(1, b"new")))
 
 
 @flood("etcd", "comparisons of ranges", names="request_keys_max")
-def comparisons(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    with_small_keys(nodes, clean_up)
-    client = Grpc(nodes, clean_up)
+def comparisons(cluster: Nodes, clean_up: ExitStack) -> str:
+    with_small_keys(cluster, clean_up)
+    client = Grpc(cluster, clean_up)
     # Each of these is within the limit, but together they take seconds.
     client.call_all("KV/Txn", [ALL_WRITTEN * 4 + THEN_PUT] * 100, 100, until_refused=False)
     return client.call_all("KV/Txn", [ALL_WRITTEN * 128 + THEN_PUT], 1)
 
 
 @flood("etcd", "costly reads and writes on every node", names="request_keys_max")
-def costly_mix(nodes: CappedNodes, clean_up: ExitStack) -> str:
+def costly_mix(cluster: Nodes, clean_up: ExitStack) -> str:
     def send(client: Grpc) -> None:
         client.call_all("KV/Txn", ([ALL_WRITTEN * 4] * 3 + [ALL_WRITTEN * 4 + THEN_PUT]) * 15, 8, until_refused=False)
 
-    with_small_keys(nodes, clean_up)
-    clients = [Grpc(nodes, clean_up, i=i) for i in nodes.ids]
+    with_small_keys(cluster, clean_up)
+    clients = [Grpc(cluster, clean_up, at=node.id) for node in cluster]
     with ThreadPoolExecutor(len(clients)) as pool:
         list(pool.map(send, clients))
     return clients[0].call_all("KV/Txn", [ALL_WRITTEN * 128], 1)
 
 
 @flood("etcd", "unread ranges", names="fill reply_memory_bytes")
-def unread_ranges(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    with_values(nodes, clean_up)
-    clients = [Grpc(nodes, clean_up, reads=False) for _ in range(20)]
+def unread_ranges(cluster: Nodes, clean_up: ExitStack) -> str:
+    with_values(cluster, clean_up)
+    clients = [Grpc(cluster, clean_up, reads=False) for _ in range(20)]
     for client in clients:
         for _ in range(50):
             client.start("KV/Range", framed(ALL_KEYS))
@@ -258,18 +253,18 @@ def unread_ranges(nodes: CappedNodes, clean_up: ExitStack) -> str:
 
 
 @flood("etcd", "unread values", names="fill (reply|request)_memory_bytes")
-def unread_values(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    with_values(nodes, clean_up)
-    client = Grpc(nodes, clean_up, reads=False)
+def unread_values(cluster: Nodes, clean_up: ExitStack) -> str:
+    with_values(cluster, clean_up)
+    client = Grpc(cluster, clean_up, reads=False)
     for _ in range(6_000):
         client.start("KV/Range", framed(field(1, b"k1")))
     return client.wait_refused()
 
 
 @flood("etcd", "unread snapshots", names="fill request_memory_bytes")
-def unread_snapshots(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    with_values(nodes, clean_up)
-    client = Grpc(nodes, clean_up, reads=False)
+def unread_snapshots(cluster: Nodes, clean_up: ExitStack) -> str:
+    with_values(cluster, clean_up)
+    client = Grpc(cluster, clean_up, reads=False)
     for _ in range(4_000):
         client.start("Maintenance/Snapshot", framed(b""))
     time.sleep(3)
@@ -277,42 +272,42 @@ def unread_snapshots(nodes: CappedNodes, clean_up: ExitStack) -> str:
 
 
 @flood("etcd", "watches", names="watches fill watch_memory_bytes", short=True)
-def watches(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    client = Grpc(nodes, clean_up)
+def watches(cluster: Nodes, clean_up: ExitStack) -> str:
+    client = Grpc(cluster, clean_up)
     for stream in range(100):
         client.start("Watch/Watch", b"".join(framed(field(1, field(1, b"%d/%d" % (stream, key)))) for key in range(200)), end=False)
     return client.wait_refused()
 
 
 @flood("etcd", "unread events", names="event_memory")
-def unread_events(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    first = with_values(nodes, clean_up)
-    client = Grpc(nodes, clean_up, reads=False)
+def unread_events(cluster: Nodes, clean_up: ExitStack) -> str:
+    first = with_values(cluster, clean_up)
+    client = Grpc(cluster, clean_up, reads=False)
     for stream in range(1_000):
         start = field(3, first) if stream % 2 else b""
         client.start("Watch/Watch", framed(field(1, ALL_KEYS + start + field(6, 1))), end=False)
-    assert refusal(nodes, "kv/put", puts(lambda _: "k0", 20, 100_000)) == "never refused"
+    assert refusal(cluster, "kv/put", puts(lambda _: "k0", 20, 100_000)) == "never refused"
     while not client.is_shed:
         client.receive()
-    meter = nodes.meter(2, "etcd", "event_memory")
-    assert meter["refusals"], meter
-    return f"the stream is reset with ENHANCE_YOUR_CALM (ResourceExhausted), and `{meter['name']}` counts the refusal"
+    found = meter(cluster[2], "etcd", "event_memory")
+    assert found["refusals"], found
+    return f"the stream is reset with ENHANCE_YOUR_CALM (ResourceExhausted), and `{found['name']}` counts the refusal"
 
 
 @flood("etcd", "half-sent requests", names="fill request_memory_bytes", short=True)
-def half_sent(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    client, half = Grpc(nodes, clean_up), framed(bytes(1_000_000))[:200_000]
+def half_sent(cluster: Nodes, clean_up: ExitStack) -> str:
+    client, half = Grpc(cluster, clean_up), framed(bytes(1_000_000))[:200_000]
     for _ in range(3_000):
         client.start("KV/Put", half, end=False)
         if client.refusal:
             break
     head = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3000000\r\n\r\n"
-    idle_connections(nodes.etcd(3), clean_up, 100, head + b" " * 2_900_000)
+    send_on_many(cluster[3], "etcd", clean_up, 100, head + b" " * 2_900_000)
     return client.wait_refused()
 
 
-@flood("etcd", "idle connections", names="connections_max", short=True)
-def idle_clients(nodes: CappedNodes, clean_up: ExitStack) -> str:
-    last = [idle_connections(nodes.etcd(i), clean_up)[-1] for i in nodes.ids][-1]
+@flood("etcd", "idle connections", names="connections_max", short=True, plain=True)
+def idle_clients(cluster: Nodes, clean_up: ExitStack) -> str:
+    last = [idle_connections(node, "etcd", clean_up)[-1] for node in cluster][-1]
     found = REFUSAL.search(last.recv(1_000))
     return found[0].decode() if found else "no refusal"

@@ -1,33 +1,24 @@
-"""One client with a model for each service, which adds and deletes numbered values through kills and refusals."""
+"""One client with a model for each service, which adds and deletes numbered values through faults and refusals."""
 
 import contextlib
-import http.client
 import itertools
 import random
-import sys
-import threading
 import time
-from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 import redis
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "floods"))
-from flood import CappedNodes, process_tree
+from tests.harness import Node, Refused, User, b64, eventually
+from tests.zookeeper import wire
+from tests.zookeeper.wire import create, flag, integer, multi, text
 
-# isort: split
-# `flood` has put the folders of these helpers on the path.
-import zkwire
-from etcd_kill import Gateway, b64
-from file_cluster import Refused, WebHdfs
-from zkwire import acl, buffer, flag, integer, multi, text
+from .floods.zookeeper import NO_NODE, QUOTA_EXCEEDED
 
 T = TypeVar("T")
 Items = dict[int, int]
-UNKNOWN = (OSError, http.client.HTTPException, zkwire.Closed, redis.ConnectionError, redis.TimeoutError)
-QUOTA_EXCEEDED, NO_NODE = -125, -101
+UNKNOWN = (OSError, wire.Closed, redis.ConnectionError, redis.TimeoutError)
 BATCH_BYTES = 400_000
 
 
@@ -42,15 +33,16 @@ class Store:
     batch_max = 100
     retry_seconds = 120
 
-    def __init__(self, nodes: CappedNodes) -> None:
-        self.nodes, self.random, self.numbers = nodes, random.Random(self.name), itertools.count()
+    def __init__(self, user: User, nodes: Iterable[Node | str], memory_bytes: int) -> None:
+        self.user, self.nodes, self.memory_bytes = user, itertools.cycle(nodes), memory_bytes
+        self.random, self.numbers = random.Random(random.random()), itertools.count()
         self.model: Items = {}
         self.deleted: list[int] = []
-        self.bytes = self.refusals = self.unknown = 0
-        self.node = 1
+        self.bytes = self.refusals = 0
+        self.node = next(self.nodes)
         self.link: Any = None
 
-    def connect(self, node: int) -> Any:
+    def connect(self, node: Node | str) -> Any:
         raise NotImplementedError
 
     def write(self, items: Items) -> bool:
@@ -70,7 +62,7 @@ class Store:
     def make_room(self) -> None:
         """Does what the manual asks for after deletions."""
 
-    def use(self, node: int) -> None:
+    def use(self, node: Node | str) -> None:
         self.node, self.link = node, None
 
     def once(self, request: Callable[[], T]) -> T:
@@ -79,23 +71,16 @@ class Store:
                 self.link = self.connect(self.node)
             return request()
         except UNKNOWN:
-            self.use(self.node % len(self.nodes.ids) + 1)
+            self.use(next(self.nodes))
             raise
 
     def retry(self, request: Callable[[], T]) -> T:
-        deadline = time.monotonic() + self.retry_seconds
-        while True:
-            try:
-                return self.once(request)
-            except UNKNOWN:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.2)
+        return eventually(lambda: self.once(request), *UNKNOWN, seconds=self.retry_seconds)
 
     def settle(self, number: int, size: int) -> bool:
         """Finds out whether a value exists, after a request with an unknown outcome has had time to end."""
-        self.unknown += 1
-        time.sleep(5)
+        # A silent host may still pass the request on when it comes back.
+        time.sleep(20)
         return self.retry(lambda: self.holds(number, size))
 
     def add(self, sizes: range) -> int:
@@ -119,7 +104,7 @@ class Store:
         """Adds values until a refusal lasts, as it does not while a loan is on its way."""
         before = -1
         while self.bytes > before:
-            before = self.bytes + self.nodes.memory_bytes // 100
+            before = self.bytes + self.memory_bytes // 100
             self.make_room()
             while self.add(sizes):
                 pass
@@ -151,7 +136,7 @@ class Store:
         for numbers in itertools.takewhile(lambda _: go_on(), self.scattered(part)):
             freed = self.delete(numbers)
             owed, since_room = owed + freed, since_room + freed
-            if since_room > self.nodes.memory_bytes // 100:
+            if since_room > self.memory_bytes // 100:
                 self.make_room()
                 since_room = 0
             while owed > 0 and (added := self.add(sizes)):
@@ -168,10 +153,8 @@ class Store:
 class Redis(Store):
     name, db = "redis", 0
 
-    def connect(self, node: int) -> Any:
-        client = self.nodes.redis(node)
-        client.select(self.db)
-        return client
+    def connect(self, node: Node | str) -> Any:
+        return self.user.redis(node, timeout=60, db=self.db, protocol=2, single_connection_client=True)
 
     def once(self, request: Callable[[], T]) -> T:
         def with_outages() -> T:
@@ -226,40 +209,40 @@ class RedisHashes(Redis):
 class Etcd(Store):
     name = "etcd"
 
-    def connect(self, node: int) -> Any:
-        return Gateway(self.nodes.etcd(node), 30)
+    def connect(self, node: Node | str) -> Any:
+        return self.user.etcd(node, 30)
 
     def write(self, items: Items) -> bool:
-        puts = [{"request_put": {"key": b64(f"v/{number}"), "value": b64encode(value(number, size)).decode()}} for number, size in items.items()]
+        puts = [{"request_put": {"key": b64(f"v/{number}"), "value": b64(value(number, size))}} for number, size in items.items()]
         try:
-            self.link.call("/v3/kv/txn", {"success": puts})
-        except OSError as error:
+            self.link.call("kv/txn", success=puts)
+        except Refused as error:
             if "database space exceeded" in str(error):
                 return False
             raise
         return True
 
     def erase(self, numbers: list[int]) -> None:
-        self.link.call("/v3/kv/txn", {"success": [{"request_delete_range": {"key": b64(f"v/{number}")}} for number in numbers]})
+        self.link.call("kv/txn", success=[{"request_delete_range": {"key": b64(f"v/{number}")}} for number in numbers])
 
     def holds(self, number: int, size: int) -> bool:
-        found = [b64decode(it["value"]) for it in self.link.call("/v3/kv/range", {"key": b64(f"v/{number}")}).get("kvs", [])]
+        found = [b64decode(it["value"]) for it in self.link.call("kv/range", key=b64(f"v/{number}")).get("kvs", [])]
         assert found in ([], [value(number, size)]), number
         return bool(found)
 
     def count(self) -> int:
-        return int(self.link.call("/v3/kv/range", {"key": b64("v/"), "range_end": b64("v0"), "count_only": True}).get("count", 0))
+        return int(self.link.call("kv/range", **self.link.range_of("v/"), count_only=True).get("count", 0))
 
     def make_room(self) -> None:
         def compact() -> None:
-            revision = self.link.call("/v3/kv/range", {"key": b64("none")})["header"]["revision"]
+            revision = self.link.call("kv/range", key=b64("none"))["header"]["revision"]
             try:
-                self.link.call("/v3/kv/compaction", {"revision": revision, "physical": True})
-            except OSError as error:
+                self.link.call("kv/compaction", revision=revision, physical=True)
+            except Refused as error:
                 if "has been compacted" not in str(error):
                     raise
-            for alarm in self.link.call("/v3/maintenance/alarm", {}).get("alarms", []):
-                self.link.call("/v3/maintenance/alarm", {"action": "DEACTIVATE", **alarm})
+            for alarm in self.link.call("maintenance/alarm").get("alarms", []):
+                self.link.call("maintenance/alarm", action="DEACTIVATE", **alarm)
 
         self.retry(compact)
 
@@ -267,33 +250,30 @@ class Etcd(Store):
 class ZooKeeper(Store):
     name = "zookeeper"
 
-    def connect(self, node: int) -> Any:
-        link = zkwire.Connection(self.nodes.host(node))
-        link.ask(zkwire.CREATE, self.create("/v", b""))
-        link.ask(zkwire.SYNC, text("/"))
+    def connect(self, node: Node | str) -> Any:
+        link = wire.Connection(self.user, node)
+        link.socket.settimeout(30)
+        link.ask(wire.CREATE, create("/v", b""))
+        link.ask(wire.SYNC, text("/"))
         return link
 
-    @staticmethod
-    def create(path: str, data: bytes) -> bytes:
-        return bytes(text(path) + buffer(data) + acl([(31, "world", "anyone")]) + integer(0))
-
     def write(self, items: Items) -> bool:
-        reply = self.link.ask(zkwire.MULTI, multi((zkwire.CREATE, self.create(f"/v/{number}", value(number, size))) for number, size in items.items()))
-        codes = {reply[1]} if reply[0] == "error" else {result[1] for result in reply[1] if result[0] == zkwire.ERROR}
+        reply = self.link.ask(wire.MULTI, multi((wire.CREATE, create(f"/v/{number}", value(number, size))) for number, size in items.items()))
+        codes = {reply[1]} if reply[0] == "error" else {result[1] for result in reply[1] if result[0] == wire.ERROR}
         assert not codes or QUOTA_EXCEEDED in codes, reply
         return not codes
 
     def erase(self, numbers: list[int]) -> None:
-        reply = self.link.ask(zkwire.MULTI, multi((zkwire.DELETE, text(f"/v/{number}") + integer(-1)) for number in numbers))
-        assert reply[0] == "ok" and all(result[0] == zkwire.DELETE for result in reply[1]), reply
+        reply = self.link.ask(wire.MULTI, multi((wire.DELETE, text(f"/v/{number}") + integer(-1)) for number in numbers))
+        assert reply[0] == "ok" and all(result[0] == wire.DELETE for result in reply[1]), reply
 
     def holds(self, number: int, size: int) -> bool:
-        reply = self.link.ask(zkwire.GET_DATA, text(f"/v/{number}") + flag(False))
+        reply = self.link.ask(wire.GET_DATA, text(f"/v/{number}") + flag(False))
         assert reply[1] in (NO_NODE, value(number, size)), number
         return bool(reply[0] == "ok")
 
     def count(self) -> int:
-        return int(self.link.ask(zkwire.EXISTS, text("/v") + flag(False))[1]["children"])
+        return int(self.link.ask(wire.EXISTS, text("/v") + flag(False))[1]["children"])
 
 
 class Files(Store):
@@ -301,8 +281,8 @@ class Files(Store):
 
     name, batch_max = "files", 1
 
-    def connect(self, node: int) -> Any:
-        return WebHdfs(self.nodes.webhdfs(node), 30)
+    def connect(self, node: Node | str) -> Any:
+        return self.user.webhdfs(node, 30)
 
     @staticmethod
     def path(number: int, size: int) -> str:
@@ -326,30 +306,3 @@ class Files(Store):
 
     def count(self) -> int:
         return int(self.link.ask("GETFILESTATUS", "/v")["childrenNum"])
-
-
-class MemorySampler(threading.Thread):
-    """Samples the resident memory of each node with its children. `samples` has the seconds, and the most of any node."""
-
-    def __init__(self, nodes: CappedNodes) -> None:
-        super().__init__(daemon=True)
-        self.nodes, self.stop = nodes, threading.Event()
-        self.samples: list[tuple[float, int]] = []
-
-    def run(self) -> None:
-        began = time.monotonic()
-        while not self.stop.wait(0.5):
-            sums = [sum(process_tree(process.pid).values()) for process in list(self.nodes.processes.values())]
-            self.samples.append((time.monotonic() - began, max(sums, default=0)))
-
-    def peak(self) -> int:
-        return max((used for _, used in self.samples), default=0)
-
-
-def check_processes(nodes: CappedNodes) -> None:
-    """No node or Redis process has ended by itself, or has had to rebuild a replica."""
-    for i, process in nodes.processes.items():
-        assert process.poll() is None, f"n{i} ended with {process.poll()}:\n{nodes.log(i)[-2000:]}"
-        report = nodes.report(i)
-        assert not report["redis"]["restarts"], f"the Redis process of n{i} ended: {report['redis']['last_end']}"
-        assert not any(group.get("failures") for group in report["groups"]), report["groups"]
