@@ -1,3 +1,4 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Times the first backup of random files against restic, which reads a local copy. Both encrypt.
 
     backups.py --quorate target/release/quorate --restic PATH [--gigabytes 1] [--rounds 3]
@@ -10,14 +11,14 @@ import os
 import shutil
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop" / "harness"))
-from cluster import QuorateCluster
+from tests.harness import TARGET, run, verdict
+
+from . import setups
 
 
 def measure(name: str, *command: str | Path) -> None:
@@ -61,25 +62,24 @@ def main() -> None:
     parser.add_argument("--restic", default="restic")
     parser.add_argument("--gigabytes", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--replication", default="3")
+    parser.add_argument("--replication", type=int, default=3)
     parser.add_argument("--latency", action="store_true")
     parser.add_argument("--repositories", metavar="DIR", help="with --latency: an empty folder on another disk than the nodes'")
     parser.add_argument("--limit-rate", metavar="SIZE", help="with --latency: passed to the schedule")
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as place:
-        files, repository, password, config = (Path(place, name) for name in ("files", "repository", "password", "config.toml"))
+    with tempfile.TemporaryDirectory(dir=TARGET) as place:
+        files, repository, password = (Path(place, name) for name in ("files", "repository", "password"))
         files.mkdir()
         password.write_text("sesame")
-        config.write_text(f"[files]\nreplication = {args.replication}")
         for number in range(10 * args.gigabytes):
             (files / str(number)).write_bytes(os.urandom(100_000_000))
         options = ["--repository", str(repository), "--password-file", str(password)]
         restic = [args.restic, "--quiet", "--no-cache", "--repo", *options[1:]]
-        with QuorateCluster(args.quorate, config=str(config)) as cluster:
-            subprocess.run([args.quorate, "--cluster", cluster.data, "fs", "put", files, "/files"], check=True, stdout=subprocess.DEVNULL)
+        with setups.up(args.quorate, config={"files.replication": args.replication}) as cluster:
+            cluster.quorate(f"fs put {files} /files", timeout=None)
             if args.latency:
                 limit = ["--limit-rate", args.limit_rate] if args.limit_rate else []
-                compare_latency([args.quorate, "--cluster", cluster.data], Path(args.repositories or place), password, args.rounds, limit)
+                compare_latency([args.quorate, "--cluster", str(cluster.data_dir)], Path(args.repositories or place), password, args.rounds, limit)
                 return
             print(f"| {args.gigabytes} GB | seconds | peak MiB |\n| --- | --: | --: |")
             for _ in range(args.rounds):
@@ -87,12 +87,14 @@ def main() -> None:
                 subprocess.run([*restic, "init"], check=True, stdout=subprocess.DEVNULL)
                 measure("restic backup", *restic, "backup", files)
                 shutil.rmtree(repository)
-                measure("quorate backup", args.quorate, "backup", "--cluster", cluster.data, *options)
+                measure("quorate backup", args.quorate, "backup", "--cluster", cluster.data_dir, *options)
         measure("quorate verify", args.quorate, "backup", "verify", *options)
-        subprocess.run([args.quorate, "restore", *options, "--to", *(f"{place}/data/n{it}" for it in (1, 2, 3))], check=True, stdout=subprocess.DEVNULL)
-        with QuorateCluster(args.quorate, directory=place) as cluster:
-            measure("quorate restore", args.quorate, "restore", "--finish", "--cluster", cluster.data, *options)
+        cluster = setups.up(args.quorate)
+        run(args.quorate, "restore", *options, "--to", *(cluster.data_dir / f"n{it}" for it in (1, 2, 3)))
+        with cluster:
+            measure("quorate restore", args.quorate, "restore", "--finish", "--cluster", cluster.data_dir, *options)
 
 
 if __name__ == "__main__":
-    main()
+    with verdict.judged():
+        main()

@@ -1,3 +1,4 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Compares two builds of Quorate on the rows of the detailed performance pages. `figures.py --old` does so for the headline rows.
 
     builds.py "$(.ci/build-commit 3a7083f guest wordcount)" target/release/quorate [SERVICE...]
@@ -19,19 +20,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import guests
-import hdfs_compare
-import hdfs_systems
-import jobs_compare
-import jobs_systems
-import production
-import redis_compare
-import report
-import rows
-from cluster import QuorateCluster
-from headline_report import ratio_with_range
-from redis_compare import KEYS, PIPELINES, Results
-from side_by_side import alternate
+from tests.files.namespace import OBJECT_LOAD, object_load
+from tests.harness import verdict
+
+from . import guests, hdfs_compare, hdfs_systems, jobs_compare, jobs_systems, prerequisites, production, redis_compare, report, rows, setups
+from .headline_report import ratio_with_range
+from .redis_compare import KEYS, PIPELINES, Results
+from .side_by_side import alternate
 
 Options = argparse.Namespace
 # The measurements of a running cluster, by title. Each returns its figures by unit.
@@ -67,7 +62,7 @@ def redis_rows(durability: str, options: Options, binary: str) -> Iterator[Rows]
 def raft_rows(service: str, options: Options, binary: str) -> Iterator[Rows]:
     def measure(row: Any) -> Results:
         # Each round gets a new cluster, because clusters differ in speed, and etcd's history would fill the quota.
-        with tempfile.TemporaryDirectory() as folder, production.Quorate(binary, folder, service).running() as running:
+        with production.Quorate(binary, service).running() as running:
             running.quorate = options.quorate
             figures = (dataclasses.replace(row, seconds_min=3) if isinstance(row, rows.Watchers) else row).measure(running, options.seconds)
         return {unit: figures[name] for name, unit in UNITS.items() if name in figures}
@@ -101,10 +96,11 @@ def file_rows(options: Options, binary: str) -> Iterator[Rows]:
 @contextmanager
 def object_rows(options: Options, binary: str) -> Iterator[Rows]:
     def rate(verb: str) -> Results:
-        return {"keys a second": cluster.load(verb, options.objects, "-seconds", options.seconds)["rate"]}
+        return {"keys a second": object_load(cluster, verb, options.objects, f"-seconds {options.seconds}")["rate"]}
 
+    OBJECT_LOAD.install()
     with production.started(binary) as cluster:
-        cluster.load("put", options.objects)
+        object_load(cluster, "put", options.objects)
         yield {f"random {verb}": partial(rate, verb) for verb in ("get", "list", "put")}
 
 
@@ -131,7 +127,7 @@ def guest_rows(module: str, options: Options, binary: str) -> Iterator[Rows]:
         return {"a second": 1 / cost.seconds, "cluster CPU µs": 1e6 * cost.total_cpu}
 
     os.sched_setaffinity(0, guests.CORES[:-1] or guests.CORES)
-    with QuorateCluster(binary) as cluster, guests.replicated(cluster, module, "memory") as target:
+    with setups.up(binary) as cluster, guests.replicated(cluster, module, "memory") as target:
         yield {title: partial(measure, work, count) for title, work, count in guests.WORKLOADS[module]}
     os.sched_setaffinity(0, guests.CORES)
 
@@ -172,6 +168,7 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.services) - set(SERVICES):
         parser.error(f"there is no service {min(unknown)}")
+    tempfile.tempdir = prerequisites.temporary_folder_on_disk()
     print("| row | old | new | new / old (range) |\n| --- | --: | --: | --: |")
     for service in options.services:
         with SERVICES[service](options, options.old) as old, SERVICES[service](options, options.quorate) as new:
@@ -180,4 +177,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with verdict.judged():
+        main()

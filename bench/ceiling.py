@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Measures the CPU time per operation on the thread of the leader's group, with and without connection threads.
 
 The inverse is the most that a node could serve if its other threads had cores of their own. All clients connect to the leader.
@@ -8,16 +8,14 @@ That thread is pinned to one core, and everything else runs on the others.
 import argparse
 import json
 import os
-import socket
 import statistics
 import subprocess
-import sys
-import tempfile
 import time
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
-from cluster import QuorateCluster
+from tests.harness import Nodes, verdict
+
+from . import setups
 
 LOADS = {
     "etcd get, 300 clients": "kv --clients 300 --reads 100",
@@ -40,29 +38,26 @@ def cpu_ns(pid: int, thread: int) -> int:
     return int(Path(f"/proc/{pid}/task/{thread}/schedstat").read_text().split()[0])
 
 
-def measure(cluster: QuorateCluster, generator: str, load: str, seconds: int) -> float:
+def measure(cluster: Nodes, generator: str, load: str, seconds: int) -> float:
     """Microseconds per operation, including the load's setup."""
     name, port = ("kv", "etcd") if load.startswith("kv") else ("coordination", "zookeeper")
-    leader = cluster.members()[next(group["leader"] for group in cluster.status()[1]["groups"] if group["name"] == name)]
-    host, _, number = leader[port].rpartition(":")
+    leader = cluster.leader(name)
     # The first client starts the thread.
-    socket.create_connection((host, int(number))).close()
+    cluster.admin.socket(port, leader).close()
     time.sleep(0.5)
-    thread = group_thread(leader["pid"], port)
+    thread = group_thread(leader.pid, port)
     os.sched_setaffinity(thread, {max(CORES)})
-    before = cpu_ns(leader["pid"], thread)
-    flags = f"bench {load} --servers {leader[port]} --keys 100 --seconds {seconds} --warmup 0 --json"
+    before = cpu_ns(leader.pid, thread)
+    flags = f"bench {load} --servers {leader.address(port)} --keys 100 --seconds {seconds} --warmup 0 --json"
     operations = json.loads(subprocess.check_output([generator, *flags.split()]))["operations"]
-    used = cpu_ns(leader["pid"], thread) - before
+    used = cpu_ns(leader.pid, thread) - before
     os.sched_setaffinity(thread, os.sched_getaffinity(0))
     return float(used / 1000 / operations)
 
 
-def measure_all(options: argparse.Namespace, binary: str, settings: str) -> list[float]:
-    with tempfile.NamedTemporaryFile("w", suffix=".toml") as config:
-        print(settings, file=config, flush=True)
-        with QuorateCluster(binary, config=config.name) as cluster:
-            return [measure(cluster, options.quorate, load, options.seconds) for load in LOADS.values()]
+def measure_all(options: argparse.Namespace, binary: str, threads: int | None) -> list[float]:
+    with setups.up(binary, config={} if threads is None else {"connection_threads": threads}) as cluster:
+        return [measure(cluster, options.quorate, load, options.seconds) for load in LOADS.values()]
 
 
 def main() -> None:
@@ -73,8 +68,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=2)
     options = parser.parse_args()
     os.sched_setaffinity(0, CORES - {max(CORES)})
-    single = (options.before, "") if options.before else (options.quorate, "connection_threads = 0")
-    threaded = (options.quorate, f"connection_threads = {len(CORES) // 2}")
+    single = (options.before, None) if options.before else (options.quorate, 0)
+    threaded = (options.quorate, len(CORES) // 2)
     rounds = [[measure_all(options, *side) for side in (single, threaded)] for _ in range(options.rounds)]
     print("| load | one thread, µs | ceiling, per s | with connection threads, µs | ceiling, per s | ratio |\n| --- |" + " --: |" * 5)
     for row, name in enumerate(LOADS):
@@ -83,4 +78,6 @@ def main() -> None:
         print(f"| {name} |", *(f"{cost:.1f} | {round(1e6 / cost, -3):,.0f} |" for cost in costs), f"**{ratio:.2f}** |")
 
 
-main()
+if __name__ == "__main__":
+    with verdict.judged():
+        main()

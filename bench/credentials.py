@@ -1,6 +1,7 @@
 """What the benchmarks' clients show to a server, in the form that each client takes."""
 
 import os
+import shlex
 import ssl
 import subprocess
 from dataclasses import dataclass, field
@@ -69,3 +70,11 @@ class Credentials:
 
 
 PLAIN = Credentials()
+
+
+def exported(file: Path) -> dict[str, str]:
+    return dict(word.split("=", 1) for word in shlex.split(file.read_text()) if "=" in word)
+
+
+def s3_key(file: Path) -> dict[str, str]:
+    return {name: exported(file)[name] for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")}

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Regenerates every figure of the performance pages and of README.md with one binary on one machine, which should be idle.
 
     bench/figures.py                        builds the `release` profile, installs the rivals, and measures
@@ -22,28 +22,25 @@ import sys
 import time
 from pathlib import Path
 
-import figures_pages
-import report
-from figures_pages import ALONE, ROOT
-from headline_rows import HEADLINE
+from . import figures_pages, report
+from .figures_pages import ALONE, ROOT
+from .headline_rows import HEADLINE
 
 SIZES = {"rounds": 3, "seconds": 3, "entries": 1_000_000, "files": 100_000, "file-mib": 256, "job-mb": 500, "job-rounds": 1}
 HDFS_ROWS = ("speed", "small", "metadata", "failover", "coordination", "growth", "namenode", "huge")
-VENV_PYTHON = ROOT / "target/interop-venv/bin/python"
-PYTHON = str(VENV_PYTHON) if VENV_PYTHON.exists() else sys.executable
 
 
 def headline(options: argparse.Namespace, folder: Path) -> list[str]:
     sizes = f"--seconds {options.seconds} --files {options.files} --file-mib {options.file_mib} --job-mb {options.job_mb}"
-    return [PYTHON, str(ROOT / "bench/headline.py"), "--quorate", str(options.quorate), "--out", str(folder), *sizes.split()]
+    return [str(ROOT / "bench/headline.py"), "--quorate", str(options.quorate), "--out", str(folder), *sizes.split()]
 
 
 def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
     """The shell command of each step. It writes a page into `folder`, or prints a part of one."""
-    quorate, out, python = (shlex.quote(str(it)) for it in (options.quorate, folder, PYTHON))
+    quorate, out = (shlex.quote(str(it)) for it in (options.quorate, folder))
     rounds = f"--quorate {quorate} --rounds {options.rounds}"
     timing = f"{rounds} --seconds {options.seconds}"
-    compare = f"{python} bench/compare {timing} --entries {options.entries} --file-mib {options.file_mib} --job-mb {options.job_mb} --out {out}"
+    compare = f"bench/compare {timing} --entries {options.entries} --file-mib {options.file_mib} --job-mb {options.job_mb} --out {out}"
     newest = 'rivals=$(bench/newest-rivals target/rivals) && eval "$rivals"'
     restic = "{ [ -d target/rivals/restic ] || micromamba create -qy -p ./target/rivals/restic -c conda-forge restic=0.18 >&2; }"
     servers = "$PWD/target/redis-servers"
@@ -52,24 +49,24 @@ def steps(options: argparse.Namespace, folder: Path) -> dict[str, str]:
         "headline": parts,
         "tls": f"{parts} tls",
         "listing": f"{parts} listing",
-        "limits": f"{python} bench/rate_limits.py",
+        "limits": "bench/rate_limits.py",
         "etcd": f"{newest} && {compare} etcd",
         "etcd-debian": f"env -u ETCD_BIN -u ETCDCTL_BIN {compare}/debian etcd --rows put-100,put-1000,kubernetes-update",
         "zookeeper": f"{newest} && {compare} zookeeper",
-        "redis": f'interop/redis/setup-servers && PATH="{servers}/redis-7.4/bin:{servers}/valkey-9/bin:$PATH" {compare} redis',
+        "redis": f'tests/redis/setup-servers && PATH="{servers}/redis-7.4/bin:{servers}/valkey-9/bin:$PATH" {compare} redis',
         **{f"hdfs-{row}": f"{compare} hdfs --rows {row} --entries {options.files}" for row in HDFS_ROWS},
         "s3": f"{compare} s3 --entries {options.files}",
         "jobs": f"{compare} jobs --rounds {options.job_rounds}",
-        "guests": f"{python} bench/guests.py {rounds} --size {options.seconds / 10}",
-        "ceiling": f"{python} bench/ceiling.py {timing}",
-        "threads": f"{python} bench/threads.py {timing}",
-        "instance-costs": f"{python} bench/redis_instances.py {rounds} --only costs",
-        "instance-growth": f"{python} bench/redis_instances.py {rounds} --only growth",
-        "s3-versions": f"{python} bench/s3_versions.py {quorate} --rounds {options.rounds} --seconds {options.seconds} --markers {options.entries}",
-        "curves": f"{python} bench/curves --quorate {quorate} --repeat 1 --seconds {options.seconds} --max {options.entries} --out {out}",
-        "workers": f"{python} bench/workers.py --quorate {quorate} --workers 4 8 16 --idle-workers 0 30 --seconds 12 --out {out}",
-        "backups": f"{restic} && {python} bench/backups.py --quorate {quorate} --restic target/rivals/restic/bin/restic --rounds 1",
-        "instructions": f"{python} bench/instructions --quorate {quorate} --seconds {options.seconds} --loads {','.join(figures_pages.REQUESTS)}",
+        "guests": f"bench/guests.py {rounds} --size {options.seconds / 10}",
+        "ceiling": f"bench/ceiling.py {timing}",
+        "threads": f"bench/threads.py {timing}",
+        "instance-costs": f"bench/redis_instances.py {rounds} --only costs",
+        "instance-growth": f"bench/redis_instances.py {rounds} --only growth",
+        "s3-versions": f"bench/s3_versions.py {quorate} --rounds {options.rounds} --seconds {options.seconds} --markers {options.entries}",
+        "curves": f"bench/curves --quorate {quorate} --repeat 1 --seconds {options.seconds} --max {options.entries} --out {out}",
+        "workers": f"bench/workers.py --quorate {quorate} --workers 4 8 16 --idle-workers 0 30 --seconds 12 --out {out}",
+        "backups": f"{restic} && bench/backups.py --quorate {quorate} --restic target/rivals/restic/bin/restic --rounds 1",
+        "instructions": f"bench/instructions --quorate {quorate} --seconds {options.seconds} --loads {','.join(figures_pages.REQUESTS)}",
         "namespace": "cargo run --release -p quorate-namespace --example scale",
         "simulator": f"{quorate} sim raft --nodes 5 --seeds 100 --threads 1 --json",
     }

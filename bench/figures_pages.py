@@ -9,12 +9,9 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-import headline_report
-import rate_limits
-import report
-import rows
-from headline_report import rounded, table
-from headline_rows import HEADLINE
+from . import headline_report, rate_limits, report, rows
+from .headline_report import rounded, table
+from .headline_rows import HEADLINE
 
 ROOT = Path(__file__).resolve().parents[1]
 PAGES = ROOT / "docs/performance"

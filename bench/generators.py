@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from credentials import Credentials
+from tests.harness.processes import descendants
+
+from .credentials import Credentials
 
 MB = 1_000_000
 CURL = ("curl", "-sSf", "--noproxy", "*", "--http1.1")
@@ -37,10 +39,7 @@ def processes() -> Iterator[tuple[int, list[str]]]:
 
 def family(pids: Sequence[int]) -> list[int]:
     """These processes, followed by all their descendants."""
-    parents, found = {pid: int(fields[1]) for pid, fields in processes()}, list(pids)
-    while children := [pid for pid, parent in parents.items() if parent in found and pid not in found]:
-        found += children
-    return found
+    return list(dict.fromkeys([*pids, *(child for pid in pids for child in descendants(pid))]))
 
 
 def cpu_seconds(servers: Sequence[int]) -> Sample:

@@ -1,3 +1,4 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """What fault tolerance costs a guest (VM-9). Prints the tables of docs/performance/guests.md.
 
     guests.py --quorate target/release/quorate [--size 1.0] [--rounds 5]
@@ -7,12 +8,9 @@ the edge, the backup and the nodes share the others. Runs alternate, and each fi
 """
 
 import argparse
-import json
 import os
 import re
 import socket
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -22,11 +20,12 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/guests"))
+from tests.guests.solo import build, solo
+from tests.harness import Nodes, verdict, wait_until
+from tests.harness.network import is_free
 
-from cluster import QuorateCluster, is_free, wait_until
-from solo_guest import build, solo
+from . import setups
+from .generators import run
 
 CORES = sorted(os.sched_getaffinity(0))
 MIB = 1 << 20
@@ -57,14 +56,8 @@ def cpu_seconds(pid: int) -> float:
     return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 
-def output_of(*command: object) -> str:
-    done = subprocess.run(list(map(str, command)), check=False, capture_output=True, text=True, timeout=600)
-    assert done.returncode == 0, f"{command}: {done.stderr}"
-    return done.stdout
-
-
 def requests(clients: int, pipeline: int, port: int, count: int) -> None:
-    output_of("redis-benchmark", "-h", "127.0.0.1", "-p", port, "-q", "-t", "set", "-d", 100, "-r", 10000, "-n", count, "-c", clients, "-P", pipeline)
+    run("redis-benchmark", "-h", "127.0.0.1", "-p", port, "-q", "-t", "set", "-d", 100, "-r", 10000, "-n", count, "-c", clients, "-P", pipeline)
 
 
 def exchange(port: int, messages: list[bytes]) -> int:
@@ -102,14 +95,11 @@ WORKLOADS: dict[str, list[tuple[str, Work, int]]] = {
 
 
 @contextmanager
-def replicated(cluster: QuorateCluster, name: str, durability: str) -> Iterator[Target]:
+def replicated(cluster: Nodes, name: str, durability: str) -> Iterator[Target]:
     """Clients connect to the node that has neither the primary nor the backup."""
 
-    def guest(*words: object) -> str:
-        return output_of(cluster.binary, "guest", *words, "--dir", cluster.data)
-
     def reports() -> dict[str, Any]:
-        (listed,) = (it for it in json.loads(guest("list", "--json")) if it["name"] == durability)
+        (listed,) = (it for it in cluster.admin.json("guest list") if it["name"] == durability)
         return {report["role"]: report for report in listed["nodes"].values()}
 
     def log_bytes() -> int:
@@ -118,14 +108,14 @@ def replicated(cluster: QuorateCluster, name: str, durability: str) -> Iterator[
         return int(now["log_bytes"])
 
     port = next(port for port in range(9100, 9900, 3) if all(map(is_free, range(port, port + 3))))
-    guest("run", durability, build(name), "--port", port, "--durability", durability)
+    cluster.quorate(f"guest run {durability} {build(name)} --port {port} --durability {durability}")
     spare, primary = wait_until("a spare", lambda: reports().get("spare")), reports()["primary"]
-    yield Target(int(spare["address"].rpartition(":")[2]), primary["pid"], [cluster.pid(i) for i in cluster.ids], log_bytes)
-    guest("stop", durability)
+    yield Target(int(spare["address"].rpartition(":")[2]), primary["pid"], [node.pid for node in cluster], log_bytes)
+    cluster.quorate(f"guest stop {durability}")
 
 
 def measure(target: Target, work: Work, count: int) -> tuple[float, ...]:
-    children = [int(pid) for node in target.nodes for pid in output_of("ps", "-o", "pid=", "--ppid", node).split()]
+    children = [int(pid) for node in target.nodes for pid in run("ps", "-o", "pid=", "--ppid", node).split()]
     os.sched_setaffinity(target.pid, CORES[-1:])
     logged, total_cpu = target.log_bytes(), sum(map(cpu_seconds, target.nodes + children))
     cpu, began = cpu_seconds(target.pid), time.monotonic()
@@ -180,7 +170,7 @@ def main() -> None:
     engine = engine_of(args.quorate)
     os.sched_setaffinity(0, CORES[:-1] or CORES)
     rows = {}
-    with QuorateCluster(args.quorate) as cluster:
+    with setups.up(args.quorate) as cluster:
         for module, workloads in WORKLOADS.items():
             with solo(engine, build(module), "--plain") as alone, ExitStack() as stack:
                 pairs = [stack.enter_context(replicated(cluster, module, mode)) for mode in MODES]
@@ -192,4 +182,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with verdict.judged():
+        main()

@@ -10,7 +10,6 @@ import itertools
 import json
 import math
 import os
-import signal
 import statistics
 import subprocess
 import sys
@@ -23,13 +22,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-import hdfs_report
-import jvm
-from credentials import USER
-from generators import run
-from hdfs_systems import HADOOP_LIB, MIB, WebHdfs, hdfs, install, memory_mib, quorate, seaweedfs
-from production import HOME
-from redis_compare import Results, finish
+from . import hdfs_report, jvm
+from .credentials import USER
+from .generators import run
+from .hdfs_systems import HADOOP_LIB, MIB, WebHdfs, hdfs, install, memory_mib, quorate, seaweedfs
+from .production import HOME
+from .redis_compare import Results, finish
 
 Options = argparse.Namespace
 BLOCK = os.urandom(MIB)
@@ -152,7 +150,8 @@ def failover(options: Options) -> Results:
         repeating(lambda i: servers.call("PUT", servers.url(f"/files/{i}", "CREATE&data=true", 1), BLOCK[:1024])) as creates,
     ):
         time.sleep(2)
-        os.kill(servers.pids[0], signal.SIGKILL)
+        assert servers.cluster
+        next(node for node in servers.cluster if node.pid == servers.pids[0]).kill()
         time.sleep(3)
     return {"mkdirs": 1000 * max(mkdirs), "create": 1000 * max(creates)}
 

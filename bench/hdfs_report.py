@@ -4,9 +4,8 @@ import argparse
 import os
 from pathlib import Path
 
-import jvm
-import report
-from redis_report import Rounds, median, row
+from . import jvm, report
+from .redis_report import Rounds, median, row
 
 SPEEDS = (
     ("PUT of the large file, MB/s", "HDFS", "put"),

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import production
-import s3_systems
-import systems
-from credentials import USER
-from generators import CURL, run
-from production import HOME
-from redis_compare import Servers, output, wait_for
+from tests.harness import processes, wait_until
+
+from . import production, s3_systems, systems
+from .credentials import USER
+from .generators import CURL, run
+from .production import HOME
+from .redis_compare import Servers, output
 
 TOOLS = Path(__file__).resolve().parent.parent / "target/rivals"
 HADOOP_LIB = Path(os.environ.get("HADOOP_LIB", TOOLS / "hadoop/lib"))
@@ -47,7 +47,7 @@ def install(options: argparse.Namespace) -> str:
 
 
 def memory_mib(pid: int, field: str = "VmRSS") -> float:
-    return int(Path(f"/proc/{pid}/status").read_text().split(f"{field}:")[1].split()[0]) / 1024
+    return processes.memory_bytes(pid, field) / MIB
 
 
 @dataclass
@@ -102,5 +102,5 @@ def seaweedfs(options: argparse.Namespace) -> Iterator[tuple[str, list[str]]]:
     """Yields the filer's URL, and curl's flags for it. The S3 gateways stay idle."""
     with s3_systems.rival(options, "SeaweedFS") as store:
         filer, flags = store.variables["FILER_URL"], ["--http1.1", *store.credentials.certificate_flags()]
-        wait_for("SeaweedFS", lambda: "size" in output("curl", "-sfm", "10", *flags, "-T", __file__, f"{filer}/first"))
+        wait_until("SeaweedFS", lambda: "size" in output("curl", "-sfm", "10", *flags, "-T", __file__, f"{filer}/first"))
         yield filer, flags

@@ -1,9 +1,10 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Measures every service against its rival, or against another build. docs/performance/headline.md has the method.
 
     headline.py --quorate target/release/quorate --out FOLDER [--old BINARY] [PART...]
 
 It prints a table and changes no page; `bench/figures.py --only headline` does. Each part is saved as FOLDER/PART.json, so the same command
-resumes a run. To measure a part again, delete its file. It needs the Python of target/interop-venv, which `.ci/setup` makes.
+resumes a run. To measure a part again, delete its file.
 """
 
 import argparse
@@ -18,18 +19,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import headline_report
-import headline_sides
-import prerequisites
-import report
-from generators import Sample
-from headline_rows import HEADLINE, PARTS, Row
-from headline_sides import Options, Side
-from side_by_side import alternate
+from tests.harness import verdict
 
-# The modules above have put this on the path.
-# isort: split
-import namespaces
+from . import headline_report, headline_sides, prerequisites, production, report, setups
+from .generators import Sample
+from .headline_rows import HEADLINE, PARTS, Row
+from .headline_sides import Options, Side
+from .side_by_side import alternate
 
 # In a row with snapshots, a rival's turn has this many runs of the generator.
 RIVAL_RUNS = 3
@@ -46,9 +42,9 @@ def turn(side: Side, row: Row, options: Options) -> Sample:
 
     load = partial(side.loads[row.name], options.seconds)
     if row.snapshot and side.cluster:
-        before = side.cluster.snapshots(row.snapshot)
+        before = production.snapshots(side.cluster, row.snapshot)
         while not total or not (total["snapshots"] or total["seconds"] >= options.snapshot_seconds):
-            add(load() | {"snapshots": len(side.cluster.snapshots(row.snapshot) - before)})
+            add(load() | {"snapshots": len(production.snapshots(side.cluster, row.snapshot) - before)})
     else:
         for _ in range(RIVAL_RUNS if row.snapshot and options.snapshot_seconds else 1):
             add(load())
@@ -96,23 +92,12 @@ def measure(part: str, options: Options) -> None:
         save(pauses=alternate(pauses, options.rounds) if pauses else [])
 
 
-def isolate(folder: str) -> None:
-    """Enters namespaces, so that every server ends with this process. Their first process only reaps the rivals' daemons."""
-    namespaces.enter()
-    if child := os.fork():
-        while (ended := os.wait())[0] != child:
-            pass
-        sys.exit(os.waitstatus_to_exitcode(ended[1]))
-    os.environ["TMPDIR"] = tempfile.tempdir = folder
-    os.chdir(folder)
-
-
 def run_part(part: str, options: Options) -> None:
     began = time.monotonic()
     try:
         headline_sides.install(part, options)
         with tempfile.TemporaryDirectory(dir=options.dir, ignore_cleanup_errors=True) as folder:
-            subprocess.run([sys.executable, *sys.argv, "--inside", part, "--dir", folder], stdout=sys.stderr, timeout=PART_SECONDS_MAX, check=True)
+            subprocess.run([sys.executable, *sys.orig_argv[1:], "--inside", part, "--dir", folder], stdout=sys.stderr, timeout=PART_SECONDS_MAX, check=True)
     except (RuntimeError, OSError, subprocess.SubprocessError) as error:
         print(f"headline: {part} failed: {error}", file=sys.stderr)
     print(f"{part}: {time.monotonic() - began:.0f} s", file=sys.stderr)
@@ -144,8 +129,9 @@ def arguments() -> Options:
 def main() -> None:
     options = arguments()
     if options.inside:
-        isolate(options.dir)
-        return measure(options.inside, options)
+        with setups.namespaces(), contextlib.chdir(options.dir):
+            os.environ["TMPDIR"] = tempfile.tempdir = options.dir
+            return measure(options.inside, options)
 
     def missing() -> list[str]:
         return [part for part in options.parts if "pauses" not in saved(part, options)]
@@ -160,4 +146,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with verdict.judged():
+        main()

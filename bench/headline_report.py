@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 from statistics import median
 from typing import Any
 
-from generators import Sample
-from headline_rows import FEW_OBJECTS, MB_S, PARTS, Row
+from .generators import Sample
+from .headline_rows import FEW_OBJECTS, MB_S, PARTS, Row
 
 # What headline.py has saved, by part.
 Results = dict[str, Any]

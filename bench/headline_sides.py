@@ -16,27 +16,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import guests
-import hdfs_compare
-import hdfs_systems
-import jobs_compare
-import jobs_systems
-import jvm
-import pauses
-import production
-import redis_compare
-import rows
-import s3_systems
-import systems
-from credentials import PLAIN, Credentials
-from generators import CURL, Load, Sample, Target, accounted, run
-from headline_rows import FEW_OBJECTS
-from production import HOME, Cluster
+from tests.guests.solo import build, solo
+from tests.harness import Cluster, Node, wait_until
 
-# The modules above have put these on the path.
-# isort: split
-from cluster import QuorateCluster, wait_until
-from solo_guest import build, solo
+from . import guests, hdfs_compare, hdfs_systems, jobs_compare, jobs_systems, jvm, pauses, production, redis_compare, rows, s3_systems, setups, systems
+from .credentials import PLAIN, Credentials, s3_key
+from .generators import CURL, Load, Sample, Target, accounted, run
+from .headline_rows import FEW_OBJECTS
+from .production import HOME
 
 Options = argparse.Namespace
 ZOOKEEPER_LOAD = "zk --clients 24 --in-flight 32"
@@ -64,7 +51,7 @@ def with_binary(options: Options, binary: str) -> Options:
 @contextmanager
 def raft_side(options: Options, binary: str | None, rival: Any, grant: str) -> Iterator[tuple[Side, Target]]:
     with tempfile.TemporaryDirectory() as folder:
-        system: Any = production.Quorate(binary, folder, rival.service, (grant,)) if binary else rival(options.quorate, options.rivals, folder)
+        system: Any = production.Quorate(binary, rival.service, (grant,)) if binary else rival(options.quorate, options.rivals, folder)
         with system.running() as running:
             side = Side(system.version(), {}, system.cluster if binary else None, partial(rows.Failover("", "").measure, running, 0))
             yield side, Target(running.hosts.split(","), running.pids(), system.credentials)
@@ -105,7 +92,7 @@ def redis(options: Options, binary: str | None) -> Iterator[Side]:
         load = partial(Target(servers.addresses, servers.pids, servers.credentials).redis_benchmark, *servers.credentials.redis_flags(), *REDIS_LOAD)
         loads: dict[str, Load] = {"set": partial(checked, load(*SET)), "get": partial(checked, load("GET", REDIS_KEY))}
         if cluster := servers.cluster:
-            yield Side(cluster.version(), loads, cluster, partial(pauses.without_leader, cluster, "redis", pauses.redis_writer))
+            yield Side(production.version(cluster), loads, cluster, partial(pauses.without_leader, cluster, "redis", pauses.redis_writer))
         else:
             yield Side(f"Redis {redis_compare.version('redis-server')}", loads)
 
@@ -120,7 +107,7 @@ def garage_pause(options: Options) -> Sample:
 @contextmanager
 def s3(rival: str, options: Options, binary: str | None) -> Iterator[Side]:
     # Small PUTs would need minutes to fill the default of 64 MiB.
-    settings = {"": f"snapshot_log_bytes = {8 << 20}"} if rival == S3_RIVALS["s3-put"] else {}
+    settings = {"snapshot_log_bytes": 8 << 20} if rival == S3_RIVALS["s3-put"] else {}
     with ExitStack() as stack:
         cluster = stack.enter_context(production.started(binary, settings)) if binary else None
         store = s3_systems.of(cluster) if cluster else stack.enter_context(s3_systems.rival(options, rival))
@@ -150,7 +137,7 @@ def files(options: Options, binary: str | None) -> Iterator[Side]:
         transfers = partial(Target(servers.addresses, servers.pids, servers.credentials).transfers, servers.credentials.certificate_flags())
         loads = {"put": transfers(location, source, True), "get": transfers(partial(servers.url, "/large-0", "OPEN"), source, False)}
         if cluster := servers.cluster:
-            yield Side(cluster.version(), loads, cluster, partial(pauses.without_leader, cluster, "files", writer))
+            yield Side(production.version(cluster), loads, cluster, partial(pauses.without_leader, cluster, "files", writer))
         else:
             yield Side(f"HDFS {hdfs_systems.install_hadoop(options)}", loads, warm_up=lambda: [load(2) for _ in range(4) for load in loads.values()])
 
@@ -169,7 +156,7 @@ def sort(options: Options, binary: str | None) -> Iterator[Side]:
         return {"count": options.job_mb, "seconds": time.monotonic() - began}
 
     def load(_: int) -> Sample:
-        sample = accounted(cluster.pids() if cluster else [], job)
+        sample = accounted(production.pids(cluster) if cluster else [], job)
         if not next(numbers):
             assert jobs_compare.summarize_output(system, "sort") == expected, "the sort's output is wrong"
         jobs_compare.shell(system.remove_output())
@@ -184,40 +171,39 @@ def sort(options: Options, binary: str | None) -> Iterator[Side]:
         if cluster := system.servers.cluster if system.servers else None:
             jobs_compare.shell(f"{system.fs} -put records map.awk {HOME}")
             # The group of jobs starts with the first job.
-            writer("", cluster.credentials)()
-            yield Side(cluster.version(), {"sort": load}, cluster, partial(pauses.without_leader, cluster, "jobs", writer))
+            writer("", production.credentials(cluster))()
+            yield Side(production.version(cluster), {"sort": load}, cluster, partial(pauses.without_leader, cluster, "jobs", writer))
         else:
             yield Side(jobs_systems.PACKAGES["DuckDB"].replace("duckdb==", "DuckDB "), {"sort": load})
 
 
-def guest_places(cluster: Cluster) -> tuple[int, str]:
+def guest_places(cluster: Cluster) -> tuple[Node, str]:
     """Waits for a primary and a backup. Returns the primary's host, and the guest's address on the third host."""
 
-    def places() -> tuple[int, str] | None:
-        reports = {host: it for host in cluster.hosts for it in cluster.status(host)["guests"]["all"] if it["address"]}
-        hosts = {it["role"]: host for host, it in reports.items() if it["role"] == "spare" or it.get(it["role"]) == cluster.node_id(host)}
+    def places() -> tuple[Node, str] | None:
+        reports = {host: it for host in cluster for it in host.status()["guests"]["all"] if it["address"]}
+        hosts = {it["role"]: host for host, it in reports.items() if it["role"] == "spare" or it.get(it["role"]) == host.id}
         if set(hosts) != {"primary", "backup", "spare"} or len({it["epoch"] for it in reports.values()}) > 1:
             return None
         return hosts["primary"], f"127.0.0.1:{reports[hosts['spare']]['address'].rpartition(':')[2]}"
 
-    primary, address = wait_until("a primary, a backup and a spare", places, cluster.patience, 0.2)
-    return primary, address
+    return wait_until("a primary, a backup and a spare", places)
 
 
 @contextmanager
 def guest(options: Options, binary: str | None) -> Iterator[Side]:
     def pause() -> Sample:
         primary, address = guest_places(cluster)
-        seen = pauses.longest(pauses.guest_writer(address, cluster.credentials), lambda: cluster.kill(primary))
-        cluster.revive()
+        seen = pauses.longest(pauses.guest_writer(address, production.credentials(cluster)), primary.kill)
+        production.revive(cluster)
         return seen
 
     if binary:
         with production.started(binary) as cluster:
-            cluster.quorate("guest", "run", "kv", build("kv"), "--port", GUEST_PORT, "--tls")
-            target = Target([guest_places(cluster)[1]], cluster.pids(), cluster.credentials)
-            load = target.redis_benchmark("--tls", "--cacert", cluster.credentials.file("ca.pem"), *REDIS_LOAD, *SET)
-            yield Side(cluster.version(), {"set": load}, cluster, pause)
+            cluster.quorate(f"guest run kv {build('kv')} --port {GUEST_PORT} --tls")
+            target = Target([guest_places(cluster)[1]], production.pids(cluster), production.credentials(cluster))
+            load = target.redis_benchmark("--tls", "--cacert", production.credentials(cluster).file("ca.pem"), *REDIS_LOAD, *SET)
+            yield Side(production.version(cluster), {"set": load}, cluster, pause)
     else:
         with solo(guests.engine_of(Path(options.quorate)), build("kv"), "--plain") as alone:
             yield Side("the program alone", {"set": Target([f"127.0.0.1:{alone.port}"], [alone.process.pid], PLAIN).redis_benchmark(*REDIS_LOAD, *SET)})
@@ -233,17 +219,12 @@ def tls(options: Options, binary: str | None) -> Iterator[Side]:
         "kv": "kv --clients 100",
         "zk": ZOOKEEPER_LOAD,
     }
-    fields = {"redis": "redis", "kv": "etcd", "zk": "zookeeper", "s3": "s3"}
-    with ExitStack() as stack:
-        if cluster := stack.enter_context(production.started(binary)) if binary else None:
-            addresses, pids, credentials = {it: cluster.addresses(it) for it in fields}, cluster.pids(), cluster.credentials
-        else:
-            up = stack.enter_context(QuorateCluster(options.quorate, directory=tempfile.gettempdir()))
-            addresses = {service: [node[field] for node in up.members().values()] for service, field in fields.items()}
-            pids, credentials = [up.pid(it) for it in up.ids], Credentials(None, production.s3_key(Path(up.data, "s3.env")))
+    with production.started(binary) if binary else setups.up(options.quorate, on_disk=False) as cluster, ExitStack() as stack:
+        addresses, pids = {it: [production.address(node, it) for node in cluster] for it in production.PORTS}, production.pids(cluster)
+        credentials = production.credentials(cluster) if isinstance(cluster, Cluster) else Credentials(None, s3_key(cluster.data_dir / "s3.env"))
         loads = {name: Target(addresses[it.split()[0]], pids, credentials).quorate_bench(options.quorate, it) for name, it in words.items()}
         store = s3_systems.Store(addresses["s3"], pids, credentials, "`init`" if binary else "`up`")
-        yield Side(store.version, loads | stack.enter_context(store.loads(options.quorate)), cluster)
+        yield Side(store.version, loads | stack.enter_context(store.loads(options.quorate)), cluster if isinstance(cluster, Cluster) else None)
 
 
 @contextmanager
@@ -283,7 +264,7 @@ def install(part: str, options: Options) -> None:
     if part == "etcd":
         os.environ["ETCD_WRITER"] = rows.etcd_writer()
     if part in ("redis", "guests"):
-        os.environ["PATH"] = f"{run(rows.ROOT / 'interop/redis/setup-servers').strip()}/redis-8.8/bin:{os.environ['PATH']}"
+        os.environ["PATH"] = f"{run(rows.ROOT / 'tests/redis/setup-servers').strip()}/redis-8.8/bin:{os.environ['PATH']}"
     if part == "guests":
         build("kv")
         for engine in (guests.engine_of(Path(it)) for it in (options.quorate, options.old) if it):

@@ -19,15 +19,14 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/jobs"))
-import jobs_report
-import jobs_systems
-import terasort
-from generators import family, processes, run
-from hdfs_systems import WebHdfs
-from jobs_systems import System
-from production import HOME
-from redis_compare import Results, finish
+from tests.jobs import terasort
+
+from . import jobs_report, jobs_systems
+from .generators import family, processes, run
+from .hdfs_systems import WebHdfs
+from .jobs_systems import System
+from .production import HOME
+from .redis_compare import Results, finish
 
 INPUTS = {"wordcount": "words", "rust": "words", "mawk": "words", "sort": "records", "small": "small", "coordination": "records"}
 

@@ -6,10 +6,10 @@ import os
 import statistics
 from pathlib import Path
 
-import report
-from hdfs_systems import HADOOP_LIB
-from jobs_systems import PACKAGES
-from redis_report import Rounds, median
+from . import report
+from .hdfs_systems import HADOOP_LIB
+from .jobs_systems import PACKAGES
+from .redis_report import Rounds, median
 
 SYSTEMS = ("Quorate", "Hadoop", "Spark", "DuckDB", "Polars", "GNU sort")
 

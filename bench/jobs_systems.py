@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-import hdfs_systems
-from credentials import USER
-from generators import run
-from hdfs_systems import HADOOP_LIB, TOOLS, WebHdfs
-from production import HOME
+from . import hdfs_systems
+from .credentials import USER
+from .generators import run
+from .hdfs_systems import HADOOP_LIB, TOOLS, WebHdfs
+from .production import HOME
 
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGES = {"Spark": "pyspark==4.3.0", "DuckDB": "duckdb==2.0.1", "Polars": "polars==2.2.0"}

@@ -10,10 +10,13 @@ import boto3
 import redis
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
-from credentials import USER, Credentials
-from generators import Sample
-from production import Cluster
-from s3_systems import BUCKET
+
+from tests.harness import Cluster
+
+from . import production
+from .credentials import USER, Credentials
+from .generators import Sample
+from .s3_systems import BUCKET
 
 SECONDS_BEFORE, SECONDS_AFTER, SECONDS_MAX = 1, 2, 180
 Write = Callable[[], object]
@@ -47,9 +50,9 @@ def longest(write: Write, kill: Callable[[], None]) -> Sample:
 
 def without_leader(cluster: Cluster, service: str, writer: Callable[[str, Credentials], Write]) -> Sample:
     """The writer uses a node that survives. Afterwards, the cluster is whole again."""
-    leader, survivor, _ = cluster.leader_first(service)
-    seen = longest(writer(cluster.address(service, survivor), cluster.credentials), lambda: cluster.kill(leader))
-    cluster.revive()
+    leader, survivor, _ = production.leader_first(cluster, service)
+    seen = longest(writer(production.address(survivor, service), production.credentials(cluster)), leader.kill)
+    production.revive(cluster)
     return seen
 
 

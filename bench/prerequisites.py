@@ -9,9 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-import hdfs_systems
-import jobs_systems
-import rows
+from . import hdfs_systems, jobs_systems, rows
 
 # The Debian package of each program.
 PACKAGES = {

@@ -1,3 +1,4 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Prints, as JSON, the request rates that loopback and the disk would allow a server that does nothing else."""
 
 import contextlib
@@ -7,7 +8,7 @@ import socket
 import tempfile
 import time
 
-import limits
+from . import limits
 
 # Connections, requests in flight on each, and bytes of a request.
 LOADS = {"ZooKeeper": (24, 32, 100), "etcd": (100, 1, 256), "Redis": (50, 1, 100), "WebHDFS metadata": (64, 1, 256), "small files and objects": (16, 1, 1024)}

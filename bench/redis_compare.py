@@ -9,20 +9,17 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
-import production
-import redis_report
-import systems
-from busy import busy_cores
-from credentials import PLAIN, USER, Credentials
+from tests.harness import Cluster, faults, processes, wait_until
 
-# Valkey is measured too if it is on the path. `interop/redis/setup-servers` installs it.
+from . import production, redis_report, systems
+from .credentials import PLAIN, USER, Credentials
+
+# Valkey is measured too if it is on the path. `tests/redis/setup-servers` installs it.
 VALKEY = "valkey-server"
 KEYS = 10_000
 PIPELINES = (1, 32)
@@ -38,20 +35,20 @@ class Servers:
     addresses: list[str]
     pids: list[int]
     credentials: Credentials = PLAIN
-    cluster: production.Cluster | None = None
+    cluster: Cluster | None = None
     write_flags: str = ""
     zookeeper: str = ""
     folder: str = ""
 
     @classmethod
-    def of(cls, options: argparse.Namespace, cluster: production.Cluster, service: str) -> Self:
-        hosts = cluster.leader_first(service)
-        addresses, pids = [cluster.address(service, it) for it in hosts], [cluster.processes[it].pid for it in hosts]
-        return cls(options, addresses, pids, cluster.credentials, cluster, zookeeper=cluster.address("zk", hosts[0]))
+    def of(cls, options: argparse.Namespace, cluster: Cluster, service: str) -> Self:
+        hosts = production.leader_first(cluster, service)
+        addresses, pids = [production.address(it, service) for it in hosts], [it.pid for it in hosts]
+        return cls(options, addresses, pids, production.credentials(cluster), cluster, zookeeper=production.address(hosts[0], "zk"))
 
     def elections(self) -> int:
         assert self.cluster
-        return self.cluster.elections()
+        return sum(node.log.read().count("became leader") for node in self.cluster)
 
     def start_load(self, servers: list[str], flags: str, api: str = "redis") -> subprocess.Popen[bytes]:
         timing = f"--seconds {self.options.seconds} --warmup 0 --json"
@@ -66,10 +63,7 @@ class Servers:
         finish(self.start_load(self.addresses[:1], f"--clients 50 --pipeline 32 --keys {keys} --fill --reads 100"))
 
     def cpu_seconds(self) -> list[float]:
-        def ticks(pid: int) -> int:
-            return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13]))
-
-        return [sum(map(ticks, [pid, *self.children(pid)])) / os.sysconf("SC_CLK_TCK") for pid in self.pids]
+        return [sum(map(processes.cpu_seconds, [pid, *self.children(pid)])) for pid in self.pids]
 
     def resident_mib(self) -> float:
         """A child's pages that a file backs are left out, because it shares the program with its node."""
@@ -98,14 +92,6 @@ def output(*command: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
-def wait_for(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        if time.monotonic() > deadline:
-            sys.exit(f"compare: timed out waiting for {what}")
-        time.sleep(0.1)
-
-
 @contextlib.contextmanager
 def running(command: list[str], log: Path) -> Iterator[int]:
     with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
@@ -124,9 +110,10 @@ def client_flags(address: str, credentials: Credentials) -> list[str]:
 def quorate(options: argparse.Namespace, durability: str) -> Iterator[Servers]:
     # Older builds refuse a scoped user the CONFIG GET that redis-benchmark starts with, so two builds are compared without a scope.
     grants = ("redis", "zookeeper") if vars(options).get("old") else production.GRANTS
-    with production.started(options.quorate, {"redis": f'durability = "{durability}"'}, grants) as cluster:
+    with production.started(options.quorate, {"redis.durability": durability}, grants) as cluster:
         # The chain forms when the first client connects.
-        wait_for("Quorate", lambda: "PONG" in output("redis-cli", *client_flags(cluster.address("redis", 1), cluster.credentials), "ping"))
+        flags = client_flags(cluster[1].address("redis"), production.credentials(cluster))
+        wait_until("Quorate", lambda: "PONG" in output("redis-cli", *flags, "ping"))
         yield Servers.of(options, cluster, "redis")
 
 
@@ -147,7 +134,7 @@ def redis(options: argparse.Namespace, durability: str, program: str = "redis-se
             flags += f" --replicaof 127.0.0.1 {first}" if port != first else ""
             pids.append(stack.enter_context(running([program, "--save", "", "--dir", str(home), *flags.split()], home / "log")))
         addresses = [f"127.0.0.1:{port}" for port in ports]
-        wait_for("Redis' replicas", lambda: output("redis-cli", *client_flags(addresses[0], credentials), "info").count("state=online") == len(ports) - 1)
+        wait_until("Redis' replicas", lambda: output("redis-cli", *client_flags(addresses[0], credentials), "info").count("state=online") == len(ports) - 1)
         yield Servers(options, addresses, pids, credentials, write_flags="--wait 2")
 
 
@@ -179,7 +166,7 @@ def measure_chain(servers: Servers, seen: Results) -> None:
         return float(finish(servers.start_load([servers.zookeeper], "--clients 4 --rate 1000", "zk"))["p99_ms"])
 
     seen["zookeeper alone"], before = p99_ms(), servers.elections()
-    with busy_cores():
+    with faults.busy_cores():
         seen["zookeeper busy"] = p99_ms()
     benchmark = ["redis-benchmark", *client_flags(servers.addresses[0], servers.credentials), "-t", "set,get", "-d", "100", "-n", "20000", "-l", "-q"]
     with running(["timeout", str(servers.options.seconds + 5), *benchmark], Path(os.devnull)):
@@ -188,7 +175,7 @@ def measure_chain(servers: Servers, seen: Results) -> None:
 
 
 def check_chain(servers: Servers) -> None:
-    if servers.cluster and [servers.cluster.address("redis", it) for it in servers.cluster.chain()] != servers.addresses:
+    if servers.cluster and [production.address(it, "redis") for it in production.chain(servers.cluster)] != servers.addresses:
         sys.exit("compare: the chain changed during the measurement")
 
 

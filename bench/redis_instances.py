@@ -1,30 +1,31 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Measures named Redis instances on one machine, and prints two Markdown tables: their costs, and their growth with the number of nodes.
 
-    target/interop-venv/bin/python bench/redis_instances.py --quorate target/release/quorate
+    bench/redis_instances.py --quorate target/release/quorate
 
 Nodes that share a machine's cores cannot show a speed-up, so growth is measured in writes for each CPU second of the busiest node.
 A node's CPU time and memory include those of its Redis processes. The nodes use no TLS, and every write is synced on three of them.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import statistics
 import subprocess
-import sys
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/redis"))
-from instance_capacity import MB, NAME, capped_nodes, create_largest, fill, shards_for
-from instance_cluster import connect, tag_of
-from layout import Layout
+from tests.harness import MIB, Nodes, verdict
+from tests.limits.caps import MB, resident_bytes, sampling
+from tests.redis.capacity import NAME, create_largest, fill, shards_for
+from tests.redis.chains import from_url, has_distinct_primaries, settled, start_chain, tag_of, wait_for_chain
 
-# Importing `instance_capacity` has put the floods on the path.
-from flood import process_tree  # isort: skip
+from . import setups
 
 CLIENTS, KEYS, VALUE_BYTES, IDLE_INSTANCES = 48, 10_000, 100, 8
 PIPELINES = (1, 32)
@@ -32,51 +33,63 @@ LOADS = {"SET": "--pipeline 1", "SET, pipelines of 32": "--pipeline 32", "GET": 
 Row = list[str]
 
 
-def processes(layout: Layout, node: int) -> list[int]:
-    return list(process_tree(layout.nodes.pid(node)))
+@contextlib.contextmanager
+def capped_nodes(binary: str, count: int, memory_bytes: int) -> Iterator[Nodes]:
+    """They serve only ZooKeeper and Redis, which decides Redis' share."""
+    with setups.by_hand(binary, count - 3, config={"segment_bytes": MIB}, on_disk=True) as cluster:
+        for node in cluster:
+            node.configure({"members": setups.members(node, "member", "admin", "zookeeper"), "redis.listen": node.address("redis")})
+            node.wrapper = ["prlimit", f"--data={memory_bytes}", "--core=0"]
+        cluster.start()
+        cluster.wait_until_healthy()
+        yield cluster
 
 
-def cpu_seconds(layout: Layout) -> list[float]:
+def url_at_primary(cluster: Nodes, url: str, shard: Any) -> str:
+    return f"{url.rpartition('@')[0]}@{cluster[shard['primary']].address('redis')}"
+
+
+def cpu_seconds(cluster: Nodes) -> list[float]:
     """Reads the clocks of `clock_getcpuclockid`, because the ticks in /proc are too coarse for an idle process."""
-    return [sum(time.clock_gettime(~pid << 3 | 2) for pid in processes(layout, i)) for i in layout.ids]
+    return [sum(time.clock_gettime(~pid << 3 | 2) for pid in node.pids()) for node in cluster]
 
 
-def private_mib(layout: Layout) -> float:
+def private_mib(cluster: Nodes) -> float:
     """The memory of all nodes that no other process shares."""
-    lines = [line for i in layout.ids for pid in processes(layout, i) for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()]
+    lines = [line for node in cluster for pid in node.pids() for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()]
     return sum(int(line.split()[1]) for line in lines if line.startswith("Private_")) / 1024
 
 
-def idle(layout: Layout, seconds: float) -> tuple[float, float]:
+def idle(cluster: Nodes, seconds: float) -> tuple[float, float]:
     """The private MiB of all nodes, and the percentage of a core that they use."""
     time.sleep(3)
-    before, began = sum(cpu_seconds(layout)), time.monotonic()
+    before, began = sum(cpu_seconds(cluster)), time.monotonic()
     time.sleep(seconds)
-    return private_mib(layout), 100 * (sum(cpu_seconds(layout)) - before) / (time.monotonic() - began)
+    return private_mib(cluster), 100 * (sum(cpu_seconds(cluster)) - before) / (time.monotonic() - began)
 
 
-def rate(layout: Layout, url: str, flags: str, seconds: int) -> float:
+def rate(cluster: Nodes, url: str, flags: str, seconds: int) -> float:
     login = urlsplit(url)
     environment = {**os.environ, **({"QUORATE_REDIS_USER": str(login.username), "REDISCLI_AUTH": login.password} if login.password else {})}
     flags += f" --servers {login.hostname}:{login.port} --clients {CLIENTS} --keys {KEYS} --seconds {seconds} --warmup 0 --json"
-    result = json.loads(subprocess.check_output([layout.nodes.binary, "bench", "redis", *flags.split()], env=environment).splitlines()[-1])
+    result = json.loads(subprocess.check_output([cluster.binary, "bench", "redis", *flags.split()], env=environment).splitlines()[-1])
     assert not result["errors"], result
     return float(result["operations_per_second"])
 
 
-def measure_idle(layout: Layout, seconds: float) -> list[Row]:
-    instances, first_writes = layout.instances(), []
-    before = idle(layout, seconds)
+def measure_idle(cluster: Nodes, seconds: float) -> list[Row]:
+    first_writes = []
+    before = idle(cluster, seconds)
     for number in range(IDLE_INSTANCES):
         began = time.monotonic()
-        with connect(instances.create(f"idle{number}", "--maxmemory", "8M")["url"]) as client:
+        with from_url(cluster.admin.json(f"redis create idle{number} --maxmemory 8M")["url"]) as client:
             assert client.set("first", 1)
         first_writes.append(time.monotonic() - began)
     for number in range(IDLE_INSTANCES):
-        instances.settled(f"idle{number}")
-    mib, percent = ((now - then) / (3 * IDLE_INSTANCES) for now, then in zip(idle(layout, seconds), before, strict=True))
+        settled(cluster, f"idle{number}")
+    mib, percent = ((now - then) / (3 * IDLE_INSTANCES) for now, then in zip(idle(cluster, seconds), before, strict=True))
     for number in range(IDLE_INSTANCES):
-        instances.quorate("redis", "delete", f"idle{number}")
+        cluster.quorate(f"redis delete idle{number}")
     return [
         ["an idle replica: private memory, with its node's growth", f"{mib:.1f} MiB"],
         ["an idle replica: CPU time, with its node's growth", f"{percent:.2f}% of a core"],
@@ -87,27 +100,25 @@ def measure_idle(layout: Layout, seconds: float) -> list[Row]:
 def measure_costs(options: argparse.Namespace) -> list[Row]:
     """Each load runs at its instance's head. The three cases take turns, and the rates are medians."""
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)
-    with capped_nodes(options.quorate, 3, 4_000 * MB) as layout:
-        instances = layout.instances()
-        assert layout.client(1).ping()
-        layout.wait_for_chain(lambda chain: len(chain) == 3)
-        rows = measure_idle(layout, 4 * options.seconds)
+    with capped_nodes(options.quorate, 3, 4_000 * MB) as cluster:
+        start_chain(cluster)
+        rows = measure_idle(cluster, 4 * options.seconds)
 
         def run(case: str, url: str) -> None:
-            rate(layout, url, "--fill --reads 100", 1)
+            rate(cluster, url, "--fill --reads 100", 1)
             for load, flags in LOADS.items():
-                rates[load, case].append(rate(layout, url, flags, options.seconds))
+                rates[load, case].append(rate(cluster, url, flags, options.seconds))
 
         def default() -> str:
-            return f"redis://{layout.redis_address(next(it for it in layout.status(1)['views'] if it['name'] == 'redis')['serving'][0])}"
+            return f"redis://{wait_for_chain(cluster)[0].address('redis')}"
 
         for _ in range(options.rounds):
             run("alone", default())
-            url = instances.create("named", "--maxmemory", "64M")["url"]
-            instances.settled("named")
+            url = cluster.admin.json("redis create named --maxmemory 64M")["url"]
+            settled(cluster, "named")
             run("beside", default())
-            run("named", layout.url_at(url, instances.settled("named")["shards"][0]["primary"]))
-            instances.quorate("redis", "delete", "named")
+            run("named", url_at_primary(cluster, url, settled(cluster, "named")["shards"][0]))
+            cluster.quorate("redis delete named")
     for case, base, text in (("named", "alone", "a named instance against `default`"), ("beside", "alone", "`default` with an idle instance against without")):
         for load in LOADS:
             measured, compared = statistics.median(rates[load, case]), statistics.median(rates[load, base])
@@ -115,30 +126,32 @@ def measure_costs(options: argparse.Namespace) -> list[Row]:
     return rows
 
 
-def write(layout: Layout, url: str, shards: list[Any], pipeline: int, writes: int) -> tuple[float, float]:
+def write(cluster: Nodes, url: str, shards: list[Any], pipeline: int, writes: int) -> tuple[float, float]:
     """Writes as cluster clients do, to each shard at its primary. Returns the writes per second, and per CPU second of the busiest node."""
     each = max(1, writes // (CLIENTS * pipeline)) * CLIENTS * pipeline // len(shards)
     flags = f"-q -c {CLIENTS // len(shards)} -P {pipeline} -r {KEYS // len(shards)} -n {each}".split()
-    before, began = cpu_seconds(layout), time.monotonic()
-    commands = [["redis-benchmark", "-u", layout.url_at(url, it["primary"]), *flags, "SET", f"{tag_of(it)}__rand_int__", "x" * VALUE_BYTES] for it in shards]
+    before, began = cpu_seconds(cluster), time.monotonic()
+    commands = [["redis-benchmark", "-u", url_at_primary(cluster, url, it), *flags, "SET", f"{tag_of(it)}__rand_int__", "x" * VALUE_BYTES] for it in shards]
     loads = [subprocess.Popen(["timeout", "300", *it], stdout=subprocess.DEVNULL) for it in commands]
     assert not any([load.wait() for load in loads]), "the load failed"  # noqa: C419 (every load must end)
-    seconds, busiest = time.monotonic() - began, max(now - then for now, then in zip(cpu_seconds(layout), before, strict=True))
+    seconds, busiest = time.monotonic() - began, max(now - then for now, then in zip(cpu_seconds(cluster), before, strict=True))
     return each * len(shards) / seconds, each * len(shards) / busiest
 
 
 def measure_growth(options: argparse.Namespace, nodes: int) -> list[float]:
     """The keys, the fullest node's MB, and both rates for each depth of pipelines."""
-    with capped_nodes(options.quorate, nodes, options.megabytes * MB) as layout:
-        url, rates = create_largest(layout, options.megabytes * MB), list[float]()
-        shards = layout.instances().settled(NAME, lambda it: len({shard["primary"] for shard in it["shards"]}) == len(it["shards"]))["shards"]
+    with capped_nodes(options.quorate, nodes, options.megabytes * MB) as cluster:
+        create_largest(cluster, options.megabytes * MB)
+        url, rates = cluster.quorate(f"redis url {NAME}").strip(), list[float]()
+        shards = settled(cluster, NAME, has_distinct_primaries)["shards"]
         for pipeline in PIPELINES:
-            trial, _ = write(layout, url, shards, pipeline, 50 * CLIENTS * pipeline)
-            rates += write(layout, url, shards, pipeline, int(trial * 3 * options.seconds))
+            trial, _ = write(cluster, url, shards, pipeline, 50 * CLIENTS * pipeline)
+            rates += write(cluster, url, shards, pipeline, int(trial * 3 * options.seconds))
         for shard in shards:
-            connect(layout.url_at(url, shard["primary"])).flushall()
-        capacity = fill(layout, url, options.value_bytes)
-    return [capacity.keys, capacity.peak_bytes / MB, *rates]
+            from_url(url_at_primary(cluster, url, shard)).flushall()
+        with sampling(lambda: max(map(resident_bytes, cluster))) as resident:
+            keys = fill(cluster, options.value_bytes, username=urlsplit(url).username, password=urlsplit(url).password)
+    return [keys, max(resident) / MB, *rates]
 
 
 def print_table(header: Row, rows: list[Row]) -> None:
@@ -167,4 +180,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with verdict.judged():
+        main()

@@ -6,7 +6,7 @@ import statistics
 from collections.abc import Sequence
 from pathlib import Path
 
-import report
+from . import report
 
 Rounds = list[dict[str, float]]
 

@@ -4,8 +4,8 @@ import os
 import platform
 import statistics
 
-import jvm
-import limits
+from . import jvm
+from . import limits
 
 OURS = "quorate"
 TITLES = {"zookeeper": "Apache ZooKeeper", "etcd": "etcd"}

@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from systems import Running
+from .systems import Running
 
 ROOT = Path(__file__).resolve().parents[1]
 DEBIAN_ZOOKEEPER = "/usr/share/java/zookeeper.jar"

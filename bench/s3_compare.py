@@ -7,12 +7,10 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-import production
-import report
-import s3_systems
-from hdfs_systems import MIB, memory_mib
-from headline_rows import FEW_OBJECTS
-from s3_systems import LARGE_MB
+from . import production, report, s3_systems
+from .hdfs_systems import MIB, memory_mib
+from .headline_rows import FEW_OBJECTS
+from .s3_systems import LARGE_MB
 
 RIVALS = ["MinIO", "Garage", "SeaweedFS"]
 ROWS = {

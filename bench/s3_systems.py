@@ -10,16 +10,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import production
-import systems
-from credentials import PLAIN, Credentials
-from generators import CURL, MB, Load, Sample, Target, run, timed
+from tests.harness import TARGET, Cluster, wait_until
 
-# Importing `production` has put these on the path.
-# isort: split
-from cluster import wait_until
-from rivals import PROGRAMS, exported
+from . import production, systems
+from .credentials import PLAIN, Credentials, exported, s3_key
+from .generators import CURL, MB, Load, Sample, Target, run, timed
 
+PROGRAMS = TARGET / "s3-rivals"
 BUCKET = "quorate-bench"
 LARGE_MB = 64
 SMALL = "s3 --clients 16 --keys 300"
@@ -46,7 +43,7 @@ class Store(Target):
                 print(error, file=sys.stderr)
                 return False
 
-        wait_until(f"the first objects of {self.version}", is_filled, 120, 1)
+        wait_until(f"the first objects of {self.version}", is_filled)
         return {"put": self.quorate_bench(generator, SMALL), "get": self.quorate_bench(generator, f"{SMALL} --reads 100")}
 
     @contextlib.contextmanager
@@ -73,9 +70,10 @@ class Store(Target):
         return timed(self.pids, send, 20)
 
 
-def of(cluster: production.Cluster) -> Store:
+def of(cluster: Cluster) -> Store:
     """The leader comes last, so a single client has the common case: a node that does not lead."""
-    return Store([cluster.address("s3", it) for it in reversed(cluster.leader_first("s3"))], cluster.pids(), cluster.credentials, cluster.version())
+    addresses = [production.address(it, "s3") for it in reversed(production.leader_first(cluster, "s3"))]
+    return Store(addresses, production.pids(cluster), production.credentials(cluster), production.version(cluster))
 
 
 def script(options: argparse.Namespace, name: str) -> list[str]:
@@ -99,6 +97,6 @@ def rival(options: argparse.Namespace, name: str) -> Iterator[Store]:
             variables = exported(Path(place, "env"))
             addresses = [url.partition("://")[2] for url in variables["S3_ENDPOINTS"].split()]
             pids = [int(line.split()[0]) for line in Path(place, "pids").read_text().splitlines()]
-            yield Store(addresses, pids, Credentials(folder, production.s3_key(Path(place, "env"))), install(options, name), variables)
+            yield Store(addresses, pids, Credentials(folder, s3_key(Path(place, "env"))), install(options, name), variables)
         finally:
             run(*script(options, name), "stop", place)

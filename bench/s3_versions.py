@@ -1,25 +1,20 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """What versioning, a policy and a long history cost. Each load goes in turn to a plain bucket and to one that has them, on three voters with TLS.
 
     s3_versions.py target/release/quorate [--rounds 5] [--markers 1000000] [CASE...]
 """
 
 import argparse
-import http.client
 import json
 import statistics
-import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import NamedTuple
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/s3"))
-from versioning import connect
+from tests.harness import Nodes, verdict
 
-# isort: split
-import namespaces
-from secure_cluster import HOST, S3, Proof, SecureCluster
+from . import setups
 
 LISTED = 1_000
 OLD_VERSIONS = 100
@@ -44,11 +39,11 @@ def summary(ratios: list[float]) -> str:
 
 
 class Bench:
-    def __init__(self, cluster: SecureCluster, options: argparse.Namespace) -> None:
-        self.cluster, self.options = cluster, options
-        self.user = cluster.add("bench", "s3")
-        self.client = connect(self.user, S3)
-        self.pids = list(cluster.pids().values())
+    def __init__(self, cluster: Nodes, options: argparse.Namespace) -> None:
+        self.options = options
+        self.user = cluster.add_user("bench", "s3")
+        self.client = self.user.s3(signature_version="s3v4")
+        self.pids = [node.pid for node in cluster]
 
     def create(self, bucket: str, is_versioned: bool) -> None:
         self.client.create_bucket(Bucket=bucket)
@@ -57,7 +52,7 @@ class Bench:
 
     def load(self, bucket: str, words: str) -> Cost:
         options = f"--json --clients 16 --pids {','.join(map(str, self.pids))} --bucket {bucket} --keys {LISTED}"
-        report = json.loads(self.cluster.shell(self.user, f". {self.user}/s3.env; quorate bench s3 {options} {words}"))
+        report = json.loads(self.user.quorate(f"bench s3 {options} {words}"))
         assert report["errors"] == 0, report
         return Cost(1 / report["operations_per_second"], report["servers_cpu_seconds"] / report["operations"])
 
@@ -91,12 +86,11 @@ class Bench:
 
     def listing(self, bucket: str) -> Cost:
         """The reply is not parsed, which would take longer than the listing."""
-        url = self.client.generate_presigned_url("list_objects_v2", Params={"Bucket": bucket}).split(f"{HOST}:{S3}")[1]
-        connection: http.client.HTTPSConnection = self.cluster.connect(Proof(), S3)
+        url = self.client.generate_presigned_url("list_objects_v2", Params={"Bucket": bucket}).split(self.user.address("s3"))[1]
+        connection = self.user.but(certificate=None, token="").http("s3")
         started, cpu_before, count = time.monotonic(), self.cpu_seconds(), 0
         while time.monotonic() - started < self.options.seconds:
-            connection.request("GET", url)
-            assert connection.getresponse().read().count(b"<Key>") == LISTED
+            assert connection.request("GET", url).body.count(b"<Key>") == LISTED
             count += 1
         connection.close()
         return Cost((time.monotonic() - started) / count, (self.cpu_seconds() - cpu_before) / count)
@@ -131,8 +125,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--markers", type=int, default=1_000_000)
     options = parser.parse_args()
-    namespaces.enter()
-    with SecureCluster(options.quorate) as cluster:
+    with setups.namespaces(), setups.up(options.quorate, flags="--secure", on_disk=False) as cluster:
         bench = Bench(cluster, options)
         print("| compared with a plain bucket | time | the voters' CPU time |\n| --- | --: | --: |")
         for case in options.cases:
@@ -140,4 +133,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with verdict.judged():
+        main()

@@ -7,8 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-import report
-import rows
+from . import report, rows
 
 # Figures by system, row and name.
 Round = dict[str, dict[str, dict[str, float]]]

@@ -5,30 +5,20 @@ the rivals, with TLS and authentication; production.py starts their counterpart.
 """
 
 import contextlib
-import json
 import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import jvm
-from credentials import PLAIN, Credentials
+from tests.harness import MIB, processes
+from tests.harness.network import is_free
 
-PORT_BASES = (2181, 2379, 8080, 7400)
-
-
-def is_free(port):
-    with socket.socket() as probe:
-        try:
-            probe.bind(("127.0.0.1", port))
-            return True
-        except OSError:
-            return False
+from . import jvm
+from .credentials import PLAIN, Credentials
 
 
 def free(spans, start):
@@ -75,20 +65,11 @@ class Running:
         return time.monotonic() - began
 
     def cpu_seconds(self):
-        ticks = 0
-        for pid in self.pids():
-            with open("/proc/%d/stat" % pid) as stat:
-                fields = stat.read().rsplit(") ", 1)[1].split()
-            ticks += int(fields[11]) + int(fields[12])
-        return ticks / os.sysconf("SC_CLK_TCK")
+        return sum(map(processes.cpu_seconds, self.pids()))
 
     def resident_mib(self):
         """The resident memory of the largest server."""
-        pages = []
-        for pid in self.pids():
-            with open("/proc/%d/statm" % pid) as statm:
-                pages.append(int(statm.read().split()[1]))
-        return max(pages) * os.sysconf("SC_PAGE_SIZE") / 2**20
+        return max(map(processes.memory_bytes, self.pids())) / MIB
 
 
 def first_write(system, hosts, credentials=PLAIN):
@@ -106,61 +87,17 @@ def first_write(system, hosts, credentials=PLAIN):
 
 
 class System:
-    """Started in a folder of its own, which is removed afterwards."""
-
     credentials = PLAIN
 
     @contextlib.contextmanager
     def running(self):
-        shutil.rmtree(self.folder, ignore_errors=True)
-        self.choose_ports()
-        try:
-            self.start()
+        with self.started():
             hosts = self.hosts()
             first_write(self, hosts, self.credentials)
             yield Running(self, hosts)
-        finally:
-            self.halt()
-            shutil.rmtree(self.folder, ignore_errors=True)
 
     def warm_up(self, load):
         pass
-
-
-class Quorate(System):
-    """`quorate up`, without TLS or users."""
-
-    name = "quorate"
-    FIRST_PORTS = {"zk": 2181, "kv": 2379}
-
-    def __init__(self, binary, folder, service):
-        self.binary, self.folder, self.service, self.up = binary, os.path.join(folder, "quorate"), service, None
-
-    def version(self):
-        return subprocess.run([self.binary, "--version"], capture_output=True, text=True).stdout.strip()
-
-    def choose_ports(self):
-        self.offset = free([range(base, base + 3) for base in PORT_BASES], 15000)
-
-    def hosts(self):
-        return ",".join("127.0.0.1:%d" % (self.FIRST_PORTS[self.service] + i + self.offset) for i in range(3))
-
-    def start(self):
-        command = [self.binary, "up", "--dir", self.folder, "--port-offset", str(self.offset)]
-        self.up = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-
-    def halt(self):
-        if self.up:
-            self.up.send_signal(signal.SIGINT)
-            self.up.wait(timeout=60)
-            self.up = None
-
-    def nodes(self):
-        with open(os.path.join(self.folder, "cluster.json")) as file:
-            return json.load(file)["nodes"]
-
-    def pids(self):
-        return [node["pid"] for node in self.nodes()]
 
 
 class Scripted(System):
@@ -173,8 +110,15 @@ class Scripted(System):
             raise SystemExit("compare: no %s; --rivals names its folder" % self.script)
         self.credentials = Credentials.for_rival(Path(folder, self.name + "-tls"))
 
-    def choose_ports(self):
+    @contextlib.contextmanager
+    def started(self):
         self.base = free([range(0, 40)], 25000)
+        try:
+            self.start()
+            yield
+        finally:
+            self.halt()
+            shutil.rmtree(self.folder, ignore_errors=True)
 
     def ask(self, verb, *words):
         return subprocess.run([self.script, verb, self.folder, *words], capture_output=True, text=True, timeout=120).stdout.strip()

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Measures what the groups' threads cost, and how evenly they share a node's work.
 
 The first table compares write rates with those of an older build, in alternating rounds on three nodes.
@@ -14,8 +14,9 @@ import time
 from collections import Counter
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop/harness"))
-from cluster import QuorateCluster
+from tests.harness import Nodes, verdict
+
+from . import setups
 
 LOADS = {
     "ZooKeeper write, 1 client": "zk --clients 1",
@@ -27,19 +28,17 @@ LOADS = {
 TOGETHER = ["zk --clients 100", "kv --clients 100", "s3 --clients 30"]
 
 
-def start(generator: str, cluster: QuorateCluster, load: str, seconds: int) -> subprocess.Popen[bytes]:
-    flags = f"bench {load} --cluster {cluster.data} --seconds {seconds} --warmup 1 --json"
-    with_keys = ["sh", "-c", '. "$0" && exec "$@"', f"{cluster.data}/s3.env"]
-    return subprocess.Popen([*with_keys, generator, *flags.split()], stdout=subprocess.PIPE)
+def start(generator: str, cluster: Nodes, load: str, seconds: int) -> subprocess.Popen[str]:
+    return cluster.admin.spawn(f"{Path(generator).absolute()} bench {load} --seconds {seconds} --warmup 1 --json", stderr=None)
 
 
-def finish(load: subprocess.Popen[bytes], seconds: int) -> float:
+def finish(load: subprocess.Popen[str], seconds: int) -> float:
     """Operations per second."""
     return float(json.loads(load.communicate(timeout=seconds + 60)[0])["operations"] / seconds)
 
 
 def rates(options: argparse.Namespace, binary: str) -> list[float]:
-    with QuorateCluster(binary) as cluster:
+    with setups.up(binary) as cluster:
         return [finish(start(options.quorate, cluster, load, options.seconds), options.seconds) for load in LOADS.values()]
 
 
@@ -50,12 +49,12 @@ def cpu_ns(pid: int) -> Counter[str]:
 
 
 def shares(options: argparse.Namespace) -> Counter[str]:
-    with QuorateCluster(options.quorate) as cluster:
+    with setups.up(options.quorate) as cluster:
         loads = [start(options.quorate, cluster, load, 3 + 2 * options.seconds) for load in TOGETHER]
         time.sleep(3)
-        before = {node: cpu_ns(cluster.pid(node)) for node in cluster.ids}
+        before = {node: cpu_ns(node.pid) for node in cluster}
         time.sleep(2 * options.seconds)
-        used = [cpu_ns(cluster.pid(node)) - before[node] for node in before]
+        used = [cpu_ns(node.pid) - before[node] for node in before]
         if not all(finish(load, 3 + 2 * options.seconds) for load in loads):
             sys.exit("a load has done nothing")
         return max(used, key=Counter.total)
@@ -81,4 +80,6 @@ def main() -> None:
         print(f"| {name.rpartition(' ')[0]} | {time_ns / used.total():.0%} |")
 
 
-main()
+if __name__ == "__main__":
+    with verdict.judged():
+        main()

@@ -1,3 +1,4 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
 """Measures how a cluster scales with its workers, as in Figure 3 of the GFS paper.
 
     bench/workers.py --quorate target/release/quorate --out docs/performance
@@ -8,25 +9,25 @@ Writes `workers.json` and `workers.svg`.
 """
 
 import argparse
-import http.client
 import json
 import os
 import random
 import subprocess
-import sys
 import time
 import urllib.parse
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "interop" / "files"))
-from file_cluster import MIB, FileNodes, QuorateCluster, WebHdfs, namespaces, wait_until
-from nodes import ADMIN
-from workers_plot import plot
+from tests.harness import MIB, Nodes, eventually, run, verdict
+from tests.harness.http import Http, Reply
+from tests.harness.network import Host
 
-VOTERS = [1, 2, 3]
+from . import setups
+from .guests import cpu_seconds
+from .production import wait_for_replicas
+from .workers_plot import plot
+
 CHUNK_BYTES = MIB
 # Each worker holds this many replicas of chunks before the measurements.
 CHUNKS_PER_WORKER = 48
@@ -35,63 +36,53 @@ TASKS, TASK_S = 64, 2
 RECORD_BYTES = 64 << 10
 # The share of a full Ethernet frame that is payload of TCP.
 PAYLOAD = 1448 / 1514
+# Without TLS, the admin port listens only on its host's loopback.
+ADMIN = "127.0.0.1:8080"
+CONFIG = {"segment_bytes": 4 * MIB, "log_reserve_bytes": MIB, "budget.nodes_per_host": 20,
+          "files.allow_anonymous": True, "files.chunk_bytes": CHUNK_BYTES, "files.dead_after_ms": 5000}
 
 
-class CappedNodes(FileNodes):
-    """Each node is a host of `network`."""
+def move_to_hosts(cluster: Nodes) -> None:
+    for node in cluster:
+        node.host, node.port_offset = Host.create(f"10.77.0.{node.id}"), 0
+        cluster.cleanup.callback(node.host.remove)
+    for node in cluster:
+        members = [it | {"admin": ADMIN} for it in setups.members(node, "member", "zookeeper", "etcd")]
+        node.configure({"members": members, "files.listen": node.address("webhdfs"), "files.chunkserver": node.is_worker, "jobs.slots": int(node.is_worker)})
 
-    def __init__(self, binary: str, workers: int, network: namespaces.Network) -> None:
-        super().__init__(binary, len(VOTERS), workers, f"allow_anonymous = true\nchunk_bytes = {CHUNK_BYTES}\ndead_after_ms = 5000")
-        self.network = network
-        self.keys += "\n[budget]\nnodes_per_host = 20"
-        self.per_member = lambda i: "worker = true\n" * (i in self.chunkservers)
-        self.wraps = {i: ["ip", "netns", "exec", f"host{i}"] for i in self.ids}
 
-    def address(self, base: int, i: int) -> str:
-        return f"{self.network.address(i)}:{base}"
+def start(cluster: Nodes) -> None:
+    for node in cluster:
+        if not node.is_running:
+            node.spawn()
+    for node in cluster:
+        with node.host.enter():
+            eventually(lambda: cluster.admin.request("GET", "/health", at=ADMIN).ok())
+    wait_for_replicas(cluster)
 
-    def admin(self, i: int) -> str:
-        return f"127.0.0.1:{ADMIN}"
 
-    def write_config(self, i: int, members: list[int], join: bool = False) -> None:
-        super().write_config(i, sorted({*VOTERS, i}), join)
-        with open(self.config(i), "a") as config:
-            config.write(f"\n[jobs]\nslots = {int(i in self.chunkservers)}\n")
-
-    def wait_serving(self, ids: list[int], seconds: float = 60) -> None:
-        def serves(i: int) -> bool:
-            with self.network.at(i):
-                return subprocess.run(["curl", "-sfo", "/dev/null", f"http://{self.admin(i)}/health"], check=False).returncode == 0
-
-        wait_until("all nodes serving", lambda: all(map(serves, ids)), seconds)
-
-    def cap(self, mbit: int | None) -> None:
-        for i in self.ids:
-            for place, device in (([], f"cable{i}"), (["-n", f"host{i}"], "eth0")):
-                bucket = ["tbf", "rate", f"{mbit}mbit", "burst", "64k", "latency", "100ms"] if mbit else ["pfifo"]
-                subprocess.run(["tc", *place, "qdisc", "replace", "dev", device, "root", *bucket], check=True)
+def cap(cluster: Nodes, mbit: int) -> None:
+    for node in cluster:
+        for place, device in (([], node.host.name), (["-n", node.host.name], "eth0")):
+            run("tc", *place, "qdisc", "replace", "dev", device, "root", "tbf", "rate", f"{mbit}mbit", "burst", "64k", "latency", "100ms")
 
 
 class Client:
     """Asks a voter, and follows its redirect, as Hadoop's clients do."""
 
-    def __init__(self, nodes: CappedNodes) -> None:
-        self.voter = nodes.webhdfs(random.choice(VOTERS))
-        self.connections: dict[str, http.client.HTTPConnection] = {}
+    def __init__(self, cluster: Nodes) -> None:
+        self.voter = random.choice(cluster.voters).address("webhdfs")
+        self.connections: dict[str, Http] = {}
 
-    def request(self, method: str, address: str, target: str, body: bytes | None) -> http.client.HTTPResponse:
-        connection = self.connections.setdefault(address, http.client.HTTPConnection(address, timeout=120))
-        connection.request(method, target, body)
-        return connection.getresponse()
+    def request(self, method: str, address: str, target: str, body: bytes | None) -> Reply:
+        return self.connections.setdefault(address, Http(address, timeout=120)).request(method, target, body)
 
     def transfer(self, method: str, target: str, body: bytes | None = None) -> int:
         redirect = self.request(method, self.voter, f"/webhdfs/v1{target}&user.name=test", None)
-        redirect.read()
         to = urllib.parse.urlsplit(redirect.headers["Location"])
         reply = self.request(method, to.netloc, f"{to.path}?{to.query}", body)
-        content = reply.read()
-        assert reply.status < 300 or reply.status == 503, content
-        return len(body or content) if reply.status < 300 else 0
+        assert reply.status < 300 or reply.status == 503, reply.body
+        return len(body or reply.body) if reply.status < 300 else 0
 
 
 def total_rate(clients: int, seconds: float, make_step: Callable[[int], Callable[[], int]]) -> float:
@@ -110,92 +101,92 @@ def total_rate(clients: int, seconds: float, make_step: Callable[[int], Callable
         return sum(pool.map(run, range(clients))) / seconds / 1e6
 
 
-def repair_seconds(nodes: CappedNodes) -> tuple[float, int]:
+def moment_of(condition: Callable[[], bool]) -> float:
+    """Polls at a steady pace, because the growing pauses of `wait_until` would distort a measurement."""
+    end = time.monotonic() + 300
+    while not condition():
+        assert time.monotonic() < end, "the repair does not begin or end"
+        time.sleep(0.05)
+    return time.monotonic()
+
+
+def repair_seconds(cluster: Nodes) -> tuple[float, int]:
     """Kills the worker whose chunks are nearest to the intended number. Times the repair from the moment it counts as dead."""
-    victim = min(nodes.chunkservers, key=lambda i: abs(len(nodes.chunk_files(i)) - CHUNKS_PER_WORKER))
-    chunks, voter = len(nodes.chunk_files(victim)), nodes.client(1)
-    nodes.kill(victim)
+    chunks = {node: len(list(node.data_dir.glob("files/chunks/*.chunk"))) for node in cluster.workers}
+    victim, voter = min(chunks, key=lambda node: abs(chunks[node] - CHUNKS_PER_WORKER)), cluster.admin.webhdfs(1)
+    victim.kill()
 
     def is_dead() -> bool:
         health = voter.ask("GETHEALTH")
         return health["underReplicated"] > 0 and any(it["state"] == "dead" for it in health["servers"])
 
-    wait_until("the worker's death", is_dead, 60, 0.05)
-    began = time.monotonic()
-    wait_until("the repair", lambda: not voter.ask("GETHEALTH")["underReplicated"], 300, 0.1)
-    seconds = time.monotonic() - began
-    nodes.start_all([victim])
-    return seconds, chunks
+    began = moment_of(is_dead)
+    seconds = moment_of(lambda: not voter.ask("GETHEALTH")["underReplicated"]) - began
+    start(cluster)
+    return seconds, chunks[victim]
 
 
-def job_seconds(nodes: CappedNodes) -> float:
+def job_seconds(cluster: Nodes) -> float:
     for task in range(TASKS):
-        nodes.client(nodes.chunkservers[task % len(nodes.chunkservers)]).put(f"/tasks/{task}", b"line\n")
-    places = ["--admin", nodes.admin(1), "--servers", nodes.webhdfs(1), "--input", "/tasks", "--output", "/waited"]
+        cluster.admin.webhdfs(cluster.workers[task % len(cluster.workers)]).put(f"/tasks/{task}", b"line\n")
+    places = f"--admin {ADMIN} --servers {cluster[1].address('webhdfs')} --input /tasks --output /waited"
     began = time.monotonic()
-    with nodes.network.at(1):
-        nodes.quorate("mr", "run", "--mapper", f"sh -c 'sleep {TASK_S}; cat'", "--reduces", "0", "--split-size", "5", "--no-backups", *places, timeout=600)
+    with cluster[1].host.enter():
+        run(cluster.binary, "mr", "run", "--mapper", f"sh -c 'sleep {TASK_S}; cat'", "--reduces", 0, "--split-size", 5, "--no-backups", *places.split())
     return time.monotonic() - began
 
 
-def measure(args: argparse.Namespace, workers: int, network: namespaces.Network) -> dict[str, float]:
+def measure(args: argparse.Namespace, workers: int) -> dict[str, float]:
     data, files, readers = os.urandom(CHUNK_BYTES), workers * CHUNKS_PER_WORKER // 3, workers * READERS_PER_WORKER
 
     def reader(_: int) -> Callable[[], int]:
-        client = Client(nodes)
+        client = Client(cluster)
         return lambda: client.transfer("GET", f"/data/{random.randrange(files)}?op=OPEN")
 
     def writer(number: int) -> Callable[[], int]:
-        client = Client(nodes)
+        client = Client(cluster)
         return lambda: client.transfer("PUT", f"/written/{number}/{random.getrandbits(48)}?op=CREATE", data)
 
     def appender(number: int) -> Callable[[], int]:
-        client = WebHdfs(nodes.webhdfs(nodes.chunkservers[number]))
+        client = cluster.admin.webhdfs(cluster.workers[number])
         return lambda: len(client.call("POST", "/records", "RECORDAPPEND", data[:RECORD_BYTES])) and RECORD_BYTES
 
-    with CappedNodes(args.quorate, workers, network) as nodes:
-        nodes.cap(None)
-        nodes.start_all()
-        nodes.client().put("/records", b"")
-        nodes.wait_healthy()
+    with setups.by_hand(args.quorate, workers, config=CONFIG) as cluster:
+        move_to_hosts(cluster)
+        start(cluster)
+        cluster.admin.webhdfs().put("/records", b"")
         for number in range(files):
-            nodes.client(nodes.chunkservers[number % workers]).put(f"/data/{number}", data)
-        nodes.wait_healthy()
-        nodes.cap(args.mbit)
+            cluster.admin.webhdfs(cluster.workers[number % workers]).put(f"/data/{number}", data)
+        wait_for_replicas(cluster)
+        cap(cluster, args.mbit)
         link = args.mbit / 8 * PAYLOAD
         seen = {"workers": workers, "read_limit": workers * link, "write_limit": workers * link / 3, "append_limit": workers * link / 3}
         seen["read"] = total_rate(readers, args.seconds, reader)
-        seen["repair_s"], seen["repair_chunks"] = repair_seconds(nodes)
-        nodes.wait_healthy()
+        seen["repair_s"], seen["repair_chunks"] = repair_seconds(cluster)
         seen["write"] = total_rate(workers, args.seconds, writer)
         seen["append"] = total_rate(workers, args.seconds / 2, appender)
-        seen["job_s"] = job_seconds(nodes)
+        seen["job_s"] = job_seconds(cluster)
         return seen
-
-
-def cpu_seconds(pid: int) -> float:
-    return sum(int(it.read_text().split()[0]) for it in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 
 def beside_idle_workers(args: argparse.Namespace, workers: int) -> dict[str, float]:
     """Redis writes at a voter, and the cost of idle nodes once files and Redis have been used. Nothing is capped."""
-    with QuorateCluster(args.quorate, ports_for=3 + workers, more=["--workers", str(workers)]) as cluster:
-        nodes: dict[int, Any] = cluster.members()
-        WebHdfs(nodes[1]["webhdfs"]).put("/used", b"text")
-        command = ["redis-benchmark", "-p", nodes[1]["redis"].split(":")[1], "-t", "set", "-r", "10000", "--csv", "-n"]
+    with setups.up(args.quorate, workers=workers, on_disk=False) as cluster:
+        cluster.admin.webhdfs().put("/used", b"text")
+        command = ["redis-benchmark", "-p", str(cluster[1].port("redis")), "-t", "set", "-r", "10000", "--csv", "-n"]
         subprocess.run([*command, "20000"], check=True, capture_output=True, timeout=120)
         time.sleep(8)
-        before = {i: cpu_seconds(node["pid"]) for i, node in nodes.items()}
+        before = {node: cpu_seconds(node.pid) for node in cluster}
         time.sleep(args.seconds)
-        percent = {i: (cpu_seconds(node["pid"]) - before[i]) / args.seconds * 100 for i, node in nodes.items()}
-        status, idle = cluster.status(), [i for i in nodes if i not in VOTERS]
+        percent = {node: (cpu_seconds(node.pid) - before[node]) / args.seconds * 100 for node in cluster}
+        resident = [node.status()["resident_bytes"] for node in cluster.workers]
         rates = [float(subprocess.check_output([*command, "100000"], text=True, timeout=120).splitlines()[1].split(",")[1].strip('"')) for _ in range(3)]
         return {
             "workers": workers,
             "redis_sets": sorted(rates)[1],
-            "voter_cpu_percent": max(percent[i] for i in VOTERS),
-            "worker_cpu_percent": max((percent[i] for i in idle), default=0),
-            "worker_mib": max((status[i]["resident_bytes"] / MIB for i in idle), default=0),
+            "voter_cpu_percent": max(percent[node] for node in cluster.voters),
+            "worker_cpu_percent": max((percent[node] for node in cluster.workers), default=0),
+            "worker_mib": max(resident, default=0) / MIB,
         }
 
 
@@ -208,11 +199,9 @@ def main() -> None:
     parser.add_argument("--mbit", type=int, default=16, help="the cap of each node, in each direction")
     parser.add_argument("--seconds", type=float, default=15)
     args = parser.parse_args()
-    namespaces.enter()
-    network = namespaces.Network(range(1, len(VOTERS) + max(args.workers, default=0) + 1))
     results: dict[str, list[dict[str, float]]] = {"capped": [], "idle": []}
     for kind, workers in [("capped", n) for n in args.workers] + [("idle", n) for n in args.idle_workers]:
-        seen = measure(args, workers, network) if kind == "capped" else beside_idle_workers(args, workers)
+        seen = measure(args, workers) if kind == "capped" else beside_idle_workers(args, workers)
         results[kind].append({name: round(value, 2) for name, value in seen.items()})
         print(results[kind][-1], flush=True)
     if args.out:
@@ -221,4 +210,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with setups.namespaces(), verdict.judged():
+        main()

@@ -1,0 +1,150 @@
+#!/usr/bin/env -S sh -c 'exec "${0%/*}/run-python" "$0" "$@"'
+"""Counts user-space instructions per request and per microbenchmark with callgrind. The counts do not depend on machine speed.
+
+    bench/instructions                     counts, and compares with the committed baseline (warns from +10 % on)
+    bench/instructions --save              saves a new baseline
+    bench/instructions --loads put,get     selected loads, or microbenchmarks from crates/quorate/server/benches/hot.rs
+
+Valgrind slows the server about fifty times, so it batches requests as if saturated. Compare the counts only with each other.
+--out keeps each load's profile for callgrind_annotate.
+"""
+
+import argparse
+import json
+import os
+import re
+import shutil
+import subprocess
+import time
+
+from tests.harness import verdict
+
+from . import setups
+from .generators import run
+
+ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+BASELINE = os.path.join(ROOT, "docs/performance/instructions.json")
+WARN_ABOVE = 1.10
+LOADS = {
+    "set": ["zk", "--clients", "8", "--in-flight", "16"],
+    "get-data": ["zk", "--clients", "8", "--in-flight", "16", "--reads", "100"],
+    "put": ["kv", "--clients", "32"],
+    "get": ["kv", "--clients", "32", "--reads", "100"],
+    "get-serializable": ["kv", "--clients", "32", "--reads", "100", "--serializable"],
+}
+
+PARTS = ["http2-call", "tree-set", "store-put", "store-range"]
+PART_TIMES = 20_000
+
+
+def arguments():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", default=os.path.join(ROOT, "target/dist/quorate"), help="the binary (cargo build --profile dist)")
+    parser.add_argument("--loads", default=",".join([*PARTS, *LOADS]), help="which parts and loads, by name")
+    parser.add_argument("--seconds", type=int, default=5, help="how long each is counted (default 5)")
+    parser.add_argument("--out", help="where the profiles go (default: nowhere)")
+    parser.add_argument("--save", action="store_true", help="make this the baseline")
+    return parser.parse_args()
+
+
+def under_callgrind(quorate):
+    """One node, with counting enabled on demand."""
+    cluster = setups.up(quorate, 1)
+    valgrind = ["valgrind", "--tool=callgrind", "--trace-children=yes", "--instr-atstart=no", f"--callgrind-out-file={cluster.dir}/profile.%p"]
+    cluster.command = [*valgrind, str(cluster.binary), "up", "--nodes", "1", "--dir", str(cluster.data_dir), "--port-offset", str(cluster.port_offset)]
+    return cluster
+
+
+def count_load(node, name, seconds):
+    """Instructions per request, and the profile. Subtracting a short run from a long one cancels out the setup cost."""
+    send(node, name, 1)  # warm up
+    few, short, _ = counted(node, name, 1)
+    many, long, profile = counted(node, name, 1 + seconds)
+    return (long - short) / (many - few), profile
+
+
+def counted(node, name, seconds):
+    control(node, "--instr=on", "--zero")
+    operations = send(node, name, seconds)
+    control(node, f"--dump={name}", "--instr=off")
+    newest = max(node.cluster.dir.glob(f"profile.{node.pid}.*"), key=os.path.getmtime)
+    return operations, int(re.search(r"^(?:totals|summary): (\d+)", newest.read_text(), re.MULTILINE).group(1)), newest
+
+
+def send(node, name, seconds):
+    server = node.address("zookeeper" if LOADS[name][0] == "zk" else "etcd")
+    seen = json.loads(run(node.binary, "bench", *LOADS[name], "--servers", server, "--seconds", seconds, "--warmup", 0, "--keys", 200, "--json"))
+    assert not seen["errors"], seen
+    return seen["operations"]
+
+
+def control(node, *flags):
+    for flag in flags:
+        run("callgrind_control", flag, node.pid)
+        time.sleep(0.5)
+
+
+def compiled_parts():
+    """The microbenchmarks' program."""
+    # With `quorate` selected, the libraries get the binary's features, and are not compiled a second time.
+    command = ["cargo", "bench", "--profile", "dist", "-q", "-p", "quorate", "-p", "quorate-server", "--bench", "hot", "--no-run", "--message-format=json"]
+    # The profile leaves this package unoptimised, and link-time optimisation uses the level of the program's package.
+    command += ["--config", "profile.dist.package.quorate-server.opt-level=3"]
+    told = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
+    artifacts = [json.loads(line) for line in told.splitlines()]
+    return next(a["executable"] for a in artifacts if a.get("executable") and a["target"]["name"] == "hot")
+
+
+def count_part(program, name):
+    """Instructions per iteration, from the difference between N and 2N iterations."""
+    once, twice = (part_total(program, name, times) for times in (PART_TIMES, 2 * PART_TIMES))
+    return (twice - once) / PART_TIMES
+
+
+def part_total(program, name, times):
+    command = ["valgrind", "--tool=callgrind", "--callgrind-out-file=/dev/null", program, name, str(times)]
+    told = subprocess.run(command, capture_output=True, text=True, check=True, timeout=600).stderr
+    return int(re.search(r"Collected : (\d+)", told).group(1))
+
+
+def counts(options):
+    """Names, and instructions for each."""
+    names = options.loads.split(",")
+    parts, loads = [name for name in names if name in PARTS], [name for name in names if name not in PARTS]
+    program = compiled_parts() if parts else None
+    for name in parts:
+        yield name, count_part(program, name)
+    if not loads:
+        return
+    with under_callgrind(options.quorate) as cluster:
+        for name in loads:
+            count, profile = count_load(cluster[1], name, options.seconds)
+            if options.out:
+                os.makedirs(options.out, exist_ok=True)
+                shutil.move(profile, os.path.join(options.out, name + ".callgrind"))
+            yield name, count
+
+
+def main():
+    options = arguments()
+    with open(BASELINE) as file:
+        baseline = json.load(file)
+    counted, worse = {}, []
+    for name, count in counts(options):
+        counted[name], before = count, baseline.get(name)
+        print("%-18s %8.0f instructions each%s" % (
+            name, count, "" if before is None else ", %+.1f %% against the baseline" % (100 * (count / before - 1))), flush=True)
+        if before is not None and count > before * WARN_ABOVE:
+            worse.append(name)
+    if options.save:
+        baseline.update({name: round(count) for name, count in counted.items()})
+        with open(BASELINE, "w") as file:
+            json.dump(baseline, file, indent=1, sort_keys=True)
+            file.write("\n")
+    elif worse:
+        print("warning: more than %d %% above the baseline: %s" % (round(100 * (WARN_ABOVE - 1)), ", ".join(worse)))
+
+
+if __name__ == "__main__":
+    with verdict.judged():
+        main()
