@@ -91,7 +91,8 @@ class Machine(Node):
         finally:
             self.is_running = self.pid_file.exists()
             if self.is_running and not self.id:
-                self.cluster.enrol(self)
+                self.id = tomllib.loads(run(*self.command(f"cat {CONFIG}")).stdout)["node"]
+                self.cluster.nodes.append(self)
 
     def type(self, line: str, code: int = 0) -> str:
         """Returns all that the command has printed."""
@@ -162,12 +163,6 @@ class PackagedCluster(Nodes):
     def add_host(self, number: int) -> Machine:
         return Machine(self, f"{self.subnet}.{number}")
 
-    def enrol(self, machine: Machine) -> None:
-        config = tomllib.loads(run(*machine.command(f"cat {CONFIG}")).stdout)
-        machine.id = config["node"]
-        machine.is_worker = any(member["id"] == machine.id and member.get("worker") for member in config["members"])
-        self.nodes.append(machine)
-
     def create(self, *hosts: Machine) -> None:
         """The first three hosts become voters, and the others workers."""
         token = token_in(hosts[0].install().type("sudo quorate init"))
@@ -176,6 +171,7 @@ class PackagedCluster(Nodes):
         self.wait_until_healthy()
         token = token_in(self.quorate(f"invite --role worker --uses {len(hosts) - 3}")) if hosts[3:] else ""
         for host in hosts[3:]:
+            host.is_worker = True
             host.install().type(f"sudo quorate join {token}")
         self.wait_until_healthy()
         for host in hosts:

@@ -43,9 +43,9 @@ class Terminal:
         file.write_text(text)
         file.chmod(mode)
 
-    def cluster(self, directory: str = "quorate-data", **options: Any) -> LocalCluster:
+    def cluster(self, directory: str = "quorate-data", port_offset: int = 0, **options: Any) -> LocalCluster:
         """A cluster on the default ports."""
-        cluster = LocalCluster(**{"port_offset": 0} | options)
+        cluster = LocalCluster(port_offset=port_offset, **options)
         cluster.data_dir = self.dir / directory
         return cluster
 
