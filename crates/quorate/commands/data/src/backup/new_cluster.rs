@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use quorate_backup::StoreError;
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_contracts::NodeId;
+use quorate_controller::lending::{Claims, LoanRequest, Pool, Terms};
 use quorate_files_service::{DESCRIPTOR, LoadError, first_state};
 use quorate_management::records::from_backup;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions, RevisionGap};
@@ -195,6 +196,7 @@ impl Source {
         }
         first.left_out.iter().for_each(|it| print_message(&format!("not restored: {it}")));
         paused::announce(&first.paused);
+        first.make_first_claims();
         Ok(first)
     }
 }
@@ -204,6 +206,21 @@ pub(super) fn service(name: &str) -> Option<&'static Descriptor> {
 }
 
 impl FirstStates {
+    /// A service that has data before its first claim of memory lends nothing, as if an older release
+    /// had promised it its share. That would leave no room for the backup's Redis instances.
+    fn make_first_claims(&mut self) {
+        let Ok(mut claims) = Claims::read(&self.records) else { return };
+        let names = self.services.iter().map(|(service, _)| service.name);
+        let unclaimed = names.filter(|name| !claims.contains(name));
+        let nothing = Terms { floor: 0, share: 0, most: 0 };
+        let pool = Pool(unclaimed.map(|name| (name.to_owned(), nothing)).collect());
+        for service in pool.0.keys() {
+            pool.claim(&mut claims, service, LoanRequest::default(), false);
+        }
+        // This fails only if the records are full, and the services then keep their shares.
+        _ = self.records.apply(vec![claims.put(&self.records)]);
+    }
+
     /// Writes the services' states.
     pub fn write(&mut self, cluster: &mut Bootstrap) -> Result<(), BootstrapError> {
         self.services
