@@ -58,6 +58,11 @@ impl<S> Row<S> {
     }
 }
 
+/// Whether a member knows a leader. One that is cut off from the majority knows none.
+pub fn is_led<S>(node: &NodeStatus<S>) -> bool {
+    node.groups.iter().any(|group| group.leader.is_some())
+}
+
 /// The failure if no node has given its status, and some deny access. The rows then say nothing about
 /// the cluster's health.
 pub fn denial<S>(rows: &[Row<S>], what: &str) -> Option<Failure> {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::admin::{self, Address};
 use crate::cluster::ask_status_within;
 use crate::failure::{Failure, Kind};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, is_led};
 use crate::request::{self, RequestError};
 use crate::servers::Endpoints;
 use crate::target::{Api, Survey};
@@ -118,8 +118,7 @@ fn choose(
             request::send::<NodeStatus<Services>>(&address, "GET /status", "", STATUS_TIMEOUT);
         let status = status.map_err(|error| errors.push(error));
         let Some(status) = status.ok().filter(|it| it.id != NodeId(0)) else { continue };
-        let is_led = status.groups.iter().any(|group| group.leader.is_some());
-        if !is_led && status.links.is_empty() {
+        if !is_led(&status) && status.links.is_empty() {
             fallback.get_or_insert(address);
         } else if Some(status.id) == subject {
             fallback = Some(address);

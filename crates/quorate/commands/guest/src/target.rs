@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_cli::admin::{self, Address};
 use quorate_cli::failure::{Failure, Kind};
-use quorate_cli::nodes::{Nodes, denial};
+use quorate_cli::nodes::{Nodes, denial, is_led};
 use quorate_cli::request;
 use quorate_cli::waiting::{LoginWatch, announce_if_slow};
 use quorate_server::ServicesStatus;
@@ -115,6 +115,7 @@ impl Target {
         if rows.iter().any(is_member) {
             rows.retain(is_member);
         }
+        rows.sort_by_key(|row| !row.status.as_ref().is_some_and(is_led));
         let is_host = |row: &Row| row.status.as_ref().map(|it| it.services.guests.listen.is_some());
         let has_hosts = rows.iter().any(|row| is_host(row) == Some(true));
         let rows = rows.into_iter().filter(|row| is_host(row) == Some(has_hosts));

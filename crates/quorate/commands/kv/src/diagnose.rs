@@ -53,7 +53,11 @@ async fn statuses(servers: &[String], options: &Options) -> Vec<pb::StatusRespon
 
 fn no_leader(answers: &[pb::StatusResponse], asked: usize) -> Option<(String, &'static str)> {
     let answered = answers.len();
-    let cause = format!("the cluster has no leader ({answered} of {asked} servers answered)");
+    // A named cluster lists only the servers that are up, so a full count would mislead.
+    let cause = match answered < asked {
+        true => format!("the cluster has no leader ({answered} of {asked} servers answered)"),
+        false => "the cluster has no leader".to_owned(),
+    };
     let help = "a majority of the members must be running and connected; `quorate status` shows which are down";
     (answered > 0 && answers.iter().all(|status| status.leader == 0)).then_some((cause, help))
 }

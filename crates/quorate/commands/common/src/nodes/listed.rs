@@ -5,7 +5,7 @@ use quorate_management::calls::{ClusterStatus, WorkerListed};
 use quorate_runtime::status::NodeStatus;
 use serde::de::DeserializeOwned;
 
-use super::Row;
+use super::{Row, is_led};
 use crate::admin::Address;
 use crate::cluster::ask_cluster;
 
@@ -18,7 +18,8 @@ pub(super) fn complete<S: Default + DeserializeOwned>(rows: Vec<Row<S>>) -> Vec<
 
 /// Reconciles the rows with the newest member list that any of the nodes reports.
 pub fn with_all_members<S: Default + DeserializeOwned>(rows: Vec<Row<S>>) -> Vec<Row<S>> {
-    let rank = |node: &NodeStatus<S>| (node.roster_version, !node.is_worker(), node.workers);
+    let rank =
+        |node: &NodeStatus<S>| (node.roster_version, is_led(node), !node.is_worker(), node.workers);
     let lists =
         rows.iter().filter_map(|row| Some((rank(row.status.as_ref()?), row.admin.clone()?)));
     match lists.max_by_key(|(rank, _)| *rank).map(|(_, admin)| ask_cluster(admin)) {

@@ -9,6 +9,7 @@ use quorate_runtime::address::host_of;
 use quorate_runtime::status::{ClientPort, NodeStatus};
 use serde::de::DeserializeOwned;
 
+use super::voters::has_majority;
 use super::{Target, learn_voters};
 use crate::admin::{self, Address};
 use crate::failure::{Failure, Kind};
@@ -61,15 +62,26 @@ impl Target {
 }
 
 impl<S: Default + DeserializeOwned> Survey<S> {
-    /// Asks the admin ports in turn, until one answers.
+    /// Asks the admin ports in turn, until one answers that reaches a majority of the voters. A node
+    /// that is cut off knows only of itself, so its answer is the last resort.
     pub fn take(admins: &[Address]) -> Result<Self, Failure> {
         let mut errors = Vec::new();
         let mut causes = Vec::new();
+        let mut cut_off: Option<Self> = None;
         for via in admin::silent_last(admins) {
             let error = match request::send(&via, "GET /cluster", "", TIMEOUT) {
                 Ok(cluster) => {
-                    learn_voters(&via, &cluster);
-                    return Ok(Self { via, cluster });
+                    let survey = Self { via, cluster };
+                    // The usual ports of this machine may belong to several clusters.
+                    if cut_off.as_ref().is_some_and(|it| it.cluster_id() != survey.cluster_id()) {
+                        continue;
+                    }
+                    learn_voters(&survey.via, &survey.cluster);
+                    if has_majority(&survey.cluster) {
+                        return Ok(survey);
+                    }
+                    cut_off.get_or_insert(survey);
+                    continue;
                 }
                 Err(error) => error,
             };
@@ -87,7 +99,7 @@ impl<S: Default + DeserializeOwned> Survey<S> {
         let is_refused = errors.iter().any(|it| matches!(it, RequestError::Refused(401 | 403, _)));
         let kind = if is_refused { Kind::Refused } else { Kind::Unreachable };
         let failure = Failure::new(kind, "reach the cluster", causes.join("; "), help);
-        Err(failure.with_failed_login(errors.iter().any(RequestError::is_failed_login)))
+        cut_off.ok_or(failure.with_failed_login(errors.iter().any(RequestError::is_failed_login)))
     }
 }
 
@@ -96,6 +108,10 @@ impl<S> Survey<S> {
     pub fn nodes(&self) -> impl Iterator<Item = &NodeStatus<S>> {
         let workers = self.cluster.workers.values().filter_map(|worker| worker.status.as_ref());
         self.cluster.nodes.iter().chain(workers)
+    }
+
+    fn cluster_id(&self) -> Option<&str> {
+        self.nodes().next().map(|node| &*node.cluster)
     }
 
     /// A node's admin port, if this machine can reach it.

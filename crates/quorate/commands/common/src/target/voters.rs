@@ -18,6 +18,13 @@ pub(crate) fn learn_voters<S>(via: &Address, cluster: &ClusterStatus<NodeStatus<
     }
 }
 
+/// Whether the node that has reported this reaches a majority of the voters.
+pub(super) fn has_majority<S>(cluster: &ClusterStatus<NodeStatus<S>>) -> bool {
+    let voters = || cluster.members.iter().filter(|(_, member)| member.votes);
+    let up = voters().filter(|(id, _)| cluster.nodes.iter().any(|node| node.id == **id));
+    up.count() > voters().count() / 2
+}
+
 /// The addresses for a folder that has `known`. Voters that are up come first.
 fn addresses<S>(
     known: &[String],
@@ -29,7 +36,6 @@ fn addresses<S>(
     voters.sort_by_key(|(id, member)| {
         (!is_up(**id), !member.admin.as_ref().is_some_and(|it| via.is(it)))
     });
-    let has_majority = voters.iter().filter(|(id, _)| is_up(**id)).count() > voters.len() / 2;
     let reported = voters.iter().filter_map(|(_, member)| member.admin.as_ref());
     let reported: Vec<_> = reported.filter(|admin| is_reachable(via, admin)).collect();
 
@@ -37,7 +43,8 @@ fn addresses<S>(
     let mut nodes = members.chain(cluster.workers.values().map(|it| &it.admin)).flatten();
     // Through a load balancer or a tunnel, the voters' own addresses may be of no use. A node that is
     // cut off may have an old list.
-    let keeps_known = !nodes.any(|admin| via.is(admin)) || !has_majority || reported.is_empty();
+    let keeps_known =
+        !nodes.any(|admin| via.is(admin)) || !has_majority(cluster) || reported.is_empty();
     let mut all = if keeps_known { known.to_vec() } else { Vec::new() };
     for admin in reported {
         if !all.contains(admin) {
