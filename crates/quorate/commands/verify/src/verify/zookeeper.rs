@@ -154,7 +154,7 @@ impl Worker {
             return self.read_plainly(key).await;
         };
         let value = self.values.fetch_add(1, Ordering::Relaxed);
-        let cas = Input::Cas(Value::Int(from), Value::Int(value));
+        let cas = Input::Cas(value_of(from), Value::Int(value));
         let open = self.recorder.invoke(self.id, &name(key), cas, false);
         let answer = self
             .client
@@ -237,14 +237,17 @@ async fn read_strictly(
 fn seen_in(answer: &Result<(bytes::Bytes, Stat), Refused>) -> End<Output> {
     match answer {
         Ok((data, _)) => {
-            let value = number_in(data).map_or_else(
-                || Value::from(String::from_utf8_lossy(data).as_ref()),
-                |number| if number == 0 { Value::Nil } else { Value::Int(number) },
-            );
+            let value = number_in(data)
+                .map_or_else(|| Value::from(String::from_utf8_lossy(data).as_ref()), value_of);
             End::Returned(Output::Value(value))
         }
         Err(_) => End::Refused,
     }
+}
+
+/// A znode begins with 0, and a register of the model without a value.
+fn value_of(number: i64) -> Value {
+    if number == 0 { Value::Nil } else { Value::Int(number) }
 }
 
 fn ended<T>(answer: &Result<T, Refused>, output: impl FnOnce(&T) -> Output) -> End<Output> {
