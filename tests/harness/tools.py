@@ -120,7 +120,9 @@ def install(tools: Iterable[Tool]) -> None:
         tool.install()
 
 
-ALWAYS = (Program("ip", "iproute2"), Program("cc", "gcc libc6-dev"), Built(QUORATE, "cargo build --profile test --workspace"))
+# With an example, the dependencies get the features of `cargo test --workspace`, so both share one build.
+BUILD = "cargo build --profile test --workspace --bin quorate --example wordcount"
+ALWAYS = (Program("ip", "iproute2"), Program("cc", "gcc libc6-dev"), Built(QUORATE, BUILD))
 CHROMIUM = Program("chromium", "chromium")
 ETCD = Program("etcd", "etcd-server")
 ETCDCTL = Program("etcdctl", "etcd-client")
@@ -129,6 +131,6 @@ REAL_ROOT = Root()
 REDIS = Program("redis-server", "redis-server")
 STRACE = Program("strace", "strace")
 ZKCLI = Program("/usr/share/zookeeper/bin/zkCli.sh", "zookeeper")
-WORDCOUNT = Built(QUORATE.parent / "examples/wordcount", "cargo build --profile test --workspace --examples")
+WORDCOUNT = Built(QUORATE.parent / "examples/wordcount", BUILD)
 # quorate-guest, and the example guests in this folder
 GUESTS = Built(TARGET / "guests", ".ci/run guest-programs")

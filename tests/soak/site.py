@@ -53,7 +53,7 @@ class Site:
 
     def refresh(self) -> None:
         """Follows the changes of roles, which the cluster also makes by itself."""
-        for node in filter(lambda it: it.is_well, self.having("voter", "learner")):
+        for node in filter(lambda it: it.is_well, self.having("voter")):
             with contextlib.suppress(OSError, Refused):
                 found = self._ask(node, "/roles")
                 if (version := max(found["roster_version"], found["table_version"])) >= self._version:

@@ -92,7 +92,7 @@ class Run:
         except Exception as error:
             self.site.note(f"FAILED: {error}")
             print(f"unfinished: {[it for command, it in self.operator.commands.items() if not command.done()]}")
-            print(self.cluster.admin.run("set +e; quorate status --raft --workers; quorate view list; quorate guest list; quorate mr list").stdout)
+            print(self.cluster.admin.run("set +e; quorate status --raft --workers; quorate view list; quorate guest list; quorate mr list | grep -v succeeded").stdout)
             self.operator.give_up()
             raise
         finally:

@@ -1,6 +1,6 @@
 //! Tests for the README and `docs/`. They check that example commands parse, that links resolve,
 //! and that the summary lists every page. The commands are actually executed by the tests in
-//! `interop/`.
+//! `tests/`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Tests of failover against scripted servers. `interop/files/shell.py` tests the client against real nodes.
+//! Tests of failover against scripted servers. `tests/files/test_shell.py` tests the client against real nodes.
 
 use std::io::{BufRead, BufReader, Cursor, Read, Write};
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! Prints a long linearizable key-value history as JSON lines. `.ci/million` uses it to benchmark
+//! Prints a long linearizable key-value history as JSON lines. `tests/checker/test_million.py` uses it to benchmark
 //! the checker.
 //!
 //! Usage: `well_behaved OPERATIONS CLIENTS KEYS unique|few`. With `few`, values repeat, so a read does not identify the

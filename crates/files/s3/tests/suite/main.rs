@@ -1,4 +1,4 @@
-//! Tests of the protocol on a namespace in memory. `interop/s3/` runs real clients.
+//! Tests of the protocol on a namespace in memory. `tests/s3/` runs real clients.
 
 mod lifecycle;
 mod moving;

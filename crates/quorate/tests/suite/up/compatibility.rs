@@ -101,7 +101,7 @@ fn released_json_fields_and_metrics_are_stable() {
         add_fields(&mut fields, &format!("quorate {verb} "), &answer);
     }
     // `/commands` is a page of links. Only the links are checked here, because the commands' fields
-    // are defined by ZooKeeper (see `interop/cluster/admin.py`).
+    // are defined by ZooKeeper (see `tests/cluster/test_admin_port.py`).
     let commands = get(&admin, "/commands");
     let links = commands.split("href=\"").skip(1).filter_map(|link| link.split('"').next());
     fields.extend(links.map(str::to_owned));

@@ -1,5 +1,5 @@
 //! Tests that this build can use the data directories and backups of released builds. These
-//! fixtures are generated and documented by `interop/cluster/formats.py`. The formats are listed in
+//! fixtures are generated and documented by `tests/formats/make.py`. The formats are listed in
 //! docs/internals/storage.md.
 
 use std::collections::BTreeMap;
@@ -161,7 +161,7 @@ fn backups_of_each_format_can_be_restored() {
     }
 }
 
-/// The fixtures are generated and documented by `interop/redis/fixture.py`.
+/// The fixtures are generated and documented by `tests/redis/fixture.py`.
 #[test]
 fn the_redis_data_of_each_format_is_read() {
     for format in formats_in("tests/redis-formats") {
@@ -179,7 +179,7 @@ fn the_redis_data_of_each_format_is_read() {
     }
 }
 
-/// The fixtures are generated and documented by `interop/files/fixture.py`.
+/// The fixtures are generated and documented by `tests/files/fixture.py`.
 #[test]
 fn the_file_system_of_each_format_is_read() {
     for format in formats_in("tests/files-formats") {

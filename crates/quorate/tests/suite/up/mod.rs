@@ -1,7 +1,7 @@
 //! Tests of `quorate up` with real processes, on free loopback ports and in temporary directories.
 //!
 //! They cover the command itself: its files, its errors and its child processes. The tests in
-//! `interop/` cover what real clients see when nodes fail.
+//! `tests/` cover what real clients see when nodes fail.
 
 mod added_group;
 mod cluster;

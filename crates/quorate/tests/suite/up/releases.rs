@@ -1,5 +1,5 @@
 //! Tests that this build answers as each release did, from that release's whole data directory and from
-//! its backup. The fixtures are generated and documented by `interop/backup/freeze.py`.
+//! its backup. The fixtures are generated and documented by `tests/formats/freeze.py`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -54,7 +54,7 @@ fn the_chain_and_search_engines_agree() {
     engines_agree(GrowingText, GrowingText);
 }
 
-/// LIN-2: the number of search steps grows linearly with the history. `.ci/million` measures time and memory for a
+/// LIN-2: the number of search steps grows linearly with the history. `tests/checker/test_million.py` measures time and memory for a
 /// million operations.
 #[test]
 fn a_long_well_behaved_history_takes_few_steps() {

@@ -1,4 +1,4 @@
-//! Tests the import with synthetic files in ZooKeeper's format. `interop/zookeeper/import_zookeeper.py` tests files written by a real
+//! Tests the import with synthetic files in ZooKeeper's format. `tests/zookeeper/test_import.py` tests files written by a real
 //! ZooKeeper.
 
 use quorate_contracts::{LogIndex, Snapshottable, StateMachine};

@@ -293,7 +293,7 @@ mod tests {
     fn a_missing_client_ca_is_reported() {
         let mut config = would_be(Path::new("/nonexistent")).unwrap().remove(0);
         let file = |name: &str| {
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../../interop/harness/tls").join(name)
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../../tests/harness/tls").join(name)
         };
         config.services.etcd.tls = Some(quorate_server::ClientTls {
             certificate: file("server.pem"),
