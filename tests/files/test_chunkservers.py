@@ -5,7 +5,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.harness import MIB, Cluster, eventually, faults, step, wait_until
+from tests.harness import MIB, Cluster, eventually, expect_error, faults, step, wait_until
 
 from .chunks import chunk_files, live_servers, servers, store_only_on_workers, wait_for_replicas
 
@@ -49,7 +49,7 @@ def test_writes_are_reported_as_refused_while_a_chunkserver_has_not_come_back_af
     def refused():
         return cluster[1].metrics().get('quorate_writes_refused{service="files"}')
 
-    with Cluster(voters=1, workers=2, prepare=store_only_on_workers, config={"files.min_replicas": None}) as cluster:
+    with Cluster(voters=1, workers=2, prepare=store_only_on_workers, config={"files.min_replicas": 2}) as cluster:
         wait_for_replicas(cluster)
         cluster.admin.webhdfs().put("/before", b"data")
         assert refused() == 0
@@ -82,6 +82,7 @@ def test_a_member_with_the_only_replica_of_a_chunk_must_be_drained_before_it_is_
         with step("a member whose chunks have other replicas needs no drain"):
             admin.webhdfs(other).put("/three-copies", data)
             wait_until("reports of the new replicas", lambda: len(admin.json("fs stat /three-copies")[0]["blocks"][0]["nodes"]) == 3)
+            expect_error("n=[45].*this node was removed from the cluster")
             admin.quorate(f"member remove {other.id}")
             wait_until("the exclusion of a removed member that still runs", lambda: other.id not in live_servers(cluster))
             cluster.forget(other)

@@ -3,6 +3,7 @@
 import random
 import re
 import time
+from functools import partial
 
 import pytest
 
@@ -57,7 +58,7 @@ def test_every_replica_syncs_before_the_acknowledgement():
             began = time.time()
             files.put("/file", random.randbytes(size))
             # The trace may lack its last lines.
-            eventually(lambda began=began: check(began, files.connection.sock.getsockname()[1]), ValueError, seconds=30)
+            eventually(partial(check, began, files.connection.sock.getsockname()[1]), ValueError, seconds=30)
 
 
 def test_full_disks_refuse_clearly_and_keep_the_old_content():

@@ -99,9 +99,8 @@ def grow_and_measure(cluster, loaded, objects, seconds):
     return row | {"restart_s": restart(cluster, objects)}
 
 
-@pytest.mark.first
 @pytest.mark.needs(OBJECT_LOAD)
-@pytest.mark.parametrize(("count", "seconds"), [(2000, 0.3), pytest.param(10_000_000, 4, marks=pytest.mark.long)])
+@pytest.mark.parametrize(("count", "seconds"), [pytest.param(2000, 0.3, marks=pytest.mark.release), pytest.param(10_000_000, 4, marks=pytest.mark.long)])
 def test_small_nodes_hold_many_objects(scaled, capped_command, tmp_path, count, seconds):
     objects, rows, repository = scaled(count), [], tmp_path / "backups"
     timeout, sample = timeout_for(objects), f"-sample {min(objects, 30_000)}"

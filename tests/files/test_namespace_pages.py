@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from tests.harness import MIB, QUORATE, Cluster, Refused, digests, expect_error, faults, run, step, tools, wait_until
+from tests.harness import MIB, PATIENCE_S, QUORATE, Cluster, Refused, digests, expect_error, faults, run, step, tools, wait_until
 
 from .chunks import wait_for_replicas
 from .namespace import OBJECT_LOAD, Notes, object_load, page_files, size_of, wait_until_caught_up
@@ -69,7 +69,7 @@ def expect_repair(notes, node):
 
 
 def test_damaged_and_deleted_pages_are_repaired_and_one_survivor_keeps_all_files():
-    expect_error("the replica has failed.*files")
+    expect_error("the replica has failed.*group=g5")
     with Cluster(config=SMALL_LOGS) as cluster:
         wait_for_replicas(cluster)
         notes = Notes(cluster)
@@ -184,7 +184,11 @@ def test_an_old_namespace_and_its_backup_move_into_page_files(scaled, tmp_path):
         with step("kills during the conversion lose nothing"):
             with faults.killed(cluster[3]):
                 cluster[3].binary = QUORATE
-            wait_until("the new level", lambda: any(time.sleep(0.01) or cluster[1].status()["cluster_level"] >= PAGES_LEVEL for _ in range(500)))
+            # `wait_until` would pause for so long that the first kill could miss the conversion.
+            end = time.monotonic() + PATIENCE_S
+            while cluster[1].status()["cluster_level"] < PAGES_LEVEL:
+                assert time.monotonic() < end, "the level stays"
+                time.sleep(0.01)
             # Each round ends soon after a node has written pages, and later than the round before.
             for number in range(12):
                 cluster.kill()

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.harness import wait_until
 
 from .objects import read
@@ -13,6 +15,7 @@ def text(name, records):
     return b"".join(f"{name} {record:097}\n".encode() for record in records)
 
 
+@pytest.mark.release
 def test_appended_files_are_merged_and_keep_their_bytes_etags_and_snapshots(cluster):
     def bytes_read():
         return sum(int(Path(f"/proc/{node.pid}/io").read_text().split()[1]) for node in cluster)
