@@ -48,13 +48,17 @@ def start_new(node):
 
 
 def mode(node):
-    """None if the server takes no clients."""
-    found = re.search(r"Mode: (\S+)", four_letter_word(node.cluster.admin, node, "srvr"))
-    return found and found[1]
+    """None if the server names no mode, or is silent."""
+    with contextlib.suppress(TimeoutError):
+        return next(iter(re.findall(r"Mode: (\S+)", four_letter_word(node.cluster.admin, node, "srvr", timeout=3))), None)
 
 
 def wait_for_mode(node, expected):
     wait_until(f"{node} in the mode {expected}", lambda: mode(node) == expected)
+
+
+def wait_for_removal(node):
+    wait_until(f"the removal of {node}", lambda: "this node has left the members" in node.log.read() and not mode(node))
 
 
 def config(session):
@@ -89,7 +93,7 @@ def shrink(cluster, superuser, load):
         assert servers(superuser.reconfig(joining=None, leaving=",".join(str(it.id) for it in leaving), new_members=None)[0].decode()) == left
     wait_until("the removal", lambda: servers(config(superuser)) == left)
     for node in leaving:
-        wait_for_mode(node, None)
+        wait_for_removal(node)
     load.wait_for_progress()
     for node in leaving:
         cluster.forget(node)
@@ -130,7 +134,7 @@ def test_an_observer_serves_clients_until_it_is_removed(cluster, superuser):
     with cluster.admin.zookeeper(node) as session:
         assert session.get(session.create("/observed-", b"x", sequence=True))[0] == b"x"
     superuser.reconfig(joining=None, leaving="4", new_members=None)
-    wait_for_mode(node, None)
+    wait_for_removal(node)
     node.stop()
 
 
@@ -152,8 +156,16 @@ def test_a_learner_is_added_by_command_promoted_and_removed(cluster, superuser):
     wait_for_mode(node, "follower")
     wait_until("its line as a participant", lambda: line(node) in config(superuser))
     assert not member("remove 4")
-    wait_for_mode(node, None)
+    wait_for_removal(node)
     node.stop()
+
+
+def test_a_server_that_is_no_member_says_so(cluster):
+    node = start_new(cluster.new_node(4))
+    try:
+        assert "not currently serving requests" in four_letter_word(cluster.admin, node, "srvr", timeout=15)
+    finally:
+        cluster.forget(node)
 
 
 def test_a_refused_reconfig_changes_nothing(cluster, superuser):
