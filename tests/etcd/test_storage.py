@@ -15,7 +15,7 @@ import pytest
 from tests.harness import MIB, QUORATE, Cluster, LocalCluster, b64, background, eventually, run, step, wait_until
 from tests.zookeeper.million import check_memory_and_restart
 
-from .reference import DEBIAN, THREADS, Ctl, each_release, member_flags, needs_debian, real_etcd
+from .reference import DEBIAN, NEWEST, THREADS, Ctl, member_flags, needs_debian, needs_newest, real_etcd
 
 # Together, they are more than a snapshot sorts in memory at once.
 BULK_KEYS, BULK_BYTES = 12_000, 2_000
@@ -84,19 +84,23 @@ def import_etcd(source, *flags, code=0):
     return run(QUORATE, "import", "etcd", "--from", source, *flags, code=code)
 
 
-@each_release
-def test_etcd_continues_from_our_snapshot_and_we_from_its(programs, tmp_path):
+@pytest.mark.parametrize(("programs", "keys"), [
+    pytest.param(DEBIAN, 500, id="small", marks=needs_debian),
+    pytest.param(DEBIAN, BULK_KEYS, id="debian", marks=[needs_debian, pytest.mark.release]),
+    pytest.param(NEWEST, BULK_KEYS, id="newest", marks=[needs_newest, pytest.mark.long]),
+])
+def test_etcd_continues_from_our_snapshot_and_we_from_its(programs, keys, tmp_path):
     ours, cut, theirs = tmp_path / "ours.db", tmp_path / "cut.db", tmp_path / "theirs.db"
     with step("all nodes give the same snapshot"), Cluster(config=THREADS) as cluster:
         ctl = Ctl.of(programs, cluster)
         write_history(ctl)
-        put_all(cluster.admin, 1, [f"bulk/{number:06}" for number in range(BULK_KEYS)], random.randbytes(BULK_BYTES))
+        put_all(cluster.admin, 1, [f"bulk/{number:06}" for number in range(keys)], random.randbytes(BULK_BYTES))
         ctl("put k/19 last")
         state, hashes = state_of(ctl), set()
         for endpoint in ctl.endpoints:
             ctl.but(endpoints=[endpoint])(f"snapshot save {ours}")
             status = json.loads(run(programs.etcdutl, "snapshot", "status", ours, "-w", "json").stdout)
-            assert ours.stat().st_size % 512 == 32 and status["revision"] == state["revision"] and status["totalKey"] > BULK_KEYS
+            assert ours.stat().st_size % 512 == 32 and status["revision"] == state["revision"] and status["totalKey"] > keys
             hashes.add(status["hash"])
         assert len(hashes) == 1
 

@@ -8,6 +8,8 @@ from pathlib import Path
 
 from tests.harness import TARGET, TLS, Nodes, background, faults, tools
 
+from .recipes import wait_until_serving
+
 CLIENTS = TARGET / "interop-clients"
 # What kazoo's own suite expects of its servers. The superuser's password is `test`.
 KAZOO_CONFIG = {
@@ -56,7 +58,7 @@ def leader_hooks(cluster: Nodes, *failures: faults.Fault, group: str = "coordina
             count += 1
         else:
             lasting.close()
-            cluster.wait_until_healthy()
+            wait_until_serving(cluster)
 
     with lasting, hook(act) as program:
         yield {"LEADER_KILL": f"{program} fail", "LEADER_START": f"{program} recover"}

@@ -43,16 +43,23 @@ def java(folder, log="off"):
     return f"java -Xmx512m -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel={log} -cp '{CLIENTS / folder}/classes:{CLIENTS / folder}/jars/*'"
 
 
-def pass_cases(user, command, *failures):
+def pass_cases(user, command, *failures, only=""):
     with leader_hooks(user.cluster, *failures) as hooks:
-        printed = user.but(variables=hooks).shell(f"{command} {user.cluster.addresses('zookeeper')}")
+        printed = user.but(variables=hooks).shell(f"{command} {user.cluster.addresses('zookeeper')} {only}")
     assert re.search(r"(?m)^[1-9]\d* passed, 0 failed", printed), printed
 
 
 @needs(installed("java"))
 def test_the_java_client_passes_its_cases():
-    with Cluster(config={"connection_threads": 2}) as cluster:
-        pass_cases(cluster.add_user("app", "zookeeper"), f"{java('java')} $CLIENT_JVMFLAGS Basics", faults.cut, faults.killed)
+    """ZK-17. Its case of ACLs needs sessions that share no identity, so they cannot show the same certificate."""
+    with LocalCluster(config={"connection_threads": 2}) as cluster:
+        pass_cases(cluster.admin, f"{java('java')} Basics", faults.frozen, faults.killed)
+
+
+@pytest.mark.release
+@needs(installed("java"))
+def test_a_java_session_outlives_the_leader_over_tls(cluster):
+    pass_cases(cluster.add_user("app", "zookeeper"), f"{java('java')} $CLIENT_JVMFLAGS Basics", faults.cut, faults.killed, only="outlives")
 
 
 @pytest.mark.release

@@ -16,6 +16,7 @@ from .wire import four_letter_word
 LINEARIZABLE = [("quorate", "linearizable")]
 # Small machines have no connection threads by default.
 THREADS = {"connection_threads": 2}
+pytestmark = pytest.mark.first
 
 
 def follower_of(cluster):

@@ -1,4 +1,4 @@
-"""What a real ZooKeeper has written is imported, and both trees are compared, with their Stats and ACLs (ZK-19).
+"""What a real ZooKeeper has written is imported, and both trees are compared, with their Stats and ACLs.
 
 An import writes directories for `quorate up`, so that is what serves them.
 """
@@ -146,6 +146,7 @@ def back_up_and_restore(cluster, file):
 @pytest.mark.needs(tools.ZKCLI)
 @pytest.mark.parametrize("znodes", [1200, pytest.param(60_000, marks=pytest.mark.long)])
 def test_an_imported_tree_equals_its_source(tmp_path, scaled, znodes):
+    """ZK-19"""
     znodes, copy, snapshot = max(1200, scaled(znodes)), tmp_path / "copy", tmp_path / "etcd.db"
     with Apache(snap_count=znodes // 4) as source:
         with step("fuzzy snapshots and the log of a killed server"):

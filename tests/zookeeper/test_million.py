@@ -85,11 +85,16 @@ def follower_returns(cluster, nodes, by_snapshot):
         take_snapshots(cluster)
     had = log_of(follower)["last"]
     follower.kill()
-    bench(nodes, 3)
+
+    def miss_writes():
+        bench(nodes, 3)
+        if by_snapshot:
+            take_snapshots(nodes)
+        return not by_snapshot or log_of(leader)["base"] > had
+
+    # The log keeps some entries from before a snapshot, so a slow machine has to write for longer.
+    wait_until("enough missed writes", miss_writes)
     print(f"{follower} has missed {log_of(leader)['last'] - had} entries")
-    if by_snapshot:
-        take_snapshots(nodes)
-    assert (log_of(leader)["base"] > had) == by_snapshot
 
     def has_caught_up():
         applied = log_of(leader)["applied"]

@@ -8,6 +8,8 @@ import pytest
 
 from tests.harness import PATIENCE_S, faults, tools, wait_until
 
+# Debian's class path lacks what TLS needs.
+JARS = ":".join(f"/usr/share/java/{it}.jar" for it in ("zookeeper", "netty-codec", "netty-resolver", "netty-transport-native-unix-common"))
 BOB = "bob:ikIaKsbtGweaHnb/jKn7OHqbunM="
 # The commands of two sessions, and the lines that each prints.
 FIRST_SESSION = [
@@ -54,7 +56,7 @@ def app(shared):
 def test_zkcli_prints_what_it_prints_with_zookeeper(shared, app):
     for session in (FIRST_SESSION, SECOND_SESSION):
         typed = "".join(f"{command}\n" for command, *_ in session) + "quit\n"
-        printed = app.run(f"zkCli.sh -server {shared.addresses('zookeeper')} 2>&1", input=typed).stdout
+        printed = app.run(f"JVMFLAGS='-XX:TieredStopAtLevel=1 -cp {JARS}' zkCli.sh -server {shared.addresses('zookeeper')} 2>&1", input=typed).stdout
         assert sorted(line for line in printed.splitlines() if not NOISE.search(line)) == sorted(line for _, *lines in session for line in lines), printed
 
 
