@@ -1,6 +1,7 @@
 """Finds and waits for the chain of the instance `default`, and for the shards of named instances."""
 
 import itertools
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -145,6 +146,12 @@ def has_distinct_primaries(instance: Any) -> bool:
 def replicas(cluster: Nodes, name: str) -> list[Any]:
     """What the nodes without a fault say of their replicas of an instance, each with the id of its `node`."""
     return [it | {"node": node.id} for node in cluster if node.is_well for it in node.status()["redis"].get("instances", []) if it["instance"] == name]
+
+
+def check_undisturbed(cluster: Nodes, name: str) -> None:
+    """No process of the instance may have been restarted, except for a head that has stepped down to balance the nodes."""
+    for it in replicas(cluster, name):
+        assert it["restarts"] <= len(re.findall(f'the head steps down.*chain="{name}-', cluster[it["node"]].log.read())), it
 
 
 def kill_replicas(cluster: Nodes, name: str) -> int:

@@ -14,7 +14,7 @@ import redis
 
 from tests.harness import MIB, PATIENCE_S, TARGET, background, expect_error, step, tools, wait_until
 
-from .chains import KILLED, create_instance, kill_replicas, refusal, replicas, retry, settled, url_of, wait_until_busy
+from .chains import KILLED, check_undisturbed, create_instance, kill_replicas, refusal, retry, settled, url_of, wait_until_busy
 from .loads import counter, repeating
 
 SOURCES, PYTHON = Path(__file__).with_name("clients"), TARGET / "redis-clients/python/bin/python"
@@ -90,12 +90,8 @@ def test_the_others_notice_nothing_while_one_floods_flushes_is_killed_and_loops(
         for application in applications.values():
             application.advance()
 
-    def restarts():
-        return [sum(it["restarts"] for it in replicas(cluster, name)) for name in applications]
-
     advance()
     applications.pop(noisy).finish()
-    before = restarts()
     with repeating(*(counter(users[name].redis(single_connection_client=True), "bystander") for name in applications)):
         for act in (flood, flush, kill):
             with step(act.__name__):
@@ -107,4 +103,4 @@ def test_the_others_notice_nothing_while_one_floods_flushes_is_killed_and_loops(
         assert client.script_kill() and "killed" in script.result(PATIENCE_S)
     for application in applications.values():
         application.finish()
-    assert restarts() == before
+        check_undisturbed(cluster, application.name)

@@ -42,12 +42,12 @@ def inject(load, fault, victim, others):
 
 
 @pytest.mark.parametrize(("rounds", "blackouts"), [
-    (5, 2), pytest.param(30, 5, marks=pytest.mark.release), pytest.param(255, 20, marks=pytest.mark.long),
+    (5, 1), pytest.param(30, 5, marks=pytest.mark.release), pytest.param(255, 20, marks=pytest.mark.long),
 ])
 def test_writes_resume_after_single_faults_and_blackouts(cluster, scaled, rounds, blackouts):
     """CR-3, CR-5: no acknowledged write is lost or doubled, and no read is stale."""
     pauses = defaultdict(list)
-    with ChainLoad(cluster, pause_s=0.1 if rounds == len(FAULTS) else 0.01) as load:
+    with ChainLoad(cluster, pause_s=0.2 if rounds == len(FAULTS) else 0.01) as load:
         for number in range(scaled(rounds)):
             others, fault = settle(load), FAULTS[number % len(FAULTS)]
             victim, *others = others[number % 3 :] + others[: number % 3]

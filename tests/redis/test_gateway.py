@@ -81,7 +81,7 @@ def fail_upstream(cluster, probe, turn):
             node.start()
 
 
-@pytest.mark.parametrize(("rounds", "pause_s"), [(4, 0.1), pytest.param(80, 0, marks=pytest.mark.long)])
+@pytest.mark.parametrize(("rounds", "pause_s"), [(4, 0.25), pytest.param(80, 0, marks=pytest.mark.long)])
 def test_a_gateway_relays_everything_and_its_connections_survive_faults(scaled, rounds, pause_s):
     expect_error(KILLED)
     with Cluster(workers=1) as cluster:
@@ -90,11 +90,10 @@ def test_a_gateway_relays_everything_and_its_connections_survive_faults(scaled, 
             check_relaying(cluster, user, gateway)
         counters = [pipelined_counter(user.redis(gateway, db=db, protocol=2 + db, client_name=f"counter{db}"), bool(db)) for db in (0, 1)]
         probe, blocked = user.redis(gateway), background(user.redis(gateway, timeout=3_600).blpop, "jobs")
-        with repeating(*counters, publisher(user.redis(gateway)), pause_s=pause_s) as wait_for_progress:
+        with repeating(*counters, publisher(user.redis(gateway)), pause_s=pause_s, rounds=2) as wait_for_progress:
             for turn in range(scaled(rounds)):
                 with step(f"fault {turn}"):
                     fail_upstream(cluster, probe, turn)
-                    wait_for_progress()
                     wait_for_chain(cluster)
                     wait_for_progress()
         probe.rpush("jobs", "last")

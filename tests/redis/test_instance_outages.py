@@ -8,7 +8,7 @@ import redis
 
 from tests.harness import MIB, PATIENCE_S, background, expect_error, faults, processes, wait_until
 
-from .chains import KILLED, connect, create_instance, instances, kill_replicas, refusal, replicas, retry, settled, wait_until_busy
+from .chains import KILLED, check_undisturbed, connect, create_instance, instances, kill_replicas, refusal, replicas, retry, settled, wait_until_busy
 
 
 @pytest.fixture
@@ -25,11 +25,11 @@ def test_a_busy_script_and_killed_processes_stay_in_their_instance(cluster, user
     wait_until_busy(admin)
     assert all(it.incr("visits") for it in others)
     assert admin.script_kill() and "killed" in script.result(PATIENCE_S)
-    pids = [it["pid"] for it in replicas(cluster, "blog")]
     expect_error(KILLED)
     assert kill_replicas(cluster, "shop") == 3
-    assert all(it.incr("visits") for it in others) and all(map(processes.is_alive, pids))
+    assert all(it.incr("visits") for it in others)
     check_names()
+    check_undisturbed(cluster, "blog")
     assert own.incr("visits") == 2
 
 

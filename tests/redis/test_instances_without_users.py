@@ -48,8 +48,11 @@ def test_create_prints_a_url_that_works(cluster):
 
 
 @pytest.mark.needs(tools.REDIS)
-@pytest.mark.parametrize("flags", ["", "--shards 2"], ids=["plain", "sharded"])
-@pytest.mark.parametrize("loads", [LOADS[:1], pytest.param(LOADS, marks=pytest.mark.release)], ids=["one load", "all loads"])
+@pytest.mark.parametrize(("flags", "loads"), [
+    pytest.param("--shards 2", LOADS[:1], id="one load"),
+    pytest.param("", LOADS, marks=pytest.mark.release, id="plain"),
+    pytest.param("--shards 2", LOADS, marks=pytest.mark.release, id="sharded"),
+])
 def test_a_small_instance_slows_busy_clients_down(cluster, flags, loads):
     """Each load has several times more input on its way than the buffers hold."""
     url = cluster.admin.json(f"redis create small --maxmemory 16M --policy allkeys-lru {flags}")["url"]

@@ -107,7 +107,8 @@ def test_kills_disturb_no_other_service(cluster, scaled, kills):
             assert "SIGKILL" in victim.status()["redis"]["last_end"]
             wait_for_chain(cluster)
             load.wait_for_progress()
-    assert not bystanders.errors and leaders(cluster) == before
+        assert leaders(cluster) == before
+    assert not bystanders.errors
     print_pauses(pauses)
 
 

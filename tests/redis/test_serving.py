@@ -38,15 +38,16 @@ def test_every_replica_syncs_before_the_reply(shared, user, tmp_path):
     assert reply and len(set(synced)) == 3, before[-3000:]
 
 
-def test_large_values_and_pipelines_pass(user):
-    value = bytes(range(256)) * (16 * MIB // 256)
+@pytest.mark.parametrize(("mib", "commands"), [(8, 3_000), pytest.param(16, 20_000, marks=pytest.mark.release)])
+def test_large_values_and_pipelines_pass(user, mib, commands):
+    value = bytes(range(256)) * (mib * MIB // 256)
     user.redis(2).set("large", value)
     pipeline = user.redis(3).pipeline(transaction=False)
     for _ in range(10):
         pipeline.get("large")
-    for _ in range(20_000):
+    for _ in range(commands):
         pipeline.incr("counter")
-    assert pipeline.delete("large").execute() == [value] * 10 + [*range(1, 20_001), 1]
+    assert pipeline.delete("large", "counter").execute() == [value] * 10 + [*range(1, commands + 1), 2]
 
 
 def test_a_half_closed_connection_is_answered(user):

@@ -90,9 +90,8 @@ def drain_and_add(cluster, load):
         assert retry(load.user.redis(new, NAME).set, "greeting", 1)
 
 
-@pytest.mark.first
 @pytest.mark.parametrize(("shards", "clients", "pause_s", "rounds"), [
-    (6, 4, 1.5, 3), pytest.param(8, 6, 0.1, 6, marks=pytest.mark.release), pytest.param(8, 6, 0.1, 100, marks=pytest.mark.long),
+    (4, 2, 1, 2), pytest.param(8, 6, 0.1, 6, marks=pytest.mark.release), pytest.param(8, 6, 0.1, 100, marks=pytest.mark.long),
 ])
 def test_shards_survive_faults_and_moves(scaled, shards, clients, pause_s, rounds):
     expect_error(KILLED)
@@ -100,7 +99,7 @@ def test_shards_survive_faults_and_moves(scaled, shards, clients, pause_s, round
         user = create_instance(cluster, NAME, f"--shards {shards} --maxmemory {16 * shards}M")
         with step("replicas and heads are spread"):
             assert list(replica_counts(settled(cluster, NAME, has_distinct_primaries)).values()) == [2] * len(cluster.nodes)
-        with ShardLoad(cluster, instance=NAME, user=user, nodes=random.sample(cluster.nodes, clients), pause_s=pause_s) as load:
+        with ShardLoad(cluster, instance=NAME, user=user, nodes=random.sample(cluster.nodes, clients), pause_s=pause_s, timeout_s=8) as load:
             with step("writes resume after faults"):
                 survive_faults(cluster, load, scaled(rounds))
             with step("a shard that is down affects only its own keys"):

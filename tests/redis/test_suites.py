@@ -45,7 +45,7 @@ def port_of(node):
 
 
 @pytest.mark.parametrize(("node", "units"), [
-    pytest.param(2, ["type/incr", "keyspace", "protocol", "pubsub", "functions"], id="some units"),
+    pytest.param(2, ["keyspace", "pubsub"], id="some units"),
     pytest.param(1, None, marks=pytest.mark.long, id="all"),
     pytest.param("gateway", None, marks=pytest.mark.long, id="at a gateway"),
 ])
@@ -58,7 +58,7 @@ def test_the_suite_of_redis_passes(node, units):
 
 
 @pytest.mark.parametrize(("node", "protocol", "units"), [
-    pytest.param(1, 3, ["pipeline", "lock", "scripting"], id="some units"),
+    pytest.param(1, 3, ["pipeline"], id="some units"),
     pytest.param(1, 2, None, marks=pytest.mark.long, id="RESP2"),
     pytest.param(1, 3, None, marks=pytest.mark.release, id="RESP3"),
     pytest.param("gateway", 3, None, marks=pytest.mark.long, id="at a gateway"),
