@@ -49,7 +49,7 @@ def restore_the_rest(repository, lost):
         assert left_out(repository.run(f"restore {without} --to {by_hand}", code=len(parts))) == parts
         new.init(f"--voters 1 --from {repository.source} {without}", code=len(parts))
         new.wait_for_members()
-        eventually(lambda: new[1].get("/health"))
+        eventually(lambda: new[1].get("/ready/node"))
         assert left_out(repository.but(user=new.admin).run(f"restore --finish {without}", code=len(unfinished))) == unfinished
         assert {name for name, check in CHECKS.items() if not check(new.admin)} == CHECKS.keys() & lost
         if INSTANCE not in lost:

@@ -18,12 +18,12 @@ def cluster_id(node):
     return f"{json.loads((node.data_dir / 'identity.json').read_text())['cluster']:x}"
 
 
-def members(node):
-    return [json.loads(line)["id"] for line in node.cluster.quorate(f"member --servers {node.address('etcd')} list --json").splitlines()]
+def members(cluster):
+    return sorted(map(int, json.loads(cluster[3].get("/cluster"))["members"]))
 
 
 def serves(node):
-    return node.cluster.admin.request("GET", "/health", at=node).status == 200
+    return node.cluster.admin.request("GET", "/ready/etcd", at=node).status == 200
 
 
 def check_refusals(admin, survivor, recover):
@@ -75,7 +75,7 @@ def test_the_survivor_keeps_every_write_and_session_and_grows_again():
                 admin.quorate(f"log verify {survivor.data_dir}")
                 survivor.start()
                 loads.wait_for_progress()
-                assert members(survivor) == [3]
+                assert members(cluster) == [3]
             with step("sessions and their ephemerals go on"):
                 wait_until("the session's connection", lambda: client.connected)
                 assert client.client_id[0] == client.exists("/alive").ephemeralOwner == session
@@ -84,12 +84,12 @@ def test_the_survivor_keeps_every_write_and_session_and_grows_again():
             with step("a lost member that comes back is refused"):
                 start = len(returning.log.read())
                 returning.start()
-                wait_until("the refusal", lambda: re.search("WARN.*(another|different) cluster", returning.log.read()[start:]))
-                assert not serves(returning) and members(survivor) == [3]
+                wait_until("the refusal", lambda: re.search("different clusters|was removed from the cluster", returning.log.read()[start:]))
+                assert not serves(returning) and members(cluster) == [3]
                 cluster.forget(returning)
         with step("two fresh voters get everything, and the survivor may fail"):
             fresh = [cluster.join(), cluster.join()]
-            assert members(survivor) == [3, 4, 5]
+            assert members(cluster) == [3, 4, 5]
             with faults.cut(survivor):
                 for node in fresh:
                     for load in loads:

@@ -76,9 +76,9 @@ def test_a_file_that_was_cut_or_extended_is_refused():
         admin = cluster.admin
         admin.shell("quorate kv put key value; quorate zk create /znode value; quorate backup --to whole --unencrypted-secrets")
         whole = (admin.home / "whole").read_bytes()
-        first, *later = (it.start() for it in re.finditer(MAGIC, whole))
-        assert first == 0 and later
-        for content in (*(whole[:start] for start in later), whole[: later[-1] + 200], whole[:-1], whole + b"x", whole[: later[0]] + whole):
+        keys_at, znodes_at = (it.start() for it in re.finditer(MAGIC, whole))
+        keys_twice = whole[:znodes_at] + whole[keys_at:]
+        for content in (whole[:keys_at], whole[:znodes_at], whole[: znodes_at + 200], whole[:-1], whole + b"x", keys_twice):
             (admin.home / "bad").write_bytes(content)
             admin.fails("quorate restore --from bad --to never", "truncated, damaged", code=65)
             assert not (admin.home / "never").exists()

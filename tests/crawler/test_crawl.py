@@ -220,24 +220,28 @@ def test_a_worker_that_stalls_right_after_its_append_stores_nothing_twice(ann):
     assert crawl.stored() == sorted(site.pages) and site.requests["/"] == 2, site.requests
 
 
-@pytest.mark.parametrize("fault", [faults.killed, faults.cut])
-def test_each_page_is_stored_once_while_workers_and_nodes_fail(cluster, fault):
+@pytest.mark.parametrize(("pages", "failures"), [
+    pytest.param(80, [faults.cut, faults.killed], id="short"),
+    pytest.param(400, [faults.killed] * 3, id="killed", marks=pytest.mark.long),
+    pytest.param(400, [faults.cut] * 3, id="cut", marks=pytest.mark.long),
+])
+def test_each_page_is_stored_once_while_workers_and_nodes_fail(cluster, pages, failures):
     """CRAWL-1"""
 
     def wait_for_pages(count):
         goal = min(len(site.requests) + count, len(site.pages))
         wait_until("progress", lambda: len(site.requests) >= goal)
 
-    site = serve(tree(300))
+    site = serve(tree(pages))
     crawl = Crawl(cluster.add_user("ann", *GRANTS), site, "--workers=4", rate=50)
     victim, *survivors = [crawl.start() for _ in range(3)]
-    for node in cluster:
-        wait_for_pages(30)
+    for node, fault in zip(cluster, failures, strict=False):
+        wait_for_pages(pages // 8)
         with fault(node):
-            wait_for_pages(15)
+            wait_for_pages(13)
         victim.kill()
     for process in survivors:
         finish(process)
     assert crawl.stored() == sorted(site.pages)
-    # Only the four workers of the killed process lose their pages.
-    assert sum(site.requests[page] - 1 for page in site.pages) <= 4, site.requests.most_common(10)
+    # Only the four workers of the killed process lose their pages, unless a silent node costs the other eight their sessions.
+    assert sum(site.requests[page] - 1 for page in site.pages) <= 4 + 8 * failures.count(faults.cut), site.requests.most_common(10)

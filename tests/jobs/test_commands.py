@@ -121,7 +121,7 @@ def test_a_job_ends_with_kill_or_ctrl_c(ann):
     job = int(ann.shell(f"{endless} --detach"))
     assert "running" in ann.quorate("mr list")
     ann.quorate(f"mr kill {job}")
-    ann.fails(f"quorate mr status {job} --wait --attempts", "killed", code=1)
+    ann.fails(f"quorate mr status {job} --wait --attempts", "stopped", code=1)
     process = ann.spawn(endless)
     wait_until("the second job", lambda: last_job(ann) > job)
     process.send_signal(signal.SIGINT)

@@ -27,7 +27,8 @@ JOBS = {
 
 
 def command(job, runner, input=ALL_POEMS):
-    return f"{sys.executable} -m mrjob.examples.{job} -r {runner} --no-conf --python-bin {sys.executable} {input}"
+    # mrjob takes its home in the cluster from the login name.
+    return f"LOGNAME=ann {sys.executable} -m mrjob.examples.{job} -r {runner} --no-conf --python-bin {sys.executable} {input}"
 
 
 def is_close(a, b):

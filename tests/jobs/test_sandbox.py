@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.harness import MIB, Cluster, tools, wait_until
+from tests.harness import MIB, Cluster, ManualCluster, tools, wait_until
 
 from .job import EAGER, Job, add_ann, names_in, script, slots, wait_until_clean
 
@@ -84,9 +84,22 @@ def test_a_task_cannot_touch_its_node(wrapper):
         assert identity.stat().st_ctime_ns == before.st_ctime_ns
 
 
-def test_tasks_run_with_a_warning_if_systemd_forbids_seccomp():
+def test_no_task_runs_if_systemd_forbids_seccomp():
     with wrapped(sys.executable, "-c", WITHOUT_SECCOMP) as cluster:
-        job = submit(add_ann(cluster), "cat")
+        cause = submit(add_ann(cluster), "cat").wait("failed")["cause"]["failure"]["stderr"]
+        assert "runs only confined tasks" in cause and "SystemCallFilter" in cause
+
+
+def test_tasks_run_with_a_warning_if_a_node_without_users_lacks_seccomp():
+    """Only a set-up by hand tolerates this."""
+
+    def prepare(node):
+        node.wrapper = [sys.executable, "-c", WITHOUT_SECCOMP]
+        node.configure({"files.listen": node.address("webhdfs")})
+
+    with ManualCluster(1, config=EAGER, prepare=prepare) as cluster:
+        cluster.admin.webhdfs().put("/user/ann/in", b"line\n")
+        job = submit(cluster.admin.but(name="ann"), "cat")
         assert job.parts() == [b"line\n"]
         for log in (job.log().decode(), cluster[1].log.read()):
             assert "tasks can change the modes" in log and "SystemCallFilter" in log
