@@ -26,7 +26,11 @@ def listen_on_loopback(node: Node) -> None:
 @contextlib.contextmanager
 def started(binary: str, config: Config | None = None, grants: tuple[str, ...] = GRANTS) -> Iterator[Cluster]:
     """The data is in the folder of `tempfile`, beside the rivals', so that `--dir` chooses the disk of both."""
-    with Cluster(binary=Path(binary), config=config, hosts=False, compare_digests=False, prepare=listen_on_loopback) as cluster:
+    with Cluster(0, binary=Path(binary), config=config, hosts=False, compare_digests=False, prepare=listen_on_loopback) as cluster:
+        # Every build with `init` has these verbs, so older builds can be measured too.
+        cluster.init()
+        for _ in range(2):
+            cluster.join(token=cluster.invite())
         wait_for_replicas(cluster)
         cluster.admin.s3().create_bucket(Bucket="objects")
         cluster.add_user(USER, *grants)
