@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.harness import ManualCluster, Refused, User, faults, step, wait_until
+from tests.harness import ManualCluster, Refused, User, expect_error, faults, step, wait_until
 from tests.zookeeper.recipes import Sessions
 
 from .authority import certify, first_certificate, pair_at, use_certificates
@@ -142,6 +142,7 @@ def test_certificates_are_renewed_without_a_restart(shared):
     def by_table(metric):
         return {name.split('"')[1]: value for name, value in shared[1].metrics().items() if name.startswith(f"quorate_certificate_{metric}{{")}
 
+    expect_error("cannot use the changed certificate files; the old ones stay in use")
     with Sessions(shared, user=User(shared), pause_s=0.5) as load:
         with step("new connections get the new certificates"):
             old = stored_certificates(shared)

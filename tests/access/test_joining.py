@@ -138,8 +138,8 @@ def test_a_wiped_voter_is_replaced(cluster):
     assert "--replace 3" in prepare(wiped, f"join {token}", None).stderr
     with step("someone formats the directory by hand, which even a follower notices"):
         cluster.quorate(f"format --dir {wiped.data_dir} --node 3 --cluster {identity(leader)['cluster']:x}")
-        members = [it for it in tomllib.loads(wiped.config_file.read_text())["members"] if it["id"] != 2]
-        wiped.configure({"join": True, "worker": None, "members": [*members, {"id": 2, "member": follower.address("member"), "admin": "0.0.0.0:8080"}]})
+        members = [it | {"worker": False} for it in tomllib.loads(wiped.config_file.read_text())["members"] if it["id"] != 2]
+        wiped.configure({"join": True, "members": [*members, {"id": 2, "member": follower.address("member"), "admin": "0.0.0.0:8080"}]})
         eventually(lambda: cluster.quorate("node lead 1"))
         with faults.partitioned(wiped, leader):
             wiped.spawn()

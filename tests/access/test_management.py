@@ -77,7 +77,6 @@ def test_the_level_is_held_until_the_upgrade_is_finished(shared, admin):
 def test_a_host_that_stops_voting_loses_its_administrator(shared, admin):
     local = with_token(shared, (shared[3].dir / "local/token").read_text().strip())
     local.request("GET", "/users").ok()
-    admin.quorate("config set voters 1")
     eventually(lambda: admin.quorate("member demote 3"))
     wait_until("the refusal", lambda: local.request("GET", "/users").status == 401)
     admin.quorate("config set voters 3")

@@ -100,7 +100,7 @@ def test_root_uses_only_a_node_that_it_has_placed():
         bare("user list", 64, flag)
         bare("user list", 64, flag, cwd=cluster[1].dir)
         bare(f"user list {flag}", says="admin")
-        with LocalCluster(1):
+        with LocalCluster(1, port_offset=0):
             bare("kv put key value")
 
 
