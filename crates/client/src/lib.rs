@@ -35,7 +35,7 @@
 //! **Why another ZooKeeper client?** The session is sans-IO, so simulation and production can use
 //! the same code. Errors indicate whether a request may have taken effect; locks and counters
 //! depend on this information. The wire format code is shared with the server. The existing
-//! third-party crate serves as an independent compatibility test (`interop/zookeeper/clients/rust`).
+//! third-party crate serves as an independent compatibility test (`tests/zookeeper/clients/rust`).
 //!
 //! Chroots, read-only servers, SASL and persistent watches are not supported. A write with an unknown outcome is never
 //! retried.

@@ -248,6 +248,18 @@ impl Kv {
         }
     }
 
+    /// Like [`Self::once`], for a change. If its reply is lost, the error is [`KvError::Unknown`].
+    pub async fn change_once<M: Message + Default>(
+        &self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<M, KvError> {
+        match self.servers.once(method, &request.encode_to_vec()).await {
+            Err(CallError::Lost(_)) => Err(KvError::Unknown),
+            reply => quorate_etcd::grpc::decode(reply?).map_err(KvError::Failed),
+        }
+    }
+
     /// Calls any API method by its gRPC name, without retries. Use this for calls that concern a single server or can
     /// block indefinitely. Unreachable servers are skipped, but the call fails if a server stops responding after
     /// accepting it.

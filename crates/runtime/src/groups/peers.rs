@@ -71,6 +71,9 @@ pub struct Peers {
     data_dir: Rc<DataDir>,
     /// Whether the newest member list has yet to be written to the data directory.
     is_unsaved: bool,
+    /// Whether the groups cannot apply the newest list without a voter that it removes. The older
+    /// list stays in the data directory meanwhile, so that a restarted node still connects to that voter.
+    needs_leaver: bool,
     known: KnownMembers,
     /// The wiped members that have been logged.
     wiped: Vec<NodeId>,
@@ -95,6 +98,7 @@ impl Peers {
             registry,
             data_dir,
             is_unsaved: false,
+            needs_leaver: false,
             known,
             wiped: Vec::new(),
         }
@@ -148,7 +152,15 @@ impl Peers {
         if taken == RosterComparison::Known {
             return;
         }
-        self.save(roster);
+        let before = self.known.roster();
+        let only_removes = roster.members.keys().all(|id| before.members.contains_key(id));
+        let staying = before.voters().iter().filter(|id| roster.members.contains_key(id)).count();
+        self.needs_leaver = tracker.is_member()
+            && only_removes
+            && (self.needs_leaver || staying <= before.voters().len() / 2);
+        if !self.needs_leaver {
+            self.save(roster);
+        }
         self.known.list(roster);
         if taken == RosterComparison::Amended {
             return;
@@ -242,8 +254,8 @@ impl Peers {
         self.ask_for(change);
     }
 
-    /// Disconnects removed members after a grace period. If this node was itself removed, it stops
-    /// connecting to the others. This method is called once a second.
+    /// Disconnects removed members after a grace period. A removed node itself keeps dialling, because
+    /// only the others know whether their groups still need its vote. This method is called once a second.
     pub(crate) fn second(&mut self, tracker: &MembershipTracker, members: &Members) {
         let roster = tracker.roster();
         let convergence = tracker.convergence();
@@ -255,7 +267,12 @@ impl Peers {
             );
         }
         self.wiped = wiped;
-        if self.is_unsaved {
+        let is_due = match self.needs_leaver {
+            true => convergence > Convergence::Unsettled,
+            false => self.is_unsaved,
+        };
+        if is_due {
+            self.needs_leaver = false;
             self.save(roster);
         }
         if convergence > Convergence::Unsettled {
@@ -266,10 +283,10 @@ impl Peers {
             return;
         }
         self.quiet_s += 1;
-        if self.quiet_s != GRACE_PERIOD_S {
+        if self.quiet_s != GRACE_PERIOD_S || !tracker.is_member() {
             return;
         }
-        let addresses = if tracker.is_member() { addresses(roster) } else { BTreeMap::new() };
+        let addresses = addresses(roster);
         self.known.allow(addresses.keys().copied());
         members.dial(addresses);
     }

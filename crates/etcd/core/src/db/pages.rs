@@ -295,7 +295,7 @@ mod tests {
         }
     }
 
-    /// Checks the exact bytes of a minimal file. `interop/etcd/etcd_snapshot.py` checks the format with
+    /// Checks the exact bytes of a minimal file. `tests/etcd/test_storage.py` checks the format with
     /// bbolt's tools.
     #[test]
     fn pages_have_the_bbolt_byte_layout() {

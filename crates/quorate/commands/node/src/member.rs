@@ -153,7 +153,7 @@ async fn list(client: &Client) -> Result<Vec<pb::Member>, KvError> {
 async fn promote(client: &Client, id: u64) -> Result<Vec<pb::Member>, KvError> {
     let is_worker = list(client).await.is_ok_and(|all| all.iter().all(|member| member.id != id));
     let request = pb::MemberPromoteRequest { id };
-    let error = match client.once(&format!("{METHOD}Promote"), &request).await {
+    let error = match client.change_once(&format!("{METHOD}Promote"), &request).await {
         Ok(pb::MemberPromoteResponse { members, .. }) => return Ok(members),
         Err(error @ (KvError::Unknown | KvError::Refused(Refusal::Timeout))) if is_worker => error,
         Err(error) => return Err(error),
@@ -196,7 +196,7 @@ impl Action {
                 let request =
                     pb::MemberAddRequest { peer_ur_ls: vec![url(&address)], is_learner: learner };
                 let reply: pb::MemberAddResponse =
-                    client.once(&format!("{METHOD}Add"), &request).await?;
+                    client.change_once(&format!("{METHOD}Add"), &request).await?;
                 if !json {
                     print_next_step(&reply);
                 }
@@ -204,14 +204,14 @@ impl Action {
             }
             Self::Remove(Id { id }) => {
                 let request = pb::MemberRemoveRequest { id };
-                let reply = client.once(&format!("{METHOD}Remove"), &request).await?;
+                let reply = client.change_once(&format!("{METHOD}Remove"), &request).await?;
                 let pb::MemberRemoveResponse { members, .. } = reply;
                 members
             }
             Self::Promote(Id { id }) => promote(client, id).await?,
             Self::Move(NewAddress { id, address }) => {
                 let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url(&address)] };
-                let reply = client.once(&format!("{METHOD}Update"), &request).await?;
+                let reply = client.change_once(&format!("{METHOD}Update"), &request).await?;
                 let pb::MemberUpdateResponse { members, .. } = reply;
                 members
             }
@@ -258,10 +258,9 @@ fn print(member: &pb::Member, json: bool) {
 
 fn explain(what: &str, error: KvError) -> Failure {
     let (kind, help) = match &error {
-        KvError::Unreachable(_) => (
-            Kind::Unreachable,
-            "is the cluster running? name it with --cluster; check `quorate node list` before trying again",
-        ),
+        KvError::Unreachable(_) => {
+            (Kind::Unreachable, "is the cluster running? name it with --cluster")
+        }
         KvError::Unknown | KvError::Refused(Refusal::Timeout) => (
             Kind::Unknown,
             "the change may have taken effect, or wait for a member that is down: check `quorate status` before you stop a node or try again",
