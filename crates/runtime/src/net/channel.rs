@@ -4,7 +4,7 @@
 //! When TLS is enabled, the channel passes data between the socket and the rustls state machine.
 //! TLS control messages (key updates) are sent with the next write or read.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Weak};
@@ -195,6 +195,31 @@ impl Channel {
         let written = tls.borrow_mut().writer().write_vectored(parts)?;
         self.try_flush()?;
         Ok(written)
+    }
+
+    /// Like `try_write`, for packets that begin with their length in four bytes. Each ends its TLS
+    /// record. `left` keeps the rest of a packet that is partly written.
+    pub(super) fn try_write_packets(&self, bytes: &[u8], left: &Cell<usize>) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return self.stream.try_write(bytes) };
+        if !self.try_flush()? {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            let packet = match (left.get(), rest.first_chunk()) {
+                (0, Some(length)) => 4 + u32::from_be_bytes(*length) as usize,
+                (0, None) => rest.len(),
+                (left, _) => left,
+            };
+            let written = tls.borrow_mut().writer().write(&rest[..packet.min(rest.len())])?;
+            rest = &rest[written..];
+            left.set(packet - written);
+            if written < packet {
+                break;
+            }
+        }
+        self.try_flush()?;
+        Ok(bytes.len() - rest.len())
     }
 
     /// Writes the output that the TLS layer has buffered. Returns whether all of it was written.

@@ -1,7 +1,7 @@
 //! A socket's bounded send queue. The event loop writes directly to the socket at the end of each
 //! batch, and a background task writes any bytes that the socket did not accept.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::rc::Rc;
 
@@ -56,6 +56,8 @@ pub struct Outbox {
     more: Notify,
     ended: Notify,
     on_sent: RefCell<Option<OnSent>>,
+    /// The unwritten bytes of the first packet, if each packet gets a TLS record of its own.
+    packet_left: OnceCell<Cell<usize>>,
 }
 
 /// A callback that runs once all previously queued bytes have been sent.
@@ -93,7 +95,13 @@ impl Outbox {
             more: Notify::new(),
             ended: Notify::new(),
             on_sent: RefCell::new(None),
+            packet_left: OnceCell::new(),
         })
+    }
+
+    /// Ends a TLS record after each packet, which must begin with its length in four bytes.
+    pub fn separate_packets(&self) {
+        self.packet_left.get_or_init(Cell::default);
     }
 
     /// Adds bytes to the batch. Drops the connection if the queue is already over its limit.
@@ -220,7 +228,11 @@ impl Outbox {
                 self.release(&mut buffer);
                 break self.channel.try_flush();
             }
-            match self.channel.try_write(&buffer) {
+            let attempt = match self.packet_left.get() {
+                Some(left) => self.channel.try_write_packets(&buffer, left),
+                None => self.channel.try_write(&buffer),
+            };
+            match attempt {
                 Ok(written) => {
                     buffer.advance(written);
                     self.left(written);

@@ -199,6 +199,8 @@ impl NewConnection {
         let connection = self.connection;
         let channel = Rc::new(channel);
         let outbox = Outbox::start(channel.clone(), self.limits.backlog_bytes_max);
+        // kazoo waits on its socket after each packet, so it would not see a second one in a record.
+        outbox.separate_packets();
         let switch = Rc::new(ReadSwitch::default());
         let lingering = self.limits.lingering.clone();
         let visitor = self.user.clone();
