@@ -29,10 +29,11 @@ def shared():
 
 @contextlib.contextmanager
 def watching(node, key):
-    with node.cluster.admin.etcd(node) as connection:
-        events = connection.watch(key=b64(key))
-        assert next(events)["result"]["created"]
-        yield
+    with node.cluster.admin.spawn(f"quorate kv --tls --servers {node.address('etcd')} watch {key}") as watch:
+        try:
+            yield
+        finally:
+            watch.kill()
 
 
 @pytest.mark.parametrize(("width", "dark"), [(1280, False), (390, True)])
@@ -148,7 +149,7 @@ def test_watches_are_listed_from_all_nodes_that_answer(shared, admin, page):
     asked, silent = shared.others(leader)
     with admin.zookeeper(leader) as client, watching(leader, "seen/key"):
         client.get_children("/app", watch=lambda _: None)
-        wait_until("an answer from each node", lambda: all(map(watches_at, shared)))
+        wait_until("the watch, and an answer from each node", lambda: all(map(watches_at, shared)) and watches_at(leader)["total"] == 1)
         assert watches_at(asked) == {"watches": [], "total": 0}
         check("")
         with faults.frozen(silent):

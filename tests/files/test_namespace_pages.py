@@ -69,7 +69,7 @@ def expect_repair(notes, node):
 
 
 def test_damaged_and_deleted_pages_are_repaired_and_one_survivor_keeps_all_files():
-    expect_error("the replica has failed.*group=g5")
+    expect_error("check this host's disk", "the replica has failed.*group=g5")
     with Cluster(config=SMALL_LOGS) as cluster:
         wait_for_replicas(cluster)
         notes = Notes(cluster)

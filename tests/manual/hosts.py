@@ -24,12 +24,12 @@ from .pages import commands, exit_code
 SERVICE_USER = 0 if tools.REAL_ROOT.lack() else 7400
 STATE, CONFIG = "/var/lib/quorate", "/etc/quorate/serve.toml"
 RECOVERY_S = 300
-# Runs in a new mount namespace, and keeps it alive. It also hides any Quorate of the real machine.
+# Runs in a new mount namespace, and keeps it alive. It also hides the real machine's name servers and Quorate.
 BOOT = f"""for place in /etc /usr/bin /var/lib; do
   mkdir -p "$0$place/new" "$0$place/work"
   mount -t overlay overlay -o "lowerdir=$place,upperdir=$0$place/new,workdir=$0$place/work" $place
 done
-rm -rf /etc/quorate {STATE}
+rm -rf /etc/resolv.conf /etc/quorate {STATE}
 echo $$ >.holder
 exec sleep infinity"""
 

@@ -13,6 +13,9 @@ def private(*directories: str | Path) -> Iterator[None]:
     with isolation.isolated():
         for directory in directories:
             isolation.overlay(directory)
+        # An overlay hides the mounts below it, such as the empty list of name servers.
+        if Path("/etc/resolv.conf").exists():
+            run("mount", "--bind", isolation.MARKER, "/etc/resolv.conf")
         resolve({})
         yield
 

@@ -39,17 +39,26 @@ pub fn panic_count() -> u64 {
     PANICS.load(Ordering::Relaxed)
 }
 
+/// A state machine cannot return an error, so it panics with these words when stored data is damaged.
+fn is_failed_read(message: &str) -> bool {
+    message.contains("cannot be read") || message.contains("cannot read")
+}
+
 fn log(panic: &PanicHookInfo<'_>) {
-    PANICS.fetch_add(1, Ordering::Relaxed);
+    let message = panic_message(panic.payload());
+    let is_bug = !is_failed_read(&message);
+    PANICS.fetch_add(is_bug.into(), Ordering::Relaxed);
     let location = panic.location().map(ToString::to_string).unwrap_or_default();
     let Some(suppressed) = lock(&LOGGED).admit(Instant::now(), &location) else { return };
+    if !is_bug {
+        return tracing::error!(%location, "{message}; check this host's disk");
+    }
     let thread = std::thread::current();
     tracing::error!(
         thread = thread.name().unwrap_or("unnamed"),
         %location,
         suppressed = (suppressed > 0).then_some(suppressed),
-        "{}; this is a bug, please report it",
-        panic_message(panic.payload()),
+        "{message}; this is a bug, please report it",
     );
     log_backtrace(location);
 }
