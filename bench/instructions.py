@@ -3,7 +3,7 @@
 
     bench/instructions                     counts, and compares with the committed baseline (warns from +10 % on)
     bench/instructions --save              saves a new baseline
-    bench/instructions --loads put,get     selected loads, or microbenchmarks from crates/quorate/server/benches/hot.rs
+    bench/instructions --loads put,get     selected loads, or microbenchmarks from crates/server/benches/hot.rs
 
 Valgrind slows the server about fifty times, so it batches requests as if saturated. Compare the counts only with each other.
 --out keeps each load's profile for callgrind_annotate.

@@ -14,7 +14,7 @@ from tests.cluster.snapshots import falsify
 from tests.harness import Cluster, Refused, User, background, expect_error, processes, tools, wait_until
 from tests.workloads import Client, EtcdLoad, RedisLoad
 
-# As crates/runtime/src/supervision/panics.rs logs it. The shipped binary has no switch for a panic; tests/containment builds one that has.
+# As crates/platform/runtime/src/threads/supervision/panics.rs logs it. The shipped binary has no switch for a panic; tests/containment builds one that has.
 PANIC = '2027-01-01T00:00:00.000000Z ERROR index out of bounds; this is a bug, please report it thread="kv"\n'
 
 

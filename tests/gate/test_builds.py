@@ -67,7 +67,7 @@ def test_quick_selects_tests(monkeypatch):
 
     assert selected() == selected("tests/conftest.py") == set()
     assert selected("crates/redis/core/src/lib.rs") == {"keyspace", "redis", "redis-service"}
-    assert selected("crates/replication/raft/src/lib.rs", "crates/runtime/http1/src/lib.rs") == {"raft", "http1"}
+    assert selected("crates/replication/raft/src/lib.rs", "crates/platform/http1/src/lib.rs") == {"raft", "http1"}
     assert quick.select(packages, ["README.md"]) == [quick.Target("quorate", "bin", "quorate"), tidy]
     assert len(selected("Cargo.lock")) == sum(1 for package in packages if package.targets)
 

@@ -8,7 +8,7 @@ from tests.harness import ROOT, run, tools
 from tests.harness.isolation import online
 
 pytestmark = pytest.mark.long
-MUTANTS = sorted(it.stem for it in (ROOT / "mutants").glob("*.patch"))
+MUTANTS = sorted(it.stem for it in (ROOT / "tests/mutants").glob("*.patch"))
 PARTS = 16
 
 

@@ -45,5 +45,5 @@ def test_a_declared_error_line_is_green(complaints):
 
 
 def test_the_verdict_knows_the_words_of_the_nodes_panic_hook():
-    hook = (ROOT / "crates/runtime/src/supervision/panics.rs").read_text()
+    hook = (ROOT / "crates/platform/runtime/src/threads/supervision/panics.rs").read_text()
     assert {"this is a bug", "the backtrace of the panic"} <= set(verdict.PANIC.findall(hook))

@@ -15,19 +15,9 @@ use std::sync::LazyLock;
 use clap::{Parser, Subcommand};
 use quorate_cli::failure::{self, Done, Failure, Kind};
 use quorate_cli::{admin, target, terminal};
-use quorate_cli_bench as bench;
+use quorate_cli_clients as clients;
 use quorate_cli_cluster as cluster;
-use quorate_cli_credentials as credentials;
-use quorate_cli_data as data;
-use quorate_cli_files as files;
-use quorate_cli_guest as guest;
-use quorate_cli_kv as kv;
-use quorate_cli_node as node;
-use quorate_cli_redis as redis;
-use quorate_cli_sim as sim;
-use quorate_cli_status as status;
-use quorate_cli_verify as verify;
-use quorate_cli_zk as zk;
+use quorate_cli_tools as tools;
 use quorate_server::BUILD_LEVEL;
 
 /// One replicated cluster for ZooKeeper, etcd, Redis, S3, WebHDFS and MapReduce
@@ -77,58 +67,58 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
 #[derive(Subcommand)]
 enum Verb {
     /// Run a local cluster until interrupted
-    Up(node::Up),
+    Up(cluster::Up),
     /// Create a production cluster on this host
-    Init(node::Init),
+    Init(cluster::Init),
     /// Add this host to a cluster
-    Join(node::Join),
+    Join(cluster::Join),
     /// Print a token with which further hosts join
-    Invite(node::Invite),
+    Invite(cluster::Invite),
     /// Show or replace the cluster's certificate authority
-    Authority(node::Authority),
+    Authority(cluster::Authority),
     /// Show or change the address and the names of this host's node
-    Address(node::Address),
+    Address(cluster::Address),
     /// Run a production node
-    Serve(node::Serve),
+    Serve(cluster::Serve),
     /// Initialize a node's data directory
-    Format(node::Format),
+    Format(cluster::Format),
     /// Inspect and verify a node's log files, or skip an entry that cannot be applied
     #[command(subcommand)]
-    Log(node::Log),
+    Log(cluster::Log),
     /// List, add, drain and remove nodes, and change their roles
     #[command(subcommand)]
-    Node(node::Node),
+    Node(cluster::Node),
     /// Another spelling for some commands of `quorate node`
     #[command(hide = true)]
-    Member(node::Member),
+    Member(cluster::Member),
     /// Show and change the settings that all nodes share
     Config(cluster::Config),
     /// Show the cluster's time, or confirm it after a jump
     Clock(cluster::Clock),
     /// Print a link that opens the dashboard and logs in
-    Dashboard(status::Dashboard),
+    Dashboard(cluster::Dashboard),
     /// Restart the nodes one by one, to load a new binary or new settings
     #[command(visible_alias = "restart")]
     Upgrade(cluster::Upgrade),
     /// Show the state of each node
-    Status(status::Status),
+    Status(cluster::Status),
     /// Show which nodes serve each replication chain
     #[command(subcommand)]
-    View(status::View),
+    View(cluster::View),
     /// Monitor request rates, latencies and the busiest clients on each node
-    Top(status::Top),
+    Top(cluster::Top),
     /// Check a node's configuration and host for problems and suggest fixes
-    Doctor(node::Doctor),
+    Doctor(cluster::Doctor),
     /// Read and write znodes on any ZooKeeper-compatible server
-    Zk(zk::Zk),
+    Zk(clients::Zk),
     /// Read and write keys with exactly-once semantics
-    Kv(kv::Kv),
+    Kv(clients::Kv),
     /// Create and manage Redis instances, one for each application
-    Redis(redis::Redis),
+    Redis(cluster::Redis),
     /// Store, read and manage files
-    Fs(files::Fs),
+    Fs(clients::Fs),
     /// Run and inspect MapReduce jobs
-    Mr(files::Mr),
+    Mr(clients::Mr),
     /// Run a single task attempt (used internally by workers)
     #[command(hide = true)]
     MrTask,
@@ -137,42 +127,42 @@ enum Verb {
     RedisReplica,
     /// Run `hadoop` and `hdfs` commands without Java
     #[command(visible_alias = "hdfs")]
-    Hadoop(files::Hadoop),
+    Hadoop(clients::Hadoop),
     /// Crawl a website and store its pages in the cluster's file system
-    Crawl(files::Crawl),
+    Crawl(clients::Crawl),
     /// Run WebAssembly servers that survive machine failures
     #[command(subcommand)]
-    Guest(guest::Guest),
+    Guest(cluster::Guest),
     /// Add users, and grant them access to services
-    User(credentials::User),
+    User(cluster::User),
     /// Generate CA, node and client certificates
-    Certs(credentials::Certs),
+    Certs(cluster::Certs),
     /// Generate an access token for the admin port or WebHDFS
-    Token(credentials::Token),
+    Token(cluster::Token),
     /// Back up a running cluster, or list, verify and prune its backups
-    Backup(data::Backup),
+    Backup(cluster::Backup),
     /// Restore a cluster from a backup, or a part of it into a running cluster
-    Restore(data::Restore),
+    Restore(cluster::Restore),
     /// Recover a cluster from one surviving member after permanent loss of quorum
-    Recover(node::Recover),
+    Recover(cluster::Recover),
     /// Create a cluster from ZooKeeper, etcd or Redis data
     #[command(subcommand)]
-    Import(data::Import),
+    Import(cluster::Import),
     /// Export a cluster's data in another system's format
     #[command(subcommand)]
-    Export(data::Export),
+    Export(cluster::Export),
     /// Benchmark a running cluster
     #[command(subcommand)]
-    Bench(bench::Bench),
+    Bench(tools::Bench),
     /// Run a scenario in the simulator
     #[command(subcommand)]
-    Sim(sim::Sim),
+    Sim(tools::Sim),
     /// Generate an HTML page that replays a simulation trace
-    Trace(sim::Trace),
+    Trace(tools::Trace),
     /// Check a recorded history for linearizability (see also `verify`)
-    Check(verify::Check),
+    Check(tools::Check),
     /// Run a consistency test against a live cluster (see also `check`)
-    Verify(verify::Verify),
+    Verify(tools::Verify),
     /// Generate a shell completion script
     Completions(shell::Completions),
     /// Generate man pages for all commands
@@ -207,7 +197,7 @@ impl Verb {
 }
 
 fn parse_arguments() -> Result<Arguments, clap::Error> {
-    let words = files::command_line();
+    let words = clients::command_line();
     // Building the parser takes milliseconds, which a job would pay for each of its tasks.
     if matches!(&words[..], [_, verb] if verb == "mr-task") {
         return Ok(Arguments { verb: Verb::MrTask, log_format: LogFormat::Text, cluster: None });
@@ -259,7 +249,7 @@ fn main() -> ExitCode {
         Verb::Invite(invite) => invite.run(),
         Verb::Authority(authority) => authority.run(),
         Verb::Address(address) => address.run(),
-        Verb::RedisReplica => node::run_redis_replica(),
+        Verb::RedisReplica => cluster::run_redis_replica(),
         Verb::View(view) => view.run(),
         Verb::Format(format) => format.run(),
         Verb::Log(log) => log.run(),
@@ -277,7 +267,7 @@ fn main() -> ExitCode {
         Verb::Redis(redis) => redis.run(),
         Verb::Fs(fs) => fs.run(),
         Verb::Mr(mr) => mr.run(),
-        Verb::MrTask => files::run_task(quorate_server::enter_task()),
+        Verb::MrTask => clients::run_task(quorate_server::enter_task()),
         Verb::Hadoop(hadoop) => return hadoop.run(),
         Verb::Crawl(crawl) => crawl.run(),
         Verb::Backup(backup) => backup.run(),

@@ -187,10 +187,7 @@ fn only_the_listed_libraries_of_commands_depend_on_services() {
         .iter()
         .filter(|(name, krate)| is_command_line(name) && krate.uses.iter().any(is_service));
     let users: Vec<_> = users.map(|(name, _)| name.as_str()).collect();
-    assert_eq!(
-        users,
-        ["cli-cluster", "cli-data", "cli-guest", "cli-node", "cli-redis", "cli-status", "quorate"]
-    );
+    assert_eq!(users, ["cli-cluster", "quorate"]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_etcd::grpc::{DONE_BEFORE_KEY, Left, Status, Unframer, frame};
-use quorate_http2::Event;
+use quorate_etcd::http2::Event;
 use tokio::sync::{Mutex, mpsc};
 
 use super::connection::{Connection, LIMITS, MESSAGE_BYTES_MAX, outcome, status};

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_etcd::Code;
 use quorate_etcd::grpc::{Status, Unframer, frame, only_message, unescape};
-use quorate_http2::{Event, Field, FieldList, Fields, Limits, StreamId};
+use quorate_etcd::http2::{Event, Field, FieldList, Fields, Limits, StreamId};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::CallError;
@@ -44,7 +44,7 @@ pub enum StreamEvent {
 /// A connection to one server. It does not retry calls or reconnect.
 pub struct Connection {
     stream: Stream,
-    pub(super) http: quorate_http2::Connection,
+    pub(super) http: quorate_etcd::http2::Connection,
     authority: String,
     /// Request headers, cached per method.
     heads: Vec<(&'static str, &'static [Field<'static>])>,
@@ -65,7 +65,7 @@ impl Connection {
     pub(super) async fn dial(address: &str, tls: Option<Tls>) -> io::Result<Self> {
         Ok(Self {
             stream: Stream::dial(address.to_owned(), tls).await?,
-            http: quorate_http2::Connection::client(LIMITS),
+            http: quorate_etcd::http2::Connection::client(LIMITS),
             authority: address.to_owned(),
             heads: Vec::new(),
             partial: BTreeMap::new(),

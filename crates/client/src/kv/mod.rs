@@ -1,4 +1,4 @@
-//! The client for the key/value service. It runs the [`Clerk`](quorate_clerk::Clerk) over gRPC, so writes take effect exactly once despite
+//! The client for the key/value service. It runs the [`Clerk`](quorate_etcd::clerk::Clerk) over gRPC, so writes take effect exactly once despite
 //! server crashes and lost replies (KV-3, KV-4). It also provides watch and keep-alive streams.
 //!
 //! ```no_run
@@ -33,8 +33,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use quorate_clerk::Answer;
 use quorate_etcd::ClientId;
+use quorate_etcd::clerk::Answer;
 use quorate_etcd::grpc::Status;
 use quorate_etcd::server::{Request, Response};
 use thiserror::Error;

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use quorate_etcd::grpc::frame;
-use quorate_http2::{ErrorCode, Event, StreamId};
+use quorate_etcd::http2::{ErrorCode, Event, StreamId};
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::connection::Connection;

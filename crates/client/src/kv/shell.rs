@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_clerk::{
+use quorate_contracts::{Input, NodeId, Output, Process, Time};
+use quorate_etcd::clerk::{
     Answer, Clerk, ClerkMessage, ClerkReply, ClerkRequest, ClerkRequestId, SILENCE,
 };
-use quorate_contracts::{Input, NodeId, Output, Process, Time};
 use quorate_etcd::command::Tag;
 use quorate_etcd::grpc::{CLIENT_ID_KEY, Left, SEQUENCE_KEY, Status, sequence_text};
 use quorate_etcd::methods::{decode_response, encode_request, method};

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use bytes::Bytes;
-use quorate_http2::{Event, Field, Limits};
+use quorate_etcd::http2::{Event, Field, Limits};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -33,7 +33,7 @@ fn echo(mut socket: TcpStream) -> io::Result<()> {
     let stream_window_bytes = 64 << 10;
     let connection_window_bytes = 1 << 20;
     let limits = Limits { streams: STREAMS_MAX, stream_window_bytes, connection_window_bytes };
-    let mut http = quorate_http2::Connection::server(limits);
+    let mut http = quorate_etcd::http2::Connection::server(limits);
     let mut buffer = vec![0; 64 << 10];
     let ok = Field::new(":status", b"200");
     let status = |code| Field::new("grpc-status", code);

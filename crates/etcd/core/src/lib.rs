@@ -20,9 +20,11 @@
 
 mod buffers;
 pub mod check;
+pub mod clerk;
 pub mod command;
 pub mod db;
 pub mod grpc;
+pub mod http2;
 mod ids;
 pub mod json;
 mod limits;

@@ -15,12 +15,12 @@ use quorate_etcd::store::Store;
 use quorate_etcd::{Held, Refusal};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::catalog::query::{LISTED_MAX, PendingQuery, Query};
+use quorate_runtime::cluster::users::Refusals;
 use quorate_runtime::groups::{Arrival, GroupQueue, GroupWaker, Incoming, Inspect, Movable};
-use quorate_runtime::query::{LISTED_MAX, PendingQuery, Query};
 use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
+use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::{Remote, ask_all};
-use quorate_runtime::users::Refusals;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 

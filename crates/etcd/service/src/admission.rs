@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_etcd::Refusal;
 use quorate_etcd::server::{Context, Rights, Token};
-use quorate_runtime::users::{
+use quorate_runtime::cluster::users::{
     ADMIN, BACKUP, Entry, Eviction, GrantKind, Login, MEMBERS, Seat, UserWatch, Users,
 };
 

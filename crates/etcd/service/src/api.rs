@@ -11,8 +11,8 @@ use std::sync::atomic::AtomicUsize;
 use quorate_contracts::{ClusterId, NodeId};
 use quorate_etcd::Refusal;
 use quorate_etcd::messages::etcdserverpb as pb;
+use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::groups::Inbox;
-use quorate_runtime::membership::MembershipHandle;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::threads::Remote;
 use tokio::sync::Semaphore;
@@ -149,7 +149,7 @@ pub(crate) struct NodeInfo {
     /// The directory that holds the snapshots.
     pub(super) log: PathBuf,
     /// The cluster's users, if they are enforced.
-    pub(super) users: Option<quorate_runtime::users::UserWatch>,
+    pub(super) users: Option<quorate_runtime::cluster::users::UserWatch>,
 }
 
 impl NodeInfo {

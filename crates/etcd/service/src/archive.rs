@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_etcd::store::{Archive, Page};
 use quorate_runtime::disk::create_unlinked;
-use quorate_runtime::supervision::keep_thread_running;
+use quorate_runtime::threads::supervision::keep_thread_running;
 use rustix::fs::statvfs;
 
 use super::archive_page::{FilePage, Place, Segment};

@@ -12,10 +12,10 @@ use hyper::header::HOST;
 use hyper::{Request as HttpRequest, Response as HttpResponse};
 use quorate_etcd::Refusal;
 use quorate_etcd::grpc::only_message;
+use quorate_etcd::http2::{ErrorCode, Event, Field, Fields, StreamId};
 use quorate_etcd::methods::{decode_request, decoding_bytes};
 use quorate_etcd::server::{Context, Request};
-use quorate_http2::{ErrorCode, Event, Field, Fields, StreamId};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::Notify;
 
 use super::api::{Api, kib};
@@ -347,8 +347,8 @@ mod tests {
 
     use prost::Message;
     use quorate_etcd::grpc::frame;
+    use quorate_etcd::http2::{Connection, Limits};
     use quorate_etcd::messages::etcdserverpb::PutRequest;
-    use quorate_http2::{Connection, Limits};
 
     use super::super::connection_state::tests::carry;
     use super::super::connections::Connections;

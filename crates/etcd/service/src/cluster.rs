@@ -9,7 +9,7 @@
 //!
 //! Workers are not listed, but promoting one makes it a learner and then a voter.
 //!
-//! [`MembershipHandle`]: quorate_runtime::membership::MembershipHandle
+//! [`MembershipHandle`]: quorate_runtime::cluster::membership::MembershipHandle
 
 use quorate_runtime::catalog::Catalog;
 use quorate_runtime::groups::Progress;
@@ -24,7 +24,7 @@ use quorate_etcd::{Code, Refusal};
 use quorate_roster::{
     Change, Edit, List, Member, NotChanged, Promotion, RoleChange, Roster, Table,
 };
-use quorate_runtime::membership::Goal;
+use quorate_runtime::cluster::membership::Goal;
 
 use super::api::{Api, Schemes};
 

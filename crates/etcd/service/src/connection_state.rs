@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_etcd::Buffers;
-use quorate_http2::{Connection, ErrorCode, Limits, StreamId};
+use quorate_etcd::http2::{Connection, ErrorCode, Limits, StreamId};
 use quorate_runtime::net::Progress;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -142,7 +142,7 @@ pub(super) mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll};
 
-    use quorate_http2::Field;
+    use quorate_etcd::http2::Field;
     use tokio::time::sleep;
 
     use super::*;

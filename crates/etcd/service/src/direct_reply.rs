@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use quorate_etcd::Refusal;
 use quorate_etcd::grpc::Status;
+use quorate_etcd::http2::StreamId;
 use quorate_etcd::server::Response;
-use quorate_http2::StreamId;
 use tokio::sync::Semaphore;
 
 use super::connection_state::ConnectionState;

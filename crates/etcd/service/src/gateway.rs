@@ -14,7 +14,7 @@ use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use quorate_etcd::grpc::{Status, only_message, unescape};
 use quorate_etcd::server::Context;
 use quorate_etcd::{Buffers, Code, Refusal};
-use quorate_runtime::tasks::{spawn_blocking, spawn_local};
+use quorate_runtime::threads::tasks::{spawn_blocking, spawn_local};
 use serde_json::json;
 
 use super::admission::{Admission, request_bytes_max};

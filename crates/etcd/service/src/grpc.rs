@@ -7,9 +7,9 @@ use std::sync::Arc;
 use quorate_etcd::grpc::{
     CLIENT_ID_KEY, OPEN_CLIENT, SEQUENCE_KEY, Status, parse_client_id, parse_tag,
 };
+use quorate_etcd::http2::Fields;
 use quorate_etcd::server::{Context, Request, Token};
 use quorate_etcd::{Held, Refusal};
-use quorate_http2::Fields;
 
 use super::admission::request_bytes_max;
 use super::api::Api;

@@ -275,7 +275,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_runtime::tasks::spawn_local;
+    use quorate_runtime::threads::tasks::spawn_local;
     use tokio::io::AsyncReadExt;
     use tokio::task::{LocalSet, yield_now};
 

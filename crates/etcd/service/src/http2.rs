@@ -1,7 +1,7 @@
 //! The task that reads and writes the socket of one HTTP/2 connection.
 //!
 //! The task wakes when the socket is ready or a reply is queued. All replies from one event loop
-//! iteration are sent in a single write. `quorate_http2` parses the bytes, and `calls` dispatches
+//! iteration are sent in a single write. `quorate_etcd::http2` parses the bytes, and `calls` dispatches
 //! the requests.
 
 use std::cell::{Cell, RefCell};
@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use quorate_etcd::http2::Event;
 use quorate_etcd::{Buffers, Held};
-use quorate_http2::Event;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Instant, Sleep, sleep};
@@ -209,7 +209,7 @@ mod tests {
     use std::pin::pin;
     use std::task::Waker;
 
-    use quorate_http2::PREFACE;
+    use quorate_etcd::http2::PREFACE;
     use tokio::io::{BufWriter, duplex};
 
     use super::super::reply_limit::tests::api;

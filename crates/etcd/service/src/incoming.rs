@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_etcd::http2::StreamId;
 use quorate_etcd::{Held, Refusal};
-use quorate_http2::StreamId;
 use tokio::sync::Notify;
 
 use super::connection_state::ConnectionState;

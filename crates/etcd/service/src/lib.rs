@@ -90,7 +90,7 @@ mod users;
 mod watcher;
 mod websocket;
 
-use quorate_runtime::sync::{Mutex, lock};
+use quorate_runtime::threads::sync::{Mutex, lock};
 
 pub use config::Config;
 pub use jwt::{EtcdJwt, JwtError};

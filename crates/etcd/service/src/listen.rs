@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_http2::PREFACE;
+use quorate_etcd::http2::PREFACE;
 use quorate_runtime::budget::Meter;
+use quorate_runtime::cluster::users::Lobby;
 use quorate_runtime::net::{Accepted, Limit, Port, PortOptions, Progress};
-use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::Remote;
+use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::tls::{CertificateLoader, ClientTls, TlsError, common_name};
-use quorate_runtime::users::Lobby;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use super::admission::{Admission, GRANT};
@@ -50,7 +50,7 @@ pub(crate) fn options(
     Ok(PortOptions {
         tls: config.tls.as_ref().map(load).transpose()?,
         also_plain: config.also_plain,
-        limit: Some(Limit::metered(connections, quorate_http2::refusal(TOO_MANY))),
+        limit: Some(Limit::metered(connections, quorate_etcd::http2::refusal(TOO_MANY))),
         keepalive: Some(KEEP_ALIVE_AFTER),
         user_timeout: Some(READ_TIMEOUT),
         ..PortOptions::default()

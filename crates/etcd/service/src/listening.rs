@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::cluster::users::Lobby;
 use quorate_runtime::net::Port;
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::threads::{Jobs, Remote};
-use quorate_runtime::users::Lobby;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 

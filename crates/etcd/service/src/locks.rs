@@ -6,7 +6,7 @@ use quorate_etcd::grpc::{Status, decode};
 use quorate_etcd::locks::{Action, Input, LockCall, LockReply, LockRequest, Step};
 use quorate_etcd::server::Context;
 use quorate_etcd::{Held, Refusal};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::oneshot;
 
 use super::api::Api;

@@ -9,7 +9,7 @@ use quorate_etcd::grpc::frame;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{ClientRequest, Context, Request, StreamId};
 use quorate_etcd::{Held, Refusal};
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::threads::event_loop::RequestQueue;
 use tokio::sync::{mpsc, oneshot};
 
 use super::direct_reply::{Answer, DirectReply};

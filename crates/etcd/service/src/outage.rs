@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use quorate_etcd::Refusal;
 use quorate_etcd::grpc::Status;
 use quorate_raft::Outage;
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::sync::lock;
 
 static OUTAGE: Mutex<Option<Outage>> = Mutex::new(None);
 

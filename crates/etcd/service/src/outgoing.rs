@@ -7,9 +7,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 use quorate_etcd::Held;
 use quorate_etcd::grpc::{DONE_BEFORE_KEY, Left, Status, escape, frame};
+use quorate_etcd::http2::{ErrorCode, Field, FieldList, StreamId};
 use quorate_etcd::methods::frame_response;
 use quorate_etcd::server::Response;
-use quorate_http2::{ErrorCode, Field, FieldList, StreamId};
 use tokio::sync::Notify;
 
 use super::connection_state::{ConnectionState, Disconnected};

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use quorate_etcd::server::{ClientRequest, StreamId};
-use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::threads::{Jobs, Remote};
 use rustc_hash::FxHashMap;
 

@@ -139,9 +139,9 @@ pub(super) mod tests {
     use super::super::outgoing::{Outgoing, Reply};
     use super::super::{gateway, listen, ranges};
     use super::*;
-    use quorate_runtime::event_loop::RequestQueue;
     use quorate_runtime::groups::Inbox;
     use quorate_runtime::threads::Remote;
+    use quorate_runtime::threads::event_loop::RequestQueue;
 
     /// Creates an `Api` that has no store behind it. Also returns the queue that receives its
     /// calls.

@@ -13,29 +13,29 @@ use quorate_contracts::GroupId;
 use quorate_etcd::Buffers;
 use quorate_etcd::server::{ClientRequest, Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
-use quorate_runtime::address::reachable;
 use quorate_runtime::budget::{Budgets, Unit, Weights};
+use quorate_runtime::catalog::edits::{Author, PendingEdit};
+use quorate_runtime::catalog::restore::read_snapshot;
+use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
+use quorate_runtime::cluster::level::{BOUNDED_WORK, ClusterLevel, SAFEGUARDS, WORKERS};
+use quorate_runtime::cluster::users::Lobby;
+use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress};
-use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{GroupQueue, GroupWaker, first_request};
-use quorate_runtime::level::{BOUNDED_WORK, ClusterLevel, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
-use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Figure, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::threads::{Remote, ask_all, connection_threads};
 use quorate_runtime::tls::ClientTls;
-use quorate_runtime::users::Lobby;
 use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;

@@ -22,7 +22,7 @@ use quorate_etcd::{Code, Refusal};
 use quorate_runtime::disk::create_unlinked;
 use quorate_runtime::disk::open_pinned;
 use quorate_runtime::groups::Incoming;
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::threads::tasks::spawn_blocking;
 use quorate_storage::{SnapshotContent, finished_name};
 use ring::digest;
 use serde::Serialize;

@@ -6,7 +6,7 @@ use quorate_etcd::command::AuthChange;
 use quorate_etcd::grpc::Status;
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Context, Request, Response, Rights, Ungranted};
-use quorate_runtime::users::{ADMIN, AuditEntry, BACKUP, Grant, MEMBERS, Refusals};
+use quorate_runtime::cluster::users::{ADMIN, AuditEntry, BACKUP, Grant, MEMBERS, Refusals};
 
 use super::admission::{GRANT, is_anonymous};
 use super::api::Api;

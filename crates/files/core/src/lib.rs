@@ -36,6 +36,7 @@ mod piece;
 mod remote;
 mod state;
 mod topology;
+pub mod webhdfs;
 
 pub use config::{BLOCK_BYTES, CHUNK_BYTES_MAX, Config, PIECE_BYTES_MAX, RECORD_BYTES_MAX, Tuning};
 pub use disk::{DiskDone, DiskJob, HEADER_BYTES, Space, Volume, file_name};

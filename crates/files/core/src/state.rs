@@ -15,7 +15,7 @@ use quorate_contracts::{
     RequestId, Snapshottable, StateMachine, WireFormat, WireReader, wire_format,
 };
 use quorate_namespace::{ChunkId, Command, Done, Namespace, Outcome};
-use quorate_pages::Pool;
+use quorate_storage::pages::Pool;
 
 pub(crate) const FORMAT: u32 = 1;
 /// Entry format 2: the leader's limit on the namespace, then the batch.

@@ -14,7 +14,7 @@ use quorate_contracts::Random;
 use quorate_namespace::{
     Caller, Change, ChunkId, Command, CreateOptions, Edit, Extent, Namespace, Query, QueryKind,
 };
-use quorate_pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
+use quorate_storage::pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
 
 const FILE_BYTES: u32 = 1 << 10;
 const CHUNK_BYTES: u32 = 64 << 20;

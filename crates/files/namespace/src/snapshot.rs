@@ -16,7 +16,7 @@ use quorate_contracts::{
     BadSnapshot, Checkpoint, Encoding, Export, Malformed, Progress, WireFormat, WireReader,
     WireWriter,
 };
-use quorate_pages::{Cursor, ReadError};
+use quorate_storage::pages::{Cursor, ReadError};
 
 use crate::codec::Ordered;
 use crate::schema::Counters;
@@ -48,14 +48,14 @@ impl Header {
 /// Produces a whole snapshot. Pages are copy-on-write, so later changes do not affect it.
 #[derive(Clone)]
 pub(crate) struct SnapshotStream {
-    pages: quorate_pages::Store,
+    pages: quorate_storage::pages::Store,
     table: usize,
     cursor: Option<Cursor>,
     frame: io::Cursor<Vec<u8>>,
 }
 
 impl SnapshotStream {
-    fn new(header: &Header, pages: &quorate_pages::Store) -> Self {
+    fn new(header: &Header, pages: &quorate_storage::pages::Store) -> Self {
         let frame = io::Cursor::new(header.encode(WHOLE));
         Self { pages: pages.for_streaming(), table: 0, cursor: None, frame }
     }
@@ -93,7 +93,7 @@ impl SnapshotStream {
     }
 
     /// The rows of the next frame. At the end of a table, moves on to the next one.
-    fn next_rows(&mut self) -> Result<Vec<quorate_pages::Row>, ReadError> {
+    fn next_rows(&mut self) -> Result<Vec<quorate_storage::pages::Row>, ReadError> {
         let first = || Cursor::seek(&self.pages, self.table, &[]);
         let mut cursor = self.cursor.take().map_or_else(first, Ok)?;
         let mut rows = Vec::new();
@@ -125,7 +125,7 @@ impl Read for SnapshotStream {
 
 struct NamespaceCheckpoint {
     header: Header,
-    pages: quorate_pages::Checkpoint,
+    pages: quorate_storage::pages::Checkpoint,
 }
 
 impl Checkpoint for NamespaceCheckpoint {
@@ -183,7 +183,7 @@ impl Namespace {
         if source.is_checkpoint {
             let pool = self.pages().pool().cloned();
             let pool = pool.ok_or(BadSnapshot::Malformed("a checkpoint needs its node's pages"))?;
-            self.store.pages = quorate_pages::Store::open(pool, TABLES, frame)?;
+            self.store.pages = quorate_storage::pages::Store::open(pool, TABLES, frame)?;
         } else if !frame.is_empty() {
             self.load_rows(frame).map_err(damaged)?;
             let Some(error) = self.pages().blocked_by() else { return Ok(Progress::More) };

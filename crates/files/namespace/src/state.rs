@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_pages::Pool;
+use quorate_storage::pages::Pool;
 
 use crate::extent::ChunkId;
 use crate::inode::{Inode, Kind, Usage};
@@ -61,11 +61,11 @@ impl Namespace {
     }
 
     /// The tables as raw rows.
-    pub fn pages(&self) -> &quorate_pages::Store {
+    pub fn pages(&self) -> &quorate_storage::pages::Store {
         &self.store.pages
     }
 
-    /// See [`quorate_pages::Store::maintain`].
+    /// See [`quorate_storage::pages::Store::maintain`].
     pub fn maintain(&mut self) {
         self.store.pages.maintain();
     }

@@ -4,8 +4,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use quorate_contracts::{WireFormat, WireReader};
-pub(crate) use quorate_pages::hash;
-use quorate_pages::{Pool, Row, Totals};
+pub(crate) use quorate_storage::pages::hash;
+use quorate_storage::pages::{Pool, Row, Totals};
 use smallvec::SmallVec;
 
 use crate::codec::{Ordered, encode_number};
@@ -99,7 +99,7 @@ fn stored<V: WireFormat<Ordered>>(bytes: &[u8]) -> V {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
-    pub(crate) pages: quorate_pages::Store,
+    pub(crate) pages: quorate_storage::pages::Store,
     hot: HotRows,
     /// A reusable buffer for encoding values.
     buffer: Vec<u8>,
@@ -108,7 +108,7 @@ pub(crate) struct Store {
 impl Store {
     pub(crate) fn new(pool: Option<Arc<Pool>>) -> Self {
         Self {
-            pages: quorate_pages::Store::new(TABLES, pool),
+            pages: quorate_storage::pages::Store::new(TABLES, pool),
             hot: HotRows::default(),
             buffer: Vec::new(),
         }

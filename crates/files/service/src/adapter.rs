@@ -11,11 +11,11 @@ use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, 
 use quorate_namespace::{Caller, QueryKind};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
+use quorate_runtime::catalog::query::{PendingQuery, Query};
+use quorate_runtime::cluster::level::{CONTAINMENT, ClusterLevel};
 use quorate_runtime::groups::{Arrival, GroupLink, Inspect, Movable};
-use quorate_runtime::level::{CONTAINMENT, ClusterLevel};
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::os::file_expiry_ms;
-use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 

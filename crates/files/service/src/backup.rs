@@ -17,8 +17,8 @@ use bytes::Bytes;
 use quorate_admin::{AdminHandle, Unavailable, error_response, refuse_backup_unless};
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Command, Extent};
+use quorate_runtime::catalog::query::Query;
 use quorate_runtime::os::{file_date_ms, unix_ms};
-use quorate_runtime::query::Query;
 
 use crate::adapter::GROUP;
 use crate::file_system::{BackupCall, FileSystem};

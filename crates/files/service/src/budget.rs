@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use quorate_files::webhdfs::Response;
 use quorate_runtime::budget::{Budgets, Meter, Share, Sizing, Taken, Unit};
 use quorate_runtime::net::{ClientMemory, Limit};
-use quorate_webhdfs::Response;
 
 use crate::{Config, DESCRIPTOR};
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use quorate_files::{BLOCK_BYTES, PIECE_BYTES_MAX};
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::sync::lock;
 
 /// The size of a pooled buffer. It is large enough for a whole piece of a chunk, even if the piece
 /// does not start on a block boundary.

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::os::random_u64;
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::sync::lock;
 use quorate_storage::is_shortage;
 use serde::{Deserialize, Serialize};
 

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_files::webhdfs::Settings;
 use quorate_files::{CHUNK_BYTES_MAX, Tuning};
 use quorate_runtime::config::units::{KIB, MIB};
 use quorate_runtime::config::{ConfigError, Setting, Tokens};
 use quorate_runtime::tls::ClientTls;
-use quorate_webhdfs::Settings;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::Limits;

@@ -16,7 +16,7 @@ use quorate_files::{
 use quorate_namespace::{Answer, ChunkId, Edit, Extent, Outcome, Query};
 use quorate_runtime::net::Detached;
 use quorate_runtime::os::file_date_ms;
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::sync::lock;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::buffers::Buffers;

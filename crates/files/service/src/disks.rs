@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_files::{DiskDone, DiskJob, Input};
+use quorate_runtime::cluster::level::{CHUNK_LAYOUT, ClusterLevel, SAFEGUARDS};
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::DataDir;
-use quorate_runtime::level::{CHUNK_LAYOUT, ClusterLevel, SAFEGUARDS};
-use quorate_runtime::tasks::{spawn_blocking, spawn_essential};
+use quorate_runtime::threads::tasks::{spawn_blocking, spawn_essential};
 
 use super::buffers::Buffers;
 use super::chunk_directory::ChunkDirectory;

@@ -10,8 +10,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use hyper::Request;
 use quorate_contracts::NodeId;
+use quorate_files::webhdfs::{FileAccess, Grant};
 use quorate_namespace::{Command, Extent};
-use quorate_webhdfs::{FileAccess, Grant};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::data_path::Shared;

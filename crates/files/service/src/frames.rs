@@ -125,7 +125,7 @@ impl FrameReader {
 #[cfg(test)]
 mod tests {
     use quorate_contracts::Random;
-    use quorate_runtime::event_loop::local_runtime;
+    use quorate_runtime::threads::event_loop::local_runtime;
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;

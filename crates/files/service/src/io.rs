@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use quorate_contracts::{NodeId, Time};
 use quorate_files::{DataIo, DiskJob, Message, Output, Reply, Request, ToVoter, Topology};
-use quorate_runtime::event_loop::{Driver, Next};
 use quorate_runtime::members::Connector;
 use quorate_runtime::os::Uptime;
+use quorate_runtime::threads::event_loop::{Driver, Next};
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
 
 use super::data_path::{Command, Commands, DataPath, ToControl};

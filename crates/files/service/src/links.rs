@@ -11,7 +11,7 @@ use quorate_contracts::NodeId;
 use quorate_files::{Input, Message};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::{Channel, Detached};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 

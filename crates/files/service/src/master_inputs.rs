@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_files::{FromVoter, Request, Tuning};
+use quorate_runtime::cluster::level::{BOUNDED_WORK, CHECKPOINTS, CHUNK_LAYOUT, ClusterLevel};
 use quorate_runtime::groups::GroupLink;
-use quorate_runtime::level::{BOUNDED_WORK, CHECKPOINTS, CHUNK_LAYOUT, ClusterLevel};
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::service::StartContext;
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::tasks::spawn_essential;
 
 use crate::adapter::GROUP;
 use crate::data_path::{FromDataThread, Shared, ToControl};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_files::{Error, Reply, Request, TurnedAway};
 use quorate_runtime::groups::{GroupQueue, GroupWaker};
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::sync::lock;
 
 /// A master that takes no requests for this long counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(15);

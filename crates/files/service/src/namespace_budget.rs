@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use quorate_files::{DISK_BYTES_PER_BYTE, Master};
 use quorate_namespace::Namespace;
-use quorate_pages::{Options, Pool};
 use quorate_raft::Replica;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Share};
-use quorate_runtime::level::{CHECKPOINTS, ClusterLevel};
+use quorate_runtime::cluster::level::{CHECKPOINTS, ClusterLevel};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::Metrics;
+use quorate_storage::pages::{Options, Pool};
 
 use crate::budget::{Limits, SIZING};
 use crate::page_files::PageFiles;

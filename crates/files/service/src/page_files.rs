@@ -11,10 +11,10 @@ use std::sync::mpsc::{Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_pages::{PageVolume, PendingSync, SegmentId};
-use quorate_runtime::supervision::spawn_essential_thread;
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::supervision::spawn_essential_thread;
+use quorate_runtime::threads::sync::lock;
 use quorate_storage::is_shortage;
+use quorate_storage::pages::{PageVolume, PendingSync, SegmentId};
 use rustix::fs::statvfs;
 
 const DIRECTORY: &str = "namespace";
@@ -169,8 +169,8 @@ impl PageVolume for PageFiles {
 mod tests {
     use quorate_contracts::{Progress, Snapshottable, StateMachine};
     use quorate_files::State;
-    use quorate_pages::{Options, Pool};
     use quorate_storage::SnapshotContent;
+    use quorate_storage::pages::{Options, Pool};
 
     use super::*;
 

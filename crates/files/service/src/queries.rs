@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_runtime::catalog::query::Query;
 use quorate_runtime::groups::Inbox;
-use quorate_runtime::query::Query;
 use quorate_runtime::service::Departure;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use quorate_runtime::cluster::users::{Credential, CredentialFile, Grant, User, listed_user};
 use quorate_runtime::config::ConfigError;
-use quorate_runtime::users::{Credential, CredentialFile, Grant, User, listed_user};
 use serde::{Deserialize, Serialize};
 
 use crate::http::s3::{GRANT, READ_GRANT, WRITE_GRANT};
@@ -101,7 +101,7 @@ fn misleading_word<'a>(words: &[&'a str]) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_runtime::users::{Scope, parse_credentials};
+    use quorate_runtime::cluster::users::{Scope, parse_credentials};
 
     use super::*;
 

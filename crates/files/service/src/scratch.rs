@@ -11,10 +11,10 @@ use std::sync::Mutex;
 
 use quorate_contracts::{Progress, Snapshottable};
 use quorate_files::State;
-use quorate_pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
 use quorate_runtime::os::random_u64;
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::sync::lock;
 use quorate_storage::SnapshotContent;
+use quorate_storage::pages::{Options, PageVolume, PendingSync, Pool, SegmentId};
 use rustix::fs::{Access, access};
 
 /// Segments take the file's space in blocks of this size.

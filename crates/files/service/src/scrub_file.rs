@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use quorate_files::{ScrubPass, ScrubProgress};
 use quorate_namespace::ChunkId;
+use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::disk::write_atomically;
-use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
-use quorate_runtime::sync::lock;
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::threads::sync::lock;
+use quorate_runtime::threads::tasks::spawn_blocking;
 use serde::{Deserialize, Serialize};
 
 use super::config::service_dir;

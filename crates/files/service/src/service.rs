@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use quorate_admin::{Need, Page, Rule, Web};
 use quorate_contracts::NodeId;
+use quorate_files::webhdfs::FileAccess;
 use quorate_files::{Master, State};
-use quorate_runtime::address::reachable;
 use quorate_runtime::budget::Weights;
+use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
+use quorate_runtime::cluster::users::{BACKUP, STATUS, User};
+use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::error::ServeError;
@@ -24,12 +27,9 @@ use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
     Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::tls::{ClientCertificate, ClientTls};
-use quorate_runtime::users::{BACKUP, STATUS, User};
-use quorate_webhdfs::FileAccess;
 use tokio::sync::mpsc;
 
 use super::adapter::{GROUP, MasterAdapter};

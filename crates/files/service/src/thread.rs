@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
 use quorate_files::{DataDriver, DataNode, Input};
-use quorate_runtime::event_loop::{EventLoop, FailedRun, RestartableThread};
-use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::Uptime;
-use quorate_runtime::tasks::{keep_running, spawn_essential};
+use quorate_runtime::threads::event_loop::{EventLoop, FailedRun, RestartableThread};
+use quorate_runtime::threads::tasks::{keep_running, spawn_essential};
 use tokio::sync::{Mutex, mpsc};
 
 use super::budget::Budget;

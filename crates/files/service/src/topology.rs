@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use quorate_files::{Knowledge, NodeInfo, Role, Topology};
 use quorate_roster::Placement;
-use quorate_runtime::level::WORKERS;
+use quorate_runtime::cluster::level::WORKERS;
 use quorate_runtime::service::StartContext;
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::tasks::spawn_essential;
 
 use crate::DESCRIPTOR;
 

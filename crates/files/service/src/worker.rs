@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use quorate_contracts::WireFormat;
 use quorate_files::FromVoter;
+use quorate_runtime::catalog::query::{PendingQuery, Query};
 use quorate_runtime::groups::RemoteGroup;
 use quorate_runtime::members::LinkEvent;
-use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::tasks::spawn_essential;
 
 use super::adapter::GROUP;
 use super::data_path::{Command, FromDataThread, Shared, ToControl};

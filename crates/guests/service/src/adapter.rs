@@ -6,9 +6,9 @@ use quorate_guests::{Guests, Notice, Registrar, Rejection, Request};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::budget::DemandGauge;
+use quorate_runtime::catalog::query::PendingQuery;
 use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
 use quorate_runtime::members::LinkEvent;
-use quorate_runtime::query::PendingQuery;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::mpsc;
 

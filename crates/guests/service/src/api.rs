@@ -27,7 +27,7 @@ use quorate_guests::{
     Action, CONTROL_BYTES_MAX, FILES_BYTES_MAX, Hash, MODULE_BYTES_MAX, Spec, check_name,
 };
 use quorate_runtime::budget::{Meter, Taken};
-use quorate_runtime::query::{PendingQuery, Query};
+use quorate_runtime::catalog::query::{PendingQuery, Query};
 use quorate_runtime::service::Departure;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use quorate_contracts::{NodeId, RequestId};
 use quorate_guests::{Action, Export, Guests, Hash, Rejection, Request, Spec};
 use quorate_raft::Outage;
-use quorate_runtime::level::USERS_AND_OBJECTS;
-use quorate_runtime::query::PendingQuery;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::catalog::query::PendingQuery;
+use quorate_runtime::cluster::level::USERS_AND_OBJECTS;
+use quorate_runtime::threads::tasks::spawn_local;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 

@@ -8,9 +8,9 @@ use axum::http::header::CONTENT_LENGTH;
 use axum::response::{IntoResponse, Response};
 use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{Export, Greeting, Order, Record};
-use quorate_runtime::child::descriptor;
 use quorate_runtime::net::Channel;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::net::child::descriptor;
+use quorate_runtime::threads::tasks::spawn_local;
 use serde_json::Value;
 use tokio::sync::mpsc;
 

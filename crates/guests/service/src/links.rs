@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, Order, Peer};
-use quorate_runtime::child::descriptor;
+use quorate_runtime::net::child::descriptor;
 use quorate_runtime::net::{Accepted, Channel, Limit, Port};
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::tasks::spawn_local;
 use tokio::time::timeout;
 
 use super::local_guests::LocalGuests;

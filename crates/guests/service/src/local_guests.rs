@@ -11,10 +11,10 @@ use quorate_contracts::{GroupId, NodeId, RequestId};
 use quorate_guests::{
     Action, Command, Durability, Greeting, Hash, Order, Phase, Record, ReplicaStats, Request, Spec,
 };
-use quorate_runtime::event_loop::RequestQueue;
-use quorate_runtime::level::ClusterLevel;
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::{Connector, PlacementWatch};
 use quorate_runtime::net::Channel;
+use quorate_runtime::threads::event_loop::RequestQueue;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

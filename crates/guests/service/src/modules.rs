@@ -12,7 +12,7 @@ use quorate_contracts::NodeId;
 use quorate_guests::{Greeting, Hash};
 use quorate_runtime::net::Channel;
 use quorate_runtime::os::random_u64;
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::threads::tasks::spawn_blocking;
 use ring::digest::{Context, SHA256};
 use tokio::time::{sleep, timeout};
 

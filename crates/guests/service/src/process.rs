@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use quorate_contracts::{NodeId, WireFormat};
 use quorate_guests::{CONTROL_VERSION, Order, Report};
-use quorate_runtime::child::{socket_pair, try_send};
+use quorate_runtime::net::child::{socket_pair, try_send};
 use tokio::net::UnixDatagram;
 use tokio::process::{Child, Command};
 

@@ -4,13 +4,13 @@
 use std::rc::Rc;
 
 use quorate_guests::{Follower, Request};
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::catalog::query::PendingQuery;
 use quorate_runtime::groups::{RemoteGroup, name_voter};
 use quorate_runtime::members::{Link, LinkEvent};
-use quorate_runtime::query::PendingQuery;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::spawn_essential;
 use tokio::sync::Notify;
 
 use super::api::{Call, refusal, take_call};

@@ -11,21 +11,21 @@ use quorate_contracts::NodeId;
 use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
 use quorate_runtime::budget::{Budgets, Weights};
+use quorate_runtime::catalog::query::Query;
+use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor};
+use quorate_runtime::cluster::views::shorten_election_timeout;
 use quorate_runtime::config::MemberAddress;
 use quorate_runtime::error::ServeError;
-use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::groups::{GroupLink, GroupQueue, Inbox, first_request};
 use quorate_runtime::members::{Lane, PlacementWatch};
 use quorate_runtime::net::Port;
-use quorate_runtime::query::Query;
 use quorate_runtime::service::{
     Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
-use quorate_runtime::tasks::{spawn_essential, spawn_local};
-use quorate_runtime::views::shorten_election_timeout;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -67,9 +67,9 @@ pub const WEB: Web = Web {
     admin_routes: api::routes,
     rules: &[
         Rule::any("/guests/*", Need::Grant("guests")),
-        Rule::get("/backup/guests*", Need::Grant(quorate_runtime::users::BACKUP)),
+        Rule::get("/backup/guests*", Need::Grant(quorate_runtime::cluster::users::BACKUP)),
     ],
-    grants: &[quorate_runtime::users::GrantKind::whole("guests")],
+    grants: &[quorate_runtime::cluster::users::GrantKind::whole("guests")],
     ..Web::new(Page {
         name: "guests",
         title: "Guests",

@@ -9,7 +9,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use quorate_admin::BodyReader;
 use quorate_runtime::net::Channel;
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::threads::tasks::spawn_blocking;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::task::yield_now;

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_guests::{CONTROL_BYTES_MAX, Order, Record, Report};
-use quorate_runtime::address::reachable;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::config::address::reachable;
+use quorate_runtime::threads::tasks::spawn_local;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use quorate_guests::{Guests, Hosted};
-use quorate_runtime::tasks::keep_running;
+use quorate_runtime::threads::tasks::keep_running;
 use tokio::task::JoinHandle;
 
 use super::local_guests::{Guest, LocalGuests};

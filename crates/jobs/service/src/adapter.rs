@@ -9,10 +9,10 @@ use quorate_jobs::{Answer, Call, Event, Rejection, Reply, Request, Server};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::budget::{DemandGauge, Meter};
+use quorate_runtime::catalog::query::{PendingQuery, Query};
+use quorate_runtime::cluster::users::UserWatch;
 use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
-use quorate_runtime::query::{PendingQuery, Query};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
-use quorate_runtime::users::UserWatch;
 use serde_json::json;
 use tokio::sync::{Mutex, Notify, oneshot};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_jobs::limits::SPEC_BYTES_MAX;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Share, Unit};
-use quorate_runtime::sync::{Mutex, lock};
+use quorate_runtime::threads::sync::{Mutex, lock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Config;

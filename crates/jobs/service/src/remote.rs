@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use quorate_contracts::Time;
 use quorate_jobs::{RemoteOutput, RemoteWorker, Request};
-use quorate_runtime::event_loop::{Mailbox, Queue};
+use quorate_runtime::catalog::query::PendingQuery;
 use quorate_runtime::groups::{RemoteGroup, name_voter};
 use quorate_runtime::members::{Link, LinkEvent, PlacementWatch};
 use quorate_runtime::os::Uptime;
-use quorate_runtime::query::PendingQuery;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::event_loop::{Mailbox, Queue};
+use quorate_runtime::threads::tasks::spawn_essential;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_jobs::{Call, JobId};
+use quorate_runtime::catalog::query::Query;
+use quorate_runtime::cluster::records::ClusterRecords;
+use quorate_runtime::cluster::users::{UserWatch, Users};
 use quorate_runtime::groups::Inbox;
-use quorate_runtime::query::Query;
-use quorate_runtime::records::ClusterRecords;
-use quorate_runtime::users::{UserWatch, Users};
 use tokio::sync::{Notify, oneshot};
 
 use crate::adapter::{GROUP, JobsQuery};

@@ -9,20 +9,20 @@ use quorate_admin::{Page, Web};
 use quorate_contracts::NodeId;
 use quorate_jobs::{Answer, Call, Event, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::{Budgets, Weights};
+use quorate_runtime::catalog::query::Query;
+use quorate_runtime::catalog::restore::read_snapshot;
+use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
+use quorate_runtime::cluster::level::BOUNDED_WORK;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{GroupLink, Inbox};
-use quorate_runtime::level::BOUNDED_WORK;
 use quorate_runtime::os::random_u64;
-use quorate_runtime::query::Query;
-use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::NodeStatus;
-use quorate_runtime::tasks::{keep_running, spawn_essential};
+use quorate_runtime::threads::tasks::{keep_running, spawn_essential};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -66,7 +66,7 @@ fn set_up(node: &mut SetUp) -> serde_json::Value {
 pub const WEB: Web = Web {
     admin_routes: routes::router,
     rules: routes::RULES,
-    grants: &[quorate_runtime::users::GrantKind::whole(routes::GRANT)],
+    grants: &[quorate_runtime::cluster::users::GrantKind::whole(routes::GRANT)],
     ..Web::new(Page {
         name: "jobs",
         title: "Jobs",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Source, Workspace};
 
 /// The directories that are searched for promise ids.
-const PLACES: [&str; 7] = [".ci", "bench", "crates", "docs", "mutants", "packaging", "tests"];
+const PLACES: [&str; 6] = [".ci", "bench", "crates", "docs", "packaging", "tests"];
 
 /// Prefixes that look like promise ids but are not: `SHA-256`, `UTF-8`, and ZooKeeper's issues.
 const OTHER_NAMES: [&str; 4] = ["PDF", "SHA", "UTF", "ZOOKEEPER"];

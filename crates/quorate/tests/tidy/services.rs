@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Source, Workspace};
 
 /// The folders under `crates/` that the runtime may depend on.
-const BELOW_SERVICES: [&str; 2] = ["replication", "runtime"];
+const BELOW_SERVICES: [&str; 2] = ["replication", "platform"];
 
 /// Parts of identifiers and strings that refer to a service, in lower case.
 const SERVICE_WORDS: [&str; 10] = [
@@ -21,11 +21,11 @@ const SERVICE_WORDS: [&str; 10] = [
     "guest",
 ];
 
-/// Reports where a crate in `crates/runtime` refers to a service. Comments and tests are exempt.
+/// Reports where a crate in `crates/platform` refers to a service. Comments and tests are exempt.
 pub(crate) fn named_in_the_runtime(workspace: &Workspace) -> Vec<String> {
     let mut complaints = Vec::new();
     for (name, krate) in
-        workspace.crates.iter().filter(|(_, it)| it.folder().starts_with("runtime"))
+        workspace.crates.iter().filter(|(_, it)| it.folder().starts_with("platform"))
     {
         let is_below = |used: &&String| {
             BELOW_SERVICES.iter().any(|folder| workspace.crates[*used].folder().starts_with(folder))

@@ -20,7 +20,7 @@ pub(crate) fn complaints(workspace: &Workspace) -> Vec<String> {
         let lines = Vec::from_iter(file.code());
         for (index, line) in lines.iter().enumerate() {
             let advice = if line.contains("thread::spawn(") || line.contains("thread::Builder") {
-                "start a thread with `quorate_runtime::supervision` or `event_loop`"
+                "start a thread with `quorate_runtime::threads::supervision` or `event_loop`"
             } else if starts_a_loop(&lines[index..]) {
                 "start a permanent task with `spawn_essential` or `keep_running`; give the loop of \
                  one connection a function of its own"

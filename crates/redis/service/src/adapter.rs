@@ -8,10 +8,10 @@ use quorate_redis::{
     Accounts, Config, Defragmentation, LOW_PERCENT, Request, Response, Server, Store,
 };
 use quorate_runtime::chains::{ChainAdapter, Operation};
-use quorate_runtime::level::{BOUNDED_WORK, INSTANCES, USERS_AND_OBJECTS};
+use quorate_runtime::cluster::level::{BOUNDED_WORK, INSTANCES, USERS_AND_OBJECTS};
+use quorate_runtime::cluster::users::{Credential, Users};
 use quorate_runtime::net::Channel;
-use quorate_runtime::tasks::spawn_local;
-use quorate_runtime::users::{Credential, Users};
+use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::oneshot;
 
 use super::connections::Connections;

@@ -15,11 +15,11 @@ use quorate_redis::{
 };
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::chains::{ChainRoute, GatewayDialler, InstanceState};
-use quorate_runtime::event_loop::{Mailbox, RestartableThread};
-use quorate_runtime::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS};
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::{Detached, Slot};
-use quorate_runtime::tasks::{spawn_essential, spawn_local};
+use quorate_runtime::threads::event_loop::{Mailbox, RestartableThread};
+use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep_until;

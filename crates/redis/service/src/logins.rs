@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use quorate_chain::Instances;
 use quorate_redis::{DEFAULT_INSTANCE, FirstRequest, LOADER, Port, split_login};
 use quorate_roster::MalformedRecord;
-use quorate_runtime::users::{User, Users, digest};
+use quorate_runtime::cluster::users::{User, Users, digest};
 
 use crate::CHAIN;
 use crate::instances::{Stored, grant_name};
@@ -132,7 +132,7 @@ fn for_password(name: &[u8], password: &[u8], instances: &Instances) -> Choice {
 #[cfg(test)]
 mod tests {
     use quorate_chain::Instance;
-    use quorate_runtime::users::Credential;
+    use quorate_runtime::cluster::users::Credential;
 
     use super::*;
 

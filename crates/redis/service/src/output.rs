@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use quorate_redis::{ConnectionId, Request};
 use quorate_runtime::net::{STALL_MAX, StallDetector};
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::tasks::spawn_essential;
 use rustc_hash::FxHashMap;
 
 use super::sockets::{Socket, Sockets};

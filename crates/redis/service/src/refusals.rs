@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use quorate_redis::{Granted, Server};
-use quorate_runtime::users::{Grant, Refusals};
+use quorate_runtime::cluster::users::{Grant, Refusals};
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;

@@ -11,7 +11,7 @@ use quorate_redis::{
 };
 use quorate_runtime::chains::{self, Marker, Operation, ReplicaContext};
 use quorate_runtime::net::{Limit, Port, PortOptions};
-use quorate_runtime::supervision::install_panic_hook;
+use quorate_runtime::threads::supervision::install_panic_hook;
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;

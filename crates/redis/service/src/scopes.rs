@@ -1,7 +1,7 @@
 //! Turns a user's full and read-only grants into the patterns that replicas enforce.
 
 use quorate_redis::Granted;
-use quorate_runtime::users::{Scope, User};
+use quorate_runtime::cluster::users::{Scope, User};
 
 /// The patterns of a user under the grant with this name, or `None` if the user may not enter.
 pub(super) fn scope_of(user: &User, grant: &str) -> Option<Scope> {

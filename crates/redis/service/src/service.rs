@@ -13,26 +13,26 @@ use quorate_admin::{Page, Web};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_redis::{Granted, Port as PortKind, SentinelConfig};
 use quorate_roster::{Replicas, Role};
-use quorate_runtime::address::reachable;
 use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::budget::{Budgets, Weights};
+use quorate_runtime::catalog::restore::read_snapshot;
+use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
 use quorate_runtime::chains::{Chain, ChainName, ChainSetup, Durability, InstanceChains};
+use quorate_runtime::cluster::users::GrantKind;
+use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::Lane;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::Port;
-use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Departure, Figure, Holding, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, NodeStatus};
-use quorate_runtime::tasks::spawn_essential;
 use quorate_runtime::threads::Remote;
+use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::tls::ClientTls;
-use quorate_runtime::users::GrantKind;
 use tokio::sync::watch;
 
 use super::acceptor::{AcceptorHandle, AcceptorSetup};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_redis::{ConnectionId, Peer, Port as PortKind, Request};
 use quorate_runtime::net::{Accepted, Channel, Outbox, Port, Slot};
-use quorate_runtime::tasks::{spawn_essential, spawn_local};
+use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;

@@ -8,8 +8,8 @@ use quorate_contracts::{NodeId, Time};
 use quorate_redis::Server;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Unit};
 use quorate_runtime::chains::{ChainObserver, Durability, ProcessStatus, RowStatus};
+use quorate_runtime::cluster::users::Refusals;
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus, ServiceStatus};
-use quorate_runtime::users::Refusals;
 use serde::{Deserialize, Serialize};
 
 use super::CHAIN;

@@ -1,4 +1,4 @@
-//! Compares the replicas' digests (`quorate_digests`), with the head as the coordinator.
+//! Compares the replicas' digests (`quorate_raft::digests`), with the head as the coordinator.
 //!
 //! A replica that a majority of the serving members contradicts first leaves the chain, and only
 //! then discards its data. Leaving is a compare-and-set on a view in which a member of that majority
@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use quorate_contracts::{ChainService, LogIndex, NodeId, Output, Time};
-use quorate_digests::{Comparison, DigestMessage, Findings, ReplicaSet};
+use quorate_raft::digests::{Comparison, DigestMessage, Findings, ReplicaSet};
 use quorate_views::{Member, View};
 
 use crate::{Body, Replica};

@@ -5,7 +5,7 @@ use quorate_contracts::{
     Entry, EntryId, LogIndex, Malformed, Refusal, RequestId, WireFormat, WireReader, WireWriter,
     wire_format,
 };
-use quorate_digests::DigestMessage;
+use quorate_raft::digests::DigestMessage;
 use quorate_views::Epoch;
 
 use crate::Outline;

@@ -9,7 +9,7 @@ use quorate_contracts::{
     ChainService, DiskSpace, Entry, EntryId, Input, LogIndex, NodeId, Output, Process, Proposal,
     Record, Recovered, Refusal, ServiceInput, ServiceOutput, StateMachine, Time, When,
 };
-use quorate_digests::Comparison;
+use quorate_raft::digests::Comparison;
 use quorate_views::{Epoch, View};
 
 use crate::copy_stream::CopyStream;

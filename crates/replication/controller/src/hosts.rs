@@ -1,8 +1,8 @@
 //! Each voter keeps an administrator for its host, with a folder in the node's directory. Whoever
 //! can read that directory has the authority's keys anyway, and so no host is the only way in.
 
+use quorate_roster::users::{ADMIN, Credential, User, host_user_name};
 use quorate_roster::{Change, Edit, MalformedRecord, RecordEdit, Records, Role, Section};
-use quorate_users::{ADMIN, Credential, User, host_user_name};
 
 use crate::View;
 use crate::stored::{put, read, users};

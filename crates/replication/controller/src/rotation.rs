@@ -2,8 +2,8 @@
 //! CAs are trusted together, so the replacement can also be abandoned.
 
 use quorate_contracts::NodeId;
+use quorate_roster::users::{Remedy, User};
 use quorate_roster::{RecordEdit, Section};
-use quorate_users::{Remedy, User};
 
 use crate::Refusal::Refused;
 use crate::joining::{self, Enrolled};

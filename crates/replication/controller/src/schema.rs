@@ -1,7 +1,7 @@
 //! The type of each record that the controller knows.
 
+use quorate_roster::users::User;
 use quorate_roster::{MalformedRecord, Records, Section};
-use quorate_users::User;
 
 use crate::backups::{self, Schedule, Target};
 use crate::joining::{self, Enrolled, Invitation, Shape};

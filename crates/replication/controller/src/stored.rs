@@ -1,8 +1,8 @@
 //! Reads and writes the records that hold JSON. A record has a content, is absent, or is malformed.
 //! A malformed record stops what depends on it, and never stands for a default.
 
+use quorate_roster::users::User;
 use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
-use quorate_users::User;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -24,6 +24,7 @@
 //!
 //! The caller provides sockets, files and the clock, defines each service's requests, and chooses the order of inputs.
 
+pub mod clock;
 mod deadlines;
 mod detector;
 mod environment;
@@ -34,6 +35,7 @@ mod hosted;
 mod membership_tracker;
 mod node;
 mod proxy;
+pub mod rpc;
 
 pub use detector::Detector;
 pub use environment::{ClientAdapter, Environment, Probe};

@@ -65,6 +65,7 @@ mod checkpoints;
 mod config;
 mod containment;
 mod context;
+pub mod digests;
 mod disk_full;
 mod durability;
 mod follower;

@@ -1,4 +1,4 @@
-//! Takes a replica out of service when a majority contradicts its digest (`quorate_digests`), and
+//! Takes a replica out of service when a majority contradicts its digest (`crate::digests`), and
 //! replaces its state with the leader's.
 //!
 //! Only the state machine and the snapshot are in doubt. The server keeps its log, its term and its
@@ -19,11 +19,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::digests::{Comparison, Findings, ReplicaSet};
 use quorate_contracts::{
     EntryId, LogIndex, NodeId, Output, RaftService, ServiceInput, SnapshotMeta, SnapshotOutput,
     SnapshotWindow, Time, When,
 };
-use quorate_digests::{Comparison, Findings, ReplicaSet};
 
 use crate::context::Context;
 use crate::leader::Leader;

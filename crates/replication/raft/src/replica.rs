@@ -13,13 +13,13 @@
 //! The `snapshot_progress` module creates local snapshots. Retries are left to the service, which knows which
 //! commands are safe to propose twice.
 
+use crate::digests::Comparison;
 use bytes::Bytes;
 use quorate_contracts::{
     Entry, EntryId, EntryKind, Input, LogIndex, NodeId, Output, PROPOSAL_HEADER_BYTES, Process,
     Proposal, RaftService, Record, Recovered, Refusal, RequestId, ServiceInput, ServiceOutput,
     SnapshotInput, SnapshotOutput, StateMachine, Term, Time, When,
 };
-use quorate_digests::Comparison;
 
 use crate::checkpoints::Checkpoints;
 use crate::containment::{Failures, Recovery};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::digests::DigestMessage;
 use bytes::Bytes;
 use quorate_contracts::{EntryId, LogIndex, NodeId, Refusal, RequestId, Term};
-use quorate_digests::DigestMessage;
 
 use crate::{
     Body, ChangeOutcome, Condition, Members, Membership, Message, Missing, RoleName, Skips,

@@ -34,6 +34,7 @@ mod plan;
 mod records;
 mod registrar;
 mod roles;
+pub mod users;
 
 pub use change::{Change, Departure, Edit, InitialMembers, NotChanged, Registry, replacement};
 pub use list::{List, Member, Roster, RosterVersion};

@@ -27,6 +27,7 @@ mod index;
 mod inspect;
 mod log_scan;
 mod marks;
+pub mod pages;
 mod recovery;
 mod retention;
 mod reuse;

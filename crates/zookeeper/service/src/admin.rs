@@ -8,8 +8,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use quorate_admin::{AdminHandle, Need, Rule, Unavailable, json_response, refuse_backup};
 use quorate_contracts::GroupId;
-use quorate_runtime::query::Query;
-use quorate_runtime::users::BACKUP;
+use quorate_runtime::catalog::query::Query;
+use quorate_runtime::cluster::users::BACKUP;
 use serde_json::json;
 
 use super::commands;

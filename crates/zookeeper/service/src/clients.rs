@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_runtime::budget::{Budgets, Meter, Unit};
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::cluster::users::{Lobby, UserWatch};
 use quorate_runtime::net::{
     Accepted, Channel, ClientMemory, Eviction, Outbox, Reserved, STALL_MAX, StallDetector, time_for,
 };
-use quorate_runtime::tasks::spawn_local;
 use quorate_runtime::threads::Remote;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::tls::subject;
-use quorate_runtime::users::{Lobby, UserWatch};
 use quorate_zk::server::{ClientRequest, ConnectionId};
 use quorate_zk::wire::framing::{Frame, Framer, LARGE_PACKET_BYTES};
 use tokio::sync::Notify;

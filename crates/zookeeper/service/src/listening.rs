@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use quorate_runtime::event_loop::RequestQueue;
+use quorate_runtime::cluster::users::{Lobby, UserWatch};
 use quorate_runtime::net::Port;
-use quorate_runtime::tasks::spawn_essential;
+use quorate_runtime::threads::event_loop::RequestQueue;
+use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::threads::{Jobs, Remote};
-use quorate_runtime::users::{Lobby, UserWatch};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinHandle};
 

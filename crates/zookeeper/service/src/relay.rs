@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_runtime::event_loop::RequestQueue;
 use quorate_runtime::threads::Remote;
+use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_zk::server::{ClientReply, ConnectionId};
 
 use super::clients::GroupMessage;

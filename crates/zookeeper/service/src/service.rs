@@ -12,23 +12,23 @@ use std::time::Duration;
 use quorate_admin::Web;
 use quorate_contracts::GroupId;
 use quorate_runtime::budget::{Budgets, Unit, Weights};
+use quorate_runtime::catalog::edits::{Author, PendingEdit};
+use quorate_runtime::catalog::restore::read_snapshot;
+use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
+use quorate_runtime::cluster::users::{GrantKind, Lobby, Scope, User};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
-use quorate_runtime::edits::{Author, PendingEdit};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{GroupQueue, GroupWaker};
 use quorate_runtime::net::{Limit, Port, PortOptions};
-use quorate_runtime::restore::read_snapshot;
 use quorate_runtime::service::{
     Figure, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
 };
-use quorate_runtime::set_up::SetUp;
 use quorate_runtime::status::{ClientPort, Metrics, NodeStatus};
 use quorate_runtime::threads::{Remote, ask_all, connection_threads};
 use quorate_runtime::tls::ClientTls;
-use quorate_runtime::users::{GrantKind, Lobby, Scope, User};
 use quorate_zk::server::{ClientRequest, Server};
 use quorate_zk::tree::Tree;
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_runtime::users::{
+use quorate_runtime::cluster::users::{
     AuditEntry, Entry, Eviction, Grant, Login, MEMBERS, Scope, Seat, UserWatch,
 };
 use quorate_zk::server::{ClientRequest, ConnectionId, Rights, Ungranted};

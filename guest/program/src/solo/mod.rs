@@ -2,7 +2,7 @@
 //! baseline in the cost tables.
 
 mod connection;
-#[path = "../../../../crates/quorate/commands/guest/src/files.rs"]
+#[path = "../../../../crates/commands/cluster/src/guest/files.rs"]
 mod files;
 mod sockets;
 

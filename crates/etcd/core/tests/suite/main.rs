@@ -1,4 +1,5 @@
 //! Tests of the store, and of the server that answers calls from it.
 
+mod http2;
 mod service;
 mod store;

@@ -6,7 +6,7 @@ use quorate_etcd::messages::etcdserverpb::compare::TargetUnion;
 use quorate_etcd::messages::etcdserverpb::request_op::Request as KeyOp;
 use quorate_etcd::server::{Context, Request, Response};
 use quorate_etcd::{Code, Refusal};
-use quorate_runtime::edits::{
+use quorate_runtime::catalog::edits::{
     Author, EditError, EditResult, PendingEdit, base64, in_time, read_edit,
 };
 use serde::Deserialize;

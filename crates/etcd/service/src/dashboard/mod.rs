@@ -19,8 +19,8 @@ use quorate_admin::{Dashboard, Page, Unavailable};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
+use quorate_runtime::catalog::query::{Query, Watched};
 use quorate_runtime::config::Caller;
-use quorate_runtime::query::{Query, Watched};
 use serde_json::Value;
 
 pub(super) use clients::clients;

@@ -98,6 +98,6 @@ mod tests {
         let watched: Vec<_> = names.iter().map(|name| (name.as_str(), "\0")).collect();
         let json_answer = watches("", false, &Store::default(), &watching(&watched));
         assert_eq!((keys(&json_answer).len(), &json_answer["total"]), (LISTED_MAX, &json!(300)));
-        assert!(json_answer.to_string().len() < quorate_rpc::BODY_BYTES_MAX / 2);
+        assert!(json_answer.to_string().len() < quorate_node::rpc::BODY_BYTES_MAX / 2);
     }
 }

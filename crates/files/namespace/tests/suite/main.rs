@@ -1,4 +1,4 @@
-//! Tests of the namespace. The golden scripts of `quorate-webhdfs` cover permissions, ACLs, quotas and messages.
+//! Tests of the namespace. The golden scripts of WebHDFS cover permissions, ACLs, quotas and messages.
 
 mod backups;
 mod budget;

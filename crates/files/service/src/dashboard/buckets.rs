@@ -20,9 +20,9 @@ use axum::{Extension, extract::ConnectInfo};
 use bytes::Bytes;
 use quorate_admin::{AuditDetail, Dashboard, Peer, Unavailable, error_response, json_response};
 use quorate_namespace::objects::is_bucket_name;
+use quorate_runtime::cluster::users::Login;
 use quorate_runtime::config::Caller;
 use quorate_runtime::os::unix_ms;
-use quorate_runtime::users::Login;
 use quorate_s3::{LINK_SECONDS_MAX, Served, encode, presign};
 use serde_json::json;
 

@@ -10,8 +10,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
 use quorate_admin::{Dashboard, Unavailable};
+use quorate_runtime::catalog::query::Query;
 use quorate_runtime::config::Caller;
-use quorate_runtime::query::Query;
 use tokio::sync::mpsc;
 
 use super::adapter::GROUP;

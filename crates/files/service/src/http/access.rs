@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use hyper::Method;
 use hyper::http::request::Parts;
+use quorate_files::webhdfs::{ANONYMOUS, Request};
 use quorate_namespace::Caller;
+use quorate_runtime::cluster::users::{Login, Mode, Scope, User, UserWatch, Users};
 use quorate_runtime::config::{ConfigError, Role, Tokens};
 use quorate_runtime::net::http::{cross_origin_error, cross_site_error, token_of};
 use quorate_runtime::tls::ClientCertificate;
-use quorate_runtime::users::{Login, Mode, Scope, User, UserWatch, Users};
-use quorate_webhdfs::{ANONYMOUS, Request};
 
 use super::scope::{GRANT, SERVICE};
 use crate::config::Config;

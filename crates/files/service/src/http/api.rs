@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate_files::webhdfs::{Response, Settings};
 use quorate_files::{Error, Health};
 use quorate_namespace::{Answer, Change, Command, Edit, ErrorKind, Outcome, Query, QueryKind};
-use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, WORKERS};
+use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS, WORKERS};
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_date_ms, unix_ms};
-use quorate_webhdfs::{Response, Settings};
 
 use super::access::Access;
 use crate::budget::Budget;

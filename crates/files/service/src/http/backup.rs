@@ -10,7 +10,7 @@ use quorate_contracts::WireReader;
 use quorate_files::{Error, PIECE_BYTES_MAX};
 use quorate_namespace::objects::ObjectChange;
 use quorate_namespace::{Change, Edit, Extent};
-use quorate_runtime::level::{USERS_AND_OBJECTS, VERSIONS};
+use quorate_runtime::cluster::level::{USERS_AND_OBJECTS, VERSIONS};
 
 use super::api::Api;
 use crate::file_system::BackupCall;

@@ -9,13 +9,13 @@ use hyper::body::Incoming;
 use hyper::header;
 use hyper::http::request::Parts;
 use hyper::service::service_fn;
+use quorate_files::webhdfs::{Context, Operation, Request, Response};
 use quorate_runtime::net::http::{self, HttpOptions};
 use quorate_runtime::net::{Accepted, Eviction, Port, Progress, Stream, TRANSFERS};
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::os::wait_for_voters;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::tls::common_name;
-use quorate_webhdfs::{Context, Operation, Request, Response};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 

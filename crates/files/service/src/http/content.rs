@@ -9,8 +9,8 @@ use futures_util::stream::{LocalBoxStream, StreamExt};
 use http_body::{Body, Frame, SizeHint};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
+use quorate_files::webhdfs::Response;
 use quorate_runtime::net::{Eviction, Reserved};
-use quorate_webhdfs::Response;
 
 use super::api::HandlerResult;
 

@@ -7,10 +7,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::stream::{StreamExt, try_unfold};
 use hyper::header::{self, HeaderValue};
+use quorate_files::webhdfs::{Checksum, Listing, Response, opened};
 use quorate_files::{BLOCK_BYTES, Error, PIECE_BYTES_MAX};
 use quorate_namespace::{Answer, ChunkId, Extent, Query, QueryKind, Slice};
 use quorate_runtime::net::{Eviction, Reserved};
-use quorate_webhdfs::{Checksum, Listing, Response, opened};
 use tokio::sync::oneshot;
 
 use super::api::{Api, HandlerResult, error_response};

@@ -2,8 +2,8 @@
 //! replace a file that the client wanted to keep.
 
 use hyper::header::{self, HeaderMap};
+use quorate_files::webhdfs::{Operation, Response};
 use quorate_namespace::Change;
-use quorate_webhdfs::{Operation, Response};
 
 /// Applies the headers to an operation, or refuses it.
 pub(super) fn apply(headers: &HeaderMap, operation: &mut Operation) -> Result<(), Response> {
@@ -34,8 +34,8 @@ pub(super) fn apply(headers: &HeaderMap, operation: &mut Operation) -> Result<()
 
 #[cfg(test)]
 mod tests {
+    use quorate_files::webhdfs::{Context, Request, Settings};
     use quorate_namespace::Caller;
-    use quorate_webhdfs::{Context, Request, Settings};
 
     use super::*;
 

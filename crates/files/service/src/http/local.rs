@@ -10,10 +10,10 @@ use bytes::Bytes;
 use http_body::Body;
 use hyper::StatusCode;
 use quorate_admin::error_response;
+use quorate_files::webhdfs::{Context, Grant, Request};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::{random_u64, unix_ms};
-use quorate_runtime::tasks::{spawn_essential, spawn_local};
-use quorate_webhdfs::{Context, Grant, Request};
+use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 
 use super::api::Api;

@@ -1,4 +1,4 @@
-//! WebHDFS over HTTP/1.1. `quorate_webhdfs` parses requests and formats replies; this module
+//! WebHDFS over HTTP/1.1. `quorate_files::webhdfs` parses requests and formats replies; this module
 //! executes the requests.
 //!
 //! | file | what it does |

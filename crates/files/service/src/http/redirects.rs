@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 
 use quorate_contracts::NodeId;
+use quorate_files::webhdfs::Operation;
 use quorate_namespace::{Answer, Query, QueryKind};
 use quorate_roster::Placement;
-use quorate_webhdfs::Operation;
 
 use super::api::Api;
 use crate::DESCRIPTOR;

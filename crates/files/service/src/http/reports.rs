@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::NodeId;
+use quorate_files::webhdfs::{Location, LocationsReply, Response, opened};
 use quorate_files::{DiskHealth, Error, Liveness, PIECE_BYTES_MAX, Replicas, ServerHealth};
 use quorate_namespace::{Answer, ChunkId, Extent, Query, QueryKind};
-use quorate_webhdfs::{Location, LocationsReply, Response, opened};
 use serde_json::{Value, json};
 
 use super::api::{Api, HandlerResult, error_response};

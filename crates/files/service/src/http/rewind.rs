@@ -1,11 +1,11 @@
 //! Plans one page of a rewind, and applies it.
 
 use futures_util::future::join_all;
+use quorate_files::webhdfs::Response;
 use quorate_namespace::objects::{ObjectAnswer, RewindStep};
 use quorate_namespace::{Answer, Change, Edit, Query};
-use quorate_runtime::level::VERSIONS;
+use quorate_runtime::cluster::level::VERSIONS;
 use quorate_runtime::os::unix_ms;
-use quorate_webhdfs::Response;
 
 use super::api::{Api, HandlerResult};
 

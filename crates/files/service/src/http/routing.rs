@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use quorate_webhdfs::Operation;
+use quorate_files::webhdfs::Operation;
 
 use super::api::{Api, HandlerResult};
 use super::content::{Reply, buffered, buffered_until_read};

@@ -1,9 +1,9 @@
 //! Confines a user of the cluster to the granted directories and the user's home. Permissions apply
 //! in addition. The namespace has no links, so a path's text says where it leads.
 
+use quorate_files::webhdfs::{Operation, QueryReply, Response};
 use quorate_namespace::{Change, Edit, QueryKind};
-use quorate_runtime::users::{Grant, GrantKind, Refusals, Scope, User, is_below};
-use quorate_webhdfs::{Operation, QueryReply, Response};
+use quorate_runtime::cluster::users::{Grant, GrantKind, Refusals, Scope, User, is_below};
 
 /// The grant that admits a user. Its scopes are directories.
 pub(crate) const GRANT: GrantKind =
@@ -132,7 +132,7 @@ fn other_paths(edit: &Edit) -> Option<&[String]> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_webhdfs::{Context, Request};
+    use quorate_files::webhdfs::{Context, Request};
 
     use super::*;
 

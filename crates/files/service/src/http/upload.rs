@@ -3,10 +3,10 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 
+use quorate_files::webhdfs::Response;
 use quorate_files::{PIECE_BYTES_MAX, RECORD_BYTES_MAX};
 use quorate_namespace::{Answer, Change, Edit, Outcome, Query};
 use quorate_runtime::os::unix_ms;
-use quorate_webhdfs::Response;
 
 use super::api::{Api, HandlerResult, error_response};
 use super::pieces::Pieces;

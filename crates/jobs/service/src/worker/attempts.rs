@@ -10,8 +10,8 @@ use quorate_contracts::NodeId;
 use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Assignment, Segment, TaskOrder};
 use quorate_jobs::{Action, AttemptId, Ending, Event, Request};
-use quorate_runtime::supervision::catch_panic;
-use quorate_runtime::tasks::spawn_local;
+use quorate_runtime::threads::supervision::catch_panic;
+use quorate_runtime::threads::tasks::spawn_local;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 

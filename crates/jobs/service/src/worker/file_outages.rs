@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
+use quorate_files::webhdfs::FileAccess;
 use quorate_jobs::limits::ATTEMPTS_MAX;
 use quorate_jobs::{AttemptId, Ending};
-use quorate_webhdfs::FileAccess;
 use tokio::time::{Instant, sleep};
 
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
@@ -60,9 +60,9 @@ mod tests {
     use std::sync::atomic::AtomicU64;
     use std::sync::atomic::Ordering::Relaxed;
 
+    use quorate_files::webhdfs::Grant;
     use quorate_jobs::Kind;
     use quorate_jobs::api::TaskFailure;
-    use quorate_webhdfs::Grant;
 
     use super::*;
 

@@ -20,9 +20,9 @@ use quorate_jobs::task::Segment;
 use quorate_jobs::{AttemptId, JobId};
 use quorate_runtime::budget::Meter;
 use quorate_runtime::disk::absolute;
-use quorate_runtime::supervision::spawn_temporary_thread;
-use quorate_runtime::sync::{Mutex, lock};
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::threads::supervision::spawn_temporary_thread;
+use quorate_runtime::threads::sync::{Mutex, lock};
+use quorate_runtime::threads::tasks::spawn_blocking;
 use rustix::fs::{Mode, OFlags};
 
 use super::write_back::WriteBack;

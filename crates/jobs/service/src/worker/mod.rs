@@ -32,7 +32,7 @@ use std::time::Duration;
 use quorate_contracts::NodeId;
 use quorate_jobs::{Action, AttemptId, Request};
 use quorate_runtime::net::Detached;
-use quorate_runtime::tasks::{spawn_essential, spawn_local};
+use quorate_runtime::threads::tasks::{spawn_essential, spawn_local};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot};
 
 use crate::budget::Limits;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_jobs::api::TaskFailure;
 use quorate_jobs::task::{Report, TaskOrder};
 use quorate_jobs::{Ending, Kind};
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::sync::lock;
 use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};

@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use quorate_jobs::{Action, AttemptId, Event, Request};
-use quorate_runtime::event_loop::RestartableThread;
-use quorate_runtime::sync::lock;
+use quorate_runtime::threads::event_loop::RestartableThread;
+use quorate_runtime::threads::sync::lock;
 
 use super::attempts::failed;
 use super::{Command, Commands, Setup, work};

@@ -5,13 +5,13 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use quorate_contracts::NodeId;
+use quorate_files::webhdfs::FileAccess;
 use quorate_runtime::catalog::ADMIN;
 use quorate_runtime::error::ServeError;
 use quorate_runtime::members::{Connector, Lane, PlacementWatch};
 use quorate_runtime::net::Channel;
 use quorate_runtime::service::StartContext;
-use quorate_runtime::sync::lock;
-use quorate_webhdfs::FileAccess;
+use quorate_runtime::threads::sync::lock;
 
 use super::folders::Folders;
 use crate::budget::{Limits, Meters, TaskMemory};

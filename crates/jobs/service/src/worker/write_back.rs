@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_bulk::STEP_BYTES;
-use quorate_runtime::sync::{Mutex, lock};
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::threads::sync::{Mutex, lock};
+use quorate_runtime::threads::tasks::spawn_blocking;
 use rustix::fs::{Mode, OFlags};
 
 /// The kernel starts after 30 s. A disk writes the largest backlog in the time between.

@@ -10,9 +10,9 @@ use quorate_client::kv::pb::alarm_request::AlarmAction;
 use quorate_client::kv::pb::range_request::{SortOrder, SortTarget};
 use quorate_client::kv::{Kv, KvError, Options, Refusal, mvccpb, pb};
 use quorate_etcd::grpc::frame;
+use quorate_etcd::http2::{Connection, ErrorCode, Event, Field, Limits};
 use quorate_etcd::messages::health::health_check_response::ServingStatus;
 use quorate_etcd::messages::health::{HealthCheckRequest, HealthCheckResponse};
-use quorate_http2::{Connection, ErrorCode, Event, Field, Limits};
 
 use super::cluster::{Cluster, kill, signal, until};
 

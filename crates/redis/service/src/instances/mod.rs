@@ -18,7 +18,7 @@ use quorate_contracts::NodeId;
 use quorate_redis::Slots;
 use quorate_roster::{MalformedRecord, Placement, Section};
 use quorate_runtime::chains::{ChainObserver, InstanceService, ReplicaSettings};
-use quorate_runtime::users::Refusals;
+use quorate_runtime::cluster::users::Refusals;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ProcessLimits;

@@ -7,8 +7,8 @@ use quorate_chain::{
 use quorate_contracts::NodeId;
 use quorate_redis::{POLICIES, Slots};
 use quorate_roster::MalformedRecord;
-use quorate_runtime::level::INSTANCES;
-use quorate_runtime::users::check_name;
+use quorate_runtime::cluster::level::INSTANCES;
+use quorate_runtime::cluster::users::check_name;
 use serde::{Deserialize, Serialize};
 
 use super::Stored;

@@ -26,11 +26,11 @@ use quorate_chain::{Instance, Instances};
 use quorate_contracts::hex;
 use quorate_redis::DEFAULT_INSTANCE;
 use quorate_runtime::chains::InstanceChains;
-use quorate_runtime::level::{ClusterLevel, INSTANCES};
+use quorate_runtime::cluster::level::{ClusterLevel, INSTANCES};
+use quorate_runtime::cluster::records::{MalformedRecord, RecordError};
+use quorate_runtime::cluster::users::BACKUP;
 use quorate_runtime::os::random_u64;
-use quorate_runtime::records::{MalformedRecord, RecordError};
 use quorate_runtime::threads::Remote;
-use quorate_runtime::users::BACKUP;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

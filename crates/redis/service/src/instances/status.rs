@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 
 use quorate_chain::Instance;
 use quorate_runtime::chains::{ChainObserver, ProcessStatus, RowStatus};
+use quorate_runtime::cluster::users::Refusals;
 use quorate_runtime::status::{DigestStatus, Metrics, NodeStatus};
-use quorate_runtime::users::Refusals;
 use serde::{Deserialize, Serialize};
 
 use super::grant_name;

@@ -3,7 +3,7 @@
 use std::io;
 
 use quorate_contracts::{ChainService, NodeId, Service, Time};
-use quorate_digests::Findings;
+use quorate_raft::digests::Findings;
 use quorate_storage::{Completion, Disk, Identity};
 use quorate_views::{Nonce, View, ViewServerRequest};
 

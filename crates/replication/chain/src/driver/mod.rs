@@ -18,8 +18,8 @@ use quorate_contracts::{
     ChainService, GroupId, Input, LogIndex, Memory, NodeId, Process, Record, Service,
     SnapshotInput, SnapshotOutput, Time, When, WriteMark,
 };
-use quorate_digests::Alarm;
 use quorate_node::{GatedProcess, OutputSink};
+use quorate_raft::digests::Alarm;
 use quorate_storage::{StorageEvent, StorageOptions, finished_name};
 use quorate_views::{LeaseTerms, ViewServerRequest, ViewUpdate};
 

@@ -9,8 +9,8 @@
 mod runner;
 
 use quorate_contracts::NodeId;
+use quorate_roster::users::digest;
 use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
-use quorate_users::digest;
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal;

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use quorate_contracts::Time;
+use quorate_roster::users::digest;
 use quorate_roster::{RecordEdit, Section};
-use quorate_users::digest;
 
 use super::{Claim, Run, SCHEDULE, Schedule, keeps_authority};
 use crate::View;

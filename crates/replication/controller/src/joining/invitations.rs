@@ -1,7 +1,7 @@
 //! What the cluster knows about a token.
 
+use quorate_roster::users::MEMBERS;
 use quorate_roster::{MalformedRecord, RecordEdit, Records, Section};
-use quorate_users::MEMBERS;
 use serde::{Deserialize, Serialize};
 
 use crate::Refusal;

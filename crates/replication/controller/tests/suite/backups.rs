@@ -330,7 +330,7 @@ fn the_records_of_level_13_keep_their_meaning_and_workers_get_no_secret() {
     let mut world = World::new(1, &schedule_request(300));
     world.run_until(305);
     let schedule =
-        schedule.replace("DIGEST", &quorate_users::digest(world.node(3).token.as_bytes()));
+        schedule.replace("DIGEST", &quorate_roster::users::digest(world.node(3).token.as_bytes()));
     let stored = |section, key| world.records.get(section, key).unwrap().value.clone();
     assert_eq!(stored(Section::BACKUPS, "schedule"), schedule);
     assert_eq!(stored(Section::KEYS, "backup target"), target);

@@ -9,8 +9,8 @@ use quorate_controller::joining::{
 use quorate_controller::rotation::{Issuers, may_retire};
 use quorate_controller::stored::{put, users};
 use quorate_controller::{Refusal, RunId, addresses, hosts};
+use quorate_roster::users::{Credential, User};
 use quorate_roster::{Change, Edit, Member, RoleChange, Section};
-use quorate_users::{Credential, User};
 
 use crate::cluster::{Cluster, Setup, assert_outcome};
 

@@ -87,7 +87,8 @@ fn a_malformed_level_does_not_rise() {
 #[test]
 fn a_host_does_not_replace_its_malformed_user() {
     for (host, expected) in [(1, false), (2, true)] {
-        let cluster = with(Section::USERS, &quorate_users::host_user_name(NodeId(host)), "true");
+        let cluster =
+            with(Section::USERS, &quorate_roster::users::host_user_name(NodeId(host)), "true");
         assert_eq!(cluster.survey(|it| hosts::needs_credential(it.view, None, "new")), expected);
     }
 }

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_clock::{BootId, Reading, Source, Stored, TOLERANCE, Timeline};
 use quorate_contracts::{NodeId, Random, WriteMark};
+use quorate_node::clock::{BootId, Reading, Source, Stored, TOLERANCE, Timeline};
 use quorate_sim::{
     Clock, Coverage, LinkProfile, NetworkOptions, Peers, TraceEvent, TraceEventKind, TraceHash,
 };

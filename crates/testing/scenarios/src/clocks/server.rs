@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_clock::{BootId, Clocks, Message, Reading, Stored, Timekeeper, Timeline};
 use quorate_contracts::{Input, NodeId, Output, Process, Time, When, WriteMark};
+use quorate_node::clock::{BootId, Clocks, Message, Reading, Stored, Timekeeper, Timeline};
 
 /// What a process finds when it starts.
 pub(super) struct Start {

@@ -12,7 +12,7 @@ use quorate_contracts::{
     Random, RequestId, Service, ServiceInput, ServiceOutput, Snapshottable, StateMachine, Time,
     WireReader,
 };
-use quorate_digests::Findings;
+use quorate_raft::digests::Findings;
 
 use crate::Failure;
 

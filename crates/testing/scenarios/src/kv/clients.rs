@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_clerk::{Attempt, Clerk, ClerkMessage, ClerkReply, ClerkRequest};
 use quorate_contracts::{Input, NodeId, Output, Process, Random, Time};
+use quorate_etcd::clerk::{Attempt, Clerk, ClerkMessage, ClerkReply, ClerkRequest};
 use quorate_etcd::command::Tag;
 use quorate_etcd::server::{
     CallId, ClientReply, ClientRequest, Context, Request, Response, Server,

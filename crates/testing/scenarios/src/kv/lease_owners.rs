@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_etcd::LeaseId;
+use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{
     ClientReply, ClientRequest, Context, Request, Response, Server, StreamId,

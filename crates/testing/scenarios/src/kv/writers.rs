@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_contracts::{Random, Time};
+use quorate_etcd::clerk::{Answer, ClerkReply, ClerkRequest, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::messages::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_etcd::messages::etcdserverpb::request_op::Request as Op;

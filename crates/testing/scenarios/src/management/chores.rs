@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_contracts::{Incarnation, NodeId};
 use quorate_controller::{addresses, hosts, levels};
+use quorate_roster::users::Credential;
 use quorate_roster::{Change, Edit, Member, TableEdit, node_name};
-use quorate_users::Credential;
 
 use super::host::{CONTROLLER, Host, Trust};
 use super::site::{Site, Then};

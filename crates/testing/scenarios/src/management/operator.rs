@@ -11,8 +11,8 @@ use quorate_controller::joining::{
 use quorate_controller::restarts::{self, RestartRequest};
 use quorate_controller::stored::{SETTINGS, put, usable};
 use quorate_controller::{levels, operation, rotation};
+use quorate_roster::users::User;
 use quorate_roster::{Change, Edit, RecordEdit, Records, Role, Section, TableEdit};
-use quorate_users::User;
 
 use super::checks::ensure;
 use super::chores::credential;

@@ -2,9 +2,9 @@
 
 use quorate_contracts::{NodeId, Random};
 use quorate_files::{Master, State};
-use quorate_pages::Pool;
 use quorate_raft::Replica;
 use quorate_sim::World;
+use quorate_storage::pages::Pool;
 
 use crate::pages::volume::SimVolume;
 use crate::pages::{draw_options, open_pool};

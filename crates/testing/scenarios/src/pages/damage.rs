@@ -3,8 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_contracts::Random;
-use quorate_pages::{Options, Store};
 use quorate_raft::panic_message;
+use quorate_storage::pages::{Options, Store};
 
 use super::model::{Model, TABLES};
 use super::volume::{Damage, SimVolume};

@@ -17,8 +17,8 @@ pub(crate) mod volume;
 use std::sync::Arc;
 
 use quorate_contracts::Random;
-use quorate_pages::{Options, Pool};
 use quorate_sim::Cluster;
+use quorate_storage::pages::{Options, Pool};
 
 use crate::{Failure, Report, RunOptions, Summary, guarded};
 use volume::SimVolume;

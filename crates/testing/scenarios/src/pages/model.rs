@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_contracts::Random;
-use quorate_pages::{Store, Totals, hash};
+use quorate_storage::pages::{Store, Totals, hash};
 
 pub(super) const TABLES: usize = 3;
 

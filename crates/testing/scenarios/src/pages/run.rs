@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorate_contracts::Random;
-use quorate_pages::{Checkpoint, Options, Pool, Store};
 use quorate_sim::TraceHash;
+use quorate_storage::pages::{Checkpoint, Options, Pool, Store};
 
 use super::damage::VolumeCopy;
 use super::model::{Model, TABLES};

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_contracts::Random;
-use quorate_pages::{PageVolume, PendingSync, SegmentId};
+use quorate_storage::pages::{PageVolume, PendingSync, SegmentId};
 
 /// Older removals are durable even without a sync.
 const UNDOABLE_REMOVALS: usize = 4;

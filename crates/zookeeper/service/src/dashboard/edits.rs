@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_runtime::edits::{
+use quorate_runtime::catalog::edits::{
     Author, EditError, EditResult, PendingEdit, base64, in_time, read_edit,
 };
 use quorate_runtime::groups::GroupQueue;

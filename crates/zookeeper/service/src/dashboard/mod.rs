@@ -14,7 +14,7 @@ use axum::response::Response;
 use axum::routing::get;
 use quorate_admin::{Dashboard, Page, Unavailable};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
-use quorate_runtime::query::{Query, Watched};
+use quorate_runtime::catalog::query::{Query, Watched};
 use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
 use serde_json::Value;

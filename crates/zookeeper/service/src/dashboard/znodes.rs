@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use quorate_runtime::query::LISTED_MAX;
+use quorate_runtime::catalog::query::LISTED_MAX;
 use quorate_zk::command::{AclEntry, SessionId, Stat};
 use quorate_zk::server::{ClientView, Server, WatchView};
 use quorate_zk::tree::{Tree, Znode, anyone};

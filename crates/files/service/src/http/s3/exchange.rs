@@ -8,14 +8,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_files::PIECE_BYTES_MAX;
+use quorate_files::webhdfs::Response;
 use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
-use quorate_runtime::level::{FIFTH_RELEASE, USERS_AND_OBJECTS};
+use quorate_runtime::cluster::level::{FIFTH_RELEASE, USERS_AND_OBJECTS};
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_s3::{
     AccessKey, Code, Digests, Download, Error, Exchange, ObjectStore, Refusal, Result, Settings,
 };
-use quorate_webhdfs::Response;
 
 use super::Gateway;
 use super::hashing::Hashing;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_contracts::NodeId;
 use quorate_namespace::{Answer, Done, Edit, Query};
-use quorate_runtime::level::USERS_AND_OBJECTS;
+use quorate_runtime::cluster::level::USERS_AND_OBJECTS;
 use quorate_runtime::os::file_expiry_ms;
 use quorate_s3::{Code, Error, ObjectStore, Result};
 

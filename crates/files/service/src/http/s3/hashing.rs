@@ -1,7 +1,7 @@
 //! Hashes a body on another thread, while the data thread receives and sends the next piece.
 
 use bytes::Bytes;
-use quorate_runtime::tasks::spawn_blocking;
+use quorate_runtime::threads::tasks::spawn_blocking;
 use quorate_s3::Digests;
 use tokio::task::JoinHandle;
 

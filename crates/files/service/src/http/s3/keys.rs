@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_namespace::objects::is_bucket_name;
-use quorate_runtime::config::ConfigError;
-use quorate_runtime::users::{
+use quorate_runtime::cluster::users::{
     CredentialFile, Grant, GrantKind, Login, Mode, NO_GRANT, User, UserWatch,
 };
+use quorate_runtime::config::ConfigError;
 use quorate_s3::{AccessKey, KeyGrant, Refusal, Verbs};
 
 use crate::s3_config::read_keys;

@@ -28,10 +28,10 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 pub(crate) use keys::{GRANT, Keyring, READ_GRANT, WRITE_GRANT};
 pub(crate) use passing::DashboardUser;
+use quorate_files::webhdfs::Response;
 use quorate_namespace::Edit;
-use quorate_runtime::level::{ClusterLevel, SAFEGUARDS, VERSIONS};
+use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS, VERSIONS};
 use quorate_s3::{Body, Download, PolicyCache, Served, Settings, SigningKeys};
-use quorate_webhdfs::Response;
 use small_objects::{Key, SmallObjects};
 
 use super::access::Peer;

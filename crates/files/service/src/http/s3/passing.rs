@@ -11,9 +11,9 @@ use axum::extract::Request;
 use axum::response::Response;
 use http_body::Body as _;
 use hyper::header::{self, HeaderValue};
+use quorate_runtime::cluster::users::Login;
 use quorate_runtime::os::{unix_ms, wait_for_voters};
-use quorate_runtime::tasks::spawn_local;
-use quorate_runtime::users::Login;
+use quorate_runtime::threads::tasks::spawn_local;
 use quorate_s3::{AccessKey, KeyGrant, Verbs};
 use tokio::sync::mpsc;
 

@@ -1,0 +1,209 @@
+//! Sends requests to the admin ports of a cluster, and moves on to another node if one fails.
+
+use std::io::{self, BufReader, Read};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use quorate_cli::admin::{self, Address};
+use quorate_cli::cluster::ask_status_within;
+use quorate_cli::failure::{Failure, Kind, print_message};
+use quorate_cli::target::{Survey, one_admin};
+use quorate_contracts::StateMachine;
+use quorate_http1::Response;
+use quorate_runtime::catalog::restore::read_snapshot;
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::status::TimeSource;
+use quorate_runtime::threads::sync::lock;
+use quorate_server::{FilesState, ServicesStatus};
+
+use super::waiting::{self, IDLE, TIMEOUT, request_snapshot};
+
+/// How long other nodes are preferred to one that has failed. Each try of a silent node takes seconds.
+const AVOID_FOR: Duration = Duration::from_secs(300);
+/// How long a request is repeated after its first failure.
+const RETRY_FOR: Duration = Duration::from_secs(30);
+/// A request that still fails after this long says why, once.
+const QUIET_FOR: Duration = Duration::from_secs(4);
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(crate) struct Cluster {
+    pub(crate) survey: Survey<ServicesStatus>,
+    pub(crate) members: Nodes,
+    /// The nodes that move the contents of files: the workers, if there are several.
+    pub(super) gateways: Nodes,
+}
+
+impl Cluster {
+    pub(crate) fn find(admin: Option<&str>) -> Result<Self, Failure> {
+        let survey = Survey::<ServicesStatus>::take(&[Address::resolve(&one_admin(admin)?)?])?;
+        if !survey.has_ports() {
+            let cause = "the nodes run an older build";
+            let help = "upgrade them, or use `quorate backup --to FILE`";
+            return Err(Failure::new(Kind::Refused, "use a repository", cause, help));
+        }
+        let is_worker = |id| survey.cluster.workers.contains_key(&id);
+        let workers = survey
+            .nodes()
+            .filter(|it| is_worker(it.id) && it.services.files.state != FilesState::Off);
+        let workers: Vec<_> = workers.filter_map(|node| survey.admin_of(node.id)).collect();
+        let mut members = survey.admins();
+        let via = ask_status_within::<ServicesStatus>(survey.via.clone(), IDLE);
+        if members.len() > 1 && via.is_ok_and(|it| is_worker(it.id)) {
+            members.remove(0);
+        }
+        let down =
+            survey.cluster.members.keys().filter(|id| survey.nodes().all(|it| it.id != **id));
+        let down = Vec::from_iter(down.filter_map(|id| Some(survey.admin_of(*id)?.to_string())));
+        let gateways = if workers.len() > 1 { workers } else { members.clone() };
+        let gateways = Nodes::new(gateways, &down, 1);
+        Ok(Self { survey, members: Nodes::new(members, &down, 0), gateways })
+    }
+
+    /// Sends each request once, to the member that was asked first.
+    pub(super) fn without_retries(mut self) -> Self {
+        self.members.retry_for = Duration::ZERO;
+        self
+    }
+
+    /// The cluster's time when it was found, or this host's if the cluster has no common time.
+    pub(crate) fn time_ms(&self) -> u64 {
+        let clocks = self.survey.nodes().map(|node| node.clock);
+        let mut known =
+            clocks.filter(|it| matches!(it.source, TimeSource::Agreed | TimeSource::Carried));
+        known.next().map_or_else(unix_ms, |clock| clock.unix_ms)
+    }
+
+    /// Downloads a snapshot, and loads it. A state that was never used is empty.
+    pub(crate) fn snapshot<S: StateMachine + Default>(
+        &self,
+        request: &str,
+    ) -> Result<S, RequestError> {
+        self.members.retry(|node| match successful(request_snapshot(node, request))? {
+            response if response.status == 204 => Ok(S::default()),
+            response => Ok(read_snapshot(&mut BufReader::with_capacity(1 << 18, response))?),
+        })
+    }
+
+    /// The names of a service's items.
+    pub(super) fn items(&self, service: &str) -> Result<Vec<String>, RequestError> {
+        let list = self.members.call(&format!("GET /backup/{service}"), &[])?.unwrap_or_default();
+        Ok(serde_json::from_slice(&list).map_err(io::Error::from)?)
+    }
+}
+
+/// Why an attempt has failed.
+pub(crate) enum RequestError {
+    /// Another attempt may succeed.
+    Transient(String),
+    /// The status and the cause of a refusal.
+    Refused(u16, String),
+    /// The cause lies on this machine.
+    Local(Failure),
+}
+
+impl From<io::Error> for RequestError {
+    fn from(error: io::Error) -> Self {
+        Self::Transient(error.to_string())
+    }
+}
+
+impl From<Failure> for RequestError {
+    fn from(failure: Failure) -> Self {
+        Self::Local(failure)
+    }
+}
+
+impl RequestError {
+    pub(crate) fn into_failure(self, what: &str) -> Failure {
+        match self {
+            Self::Transient(cause) => Failure::new(
+                Kind::Unreachable,
+                what,
+                cause,
+                "check `quorate status`, and repeat the command",
+            ),
+            Self::Refused(_, cause) => {
+                Failure::new(Kind::Refused, what, cause, "remove the cause, and repeat the command")
+            }
+            Self::Local(failure) => failure,
+        }
+    }
+}
+
+pub(super) fn successful(response: io::Result<Response>) -> Result<Response, RequestError> {
+    let response = response?;
+    let cause = |response: Response| response.text().map(|body| admin::text_of(&body, "error"));
+    match response.status {
+        200..300 => Ok(response),
+        421 | 500.. => Err(RequestError::Transient(cause(response)?)),
+        status => Err(RequestError::Refused(status, cause(response)?)),
+    }
+}
+
+/// Nodes that can answer the same requests, each with the time until which it is avoided.
+pub(crate) struct Nodes {
+    all: Mutex<Vec<(Address, Instant)>>,
+    turn: AtomicUsize,
+    /// 1 spreads the requests over all nodes, and 0 prefers the first.
+    stride: usize,
+    retry_for: Duration,
+}
+
+impl Nodes {
+    fn new(addresses: Vec<Address>, down: &[String], stride: usize) -> Self {
+        let now = Instant::now();
+        let entry = |address: Address| {
+            let until = if down.contains(&address.to_string()) { now + AVOID_FOR } else { now };
+            (address, until)
+        };
+        let all = addresses.into_iter().map(entry).collect();
+        Self { all: Mutex::new(all), turn: AtomicUsize::new(0), stride, retry_for: RETRY_FOR }
+    }
+
+    fn choose(&self) -> (usize, Address) {
+        let all = lock(&self.all);
+        let now = Instant::now();
+        let first = self.turn.fetch_add(self.stride, Ordering::Relaxed);
+        let in_turn = (first..first + all.len()).map(|at| at % all.len());
+        let at = in_turn.min_by_key(|at| all[*at].1.max(now)).expect("a node has answered");
+        (at, all[at].0.clone())
+    }
+
+    pub(super) fn retry<T>(
+        &self,
+        mut attempt: impl FnMut(Address) -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
+        let mut deadline = None;
+        let mut quiet_until = Some(Instant::now() + QUIET_FOR);
+        loop {
+            let (at, node) = self.choose();
+            let cause = match attempt(node.clone()) {
+                Err(RequestError::Transient(cause)) => cause,
+                result => return result,
+            };
+            let now = Instant::now();
+            lock(&self.all)[at].1 = now + AVOID_FOR;
+            if now >= *deadline.get_or_insert(now + self.retry_for) {
+                return Err(RequestError::Transient(format!("{node}: {cause}")));
+            }
+            if quiet_until.take_if(|until| *until <= now).is_some() {
+                print_message(&format!("waiting for the cluster: {node}: {cause}"));
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Returns the body of the reply, or `None` for status 204.
+    pub(crate) fn call(&self, request: &str, body: &[u8]) -> Result<Option<Vec<u8>>, RequestError> {
+        self.retry(|node| {
+            let sent = waiting::send(node, request, TIMEOUT, &|it, head| it.exchange(head, body));
+            let mut response = successful(sent)?;
+            let length = response.header("content-length").and_then(|it| it.parse().ok());
+            // Leave room for what the repository appends to a piece.
+            let mut bytes = Vec::with_capacity(length.unwrap_or(0_usize).min(8 << 20) + 64);
+            response.read_to_end(&mut bytes)?;
+            Ok((response.status != 204).then_some(bytes))
+        })
+    }
+}

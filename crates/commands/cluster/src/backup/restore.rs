@@ -1,0 +1,317 @@
+//! `quorate restore`.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args, value_parser};
+use quorate_cli::data_dir::{as_owner_of_all, random_id};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::terminal::{counted, printable};
+use quorate_contracts::{ClusterId, NodeId};
+use quorate_runtime::cluster::records::Section;
+use quorate_s3::Paused;
+use quorate_server::Bootstrap;
+use serde_json::json;
+
+use super::instances::is_of_instance;
+use super::new_cluster::{FirstStates, Source, service};
+use super::nodes::{Cluster, RequestError};
+use super::options::{Password, RevisionOptions, Without, unreadable};
+use super::saved::select;
+use super::single_file::has_users;
+use super::{FILES, paused};
+use crate::import::explain_found;
+use crate::instance::{Loaded, Size, instance_name};
+use crate::repository::{Access, Manifest, Part, Repository, is_url};
+
+/// Create a cluster from a backup, or bring a part of it back into a running cluster
+#[derive(Args)]
+#[command(group(ArgGroup::new("what").required(true).args(["to", "finish", "path", "znode", "prefix", "guest", "instance"])))]
+#[command(group(ArgGroup::new("partial").arg("without").conflicts_with_all(["path", "znode", "prefix", "guest", "instance"])))]
+#[command(after_help = "Examples:
+  quorate restore --repository /backups --to quorate-data/n1 quorate-data/n2 quorate-data/n3
+  quorate up --dir quorate-data
+  quorate restore --repository /backups --finish              the contents of files, guests and Redis instances
+
+  quorate restore --repository /backups --path /photos --as /photos-restored
+  quorate restore --repository /backups --prefix /config/
+  quorate restore --repository /backups --instance cache --as cache-restored
+  quorate restore --from quorate.backup --to quorate-data/n1
+
+Sessions and ephemeral znodes are not restored. Leases restart with their full TTL.
+Lifecycle rules that could delete restored objects are disabled; the command says how to resume them.
+In a new cluster, zxids and revisions jump ahead, so they exceed those that clients have seen.
+`quorate init --from` restores a cluster that has users.")]
+pub struct Restore {
+    /// Directory or s3://BUCKET/PREFIX written by `quorate backup --repository`
+    #[arg(long, value_name = "DIR", required_unless_present = "from")]
+    repository: Option<PathBuf>,
+
+    #[command(flatten)]
+    password: Password,
+
+    /// The backup's id, or its start [default: the latest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+
+    /// File written by `quorate backup --to`
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["repository", "password_file", "backup", "finish", "path", "znode", "prefix", "guest", "instance"])]
+    from: Option<PathBuf>,
+
+    /// Data directories of the new nodes, in the order of their IDs
+    #[arg(long, value_name = "DATA_DIR", num_args = 1.., conflicts_with = "admin")]
+    pub(super) to: Vec<PathBuf>,
+
+    /// The new nodes' IDs [default: the old ones if there are as many nodes, or else 1, 2, ...]
+    #[arg(long, value_name = "ID,ID", value_delimiter = ',', value_parser = value_parser!(u64).range(1..))]
+    #[arg(conflicts_with_all = ["finish", "path", "znode", "prefix", "guest", "instance"])]
+    ids: Vec<u64>,
+
+    #[command(flatten)]
+    pub(super) revisions: RevisionOptions,
+
+    #[command(flatten)]
+    without: Without,
+
+    /// Send the contents of files, the guests and the Redis instances to the restored cluster. Repeat it to resume
+    #[arg(long)]
+    finish: bool,
+
+    /// Restore a file, directory or bucket to a path that does not exist
+    #[arg(long, value_name = "PATH", value_parser = absolute)]
+    path: Option<String>,
+
+    /// Restore the missing znodes of a subtree. QUORATE_ZK_AUTH can hold SCHEME:CREDENTIALS
+    #[arg(long, value_name = "PATH", value_parser = absolute)]
+    znode: Option<String>,
+
+    /// Restore the missing etcd keys with this prefix. QUORATE_KV_USER can hold NAME:PASSWORD
+    #[arg(long, value_name = "KEY")]
+    prefix: Option<String>,
+
+    /// Restore a guest under a name that is not in use
+    #[arg(long, value_name = "NAME")]
+    guest: Option<String>,
+
+    /// Restore a Redis instance under a name that is not in use
+    #[arg(long, value_name = "NAME", value_parser = instance_name)]
+    instance: Option<String>,
+
+    #[command(flatten)]
+    size: Size,
+
+    /// Restore the part under another path, prefix or name
+    #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["to", "finish"])]
+    destination: Option<String>,
+
+    /// Also reset the znodes or keys that exist with another value
+    #[arg(long, conflicts_with_all = ["to", "finish", "path", "guest", "instance"])]
+    overwrite: bool,
+
+    /// Admin address of any running node [default: one of --cluster, or 127.0.0.1:8080]
+    #[arg(long, hide = true, value_name = "HOST:PORT")]
+    admin: Option<String>,
+
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// Returns a path without its final slash, so the root is empty.
+pub(super) fn absolute(path: &str) -> Result<String, &'static str> {
+    let is_absolute = path.starts_with('/');
+    is_absolute.then(|| path.trim_end_matches('/').into()).ok_or("a path must start with /")
+}
+
+/// A backup, and the running cluster that it is restored into.
+pub(super) struct Restoring {
+    pub(super) repository: Repository,
+    pub(super) manifest: Manifest,
+    pub(super) cluster: Cluster,
+    pub(super) overwrite: bool,
+}
+
+/// How much was restored, and what was not, each with its reason.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) restored: Vec<(&'static str, u64)>,
+    pub(super) left_out: Vec<String>,
+    pub(super) paused: Vec<Paused>,
+    pub(super) instances: Vec<Loaded>,
+}
+
+pub(super) fn not_in_backup(name: &str) -> Failure {
+    let help = "`quorate backup list` shows the other backups for --backup";
+    Failure::new(Kind::BadInput, format!("restore {name}"), "it is not in this backup", help)
+}
+
+impl Restore {
+    /// Whether the command needs no running cluster.
+    pub fn is_local(&self) -> bool {
+        !self.to.is_empty()
+    }
+
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        self.size.require_instance(self.instance.as_deref())?;
+        let directory = self
+            .from
+            .as_ref()
+            .filter(|from| from.is_dir() || is_url(from) || !self.without.is_empty());
+        match (self.repository.as_ref().or(directory), &self.from) {
+            (Some(root), _) if self.is_local() => self.restore_directories(root),
+            (Some(root), _) => self.restore_online(root),
+            (None, from) => self.restore_file(from.as_ref().expect("clap requires a source")),
+        }
+    }
+
+    /// Writes the data directories, and returns the ids of the cluster and of its nodes.
+    pub(super) fn create(&self, first: &mut FirstStates) -> Result<(u64, Vec<u64>), Failure> {
+        let what = "create a cluster";
+        let count = self.to.len();
+        let ids = match () {
+            () if !self.ids.is_empty() => self.ids.clone(),
+            () if first.voters.len() == count => first.voters.iter().map(|id| id.0).collect(),
+            () => (1..=count as u64).collect(),
+        };
+        if ids.len() != count || BTreeSet::from_iter(&ids).len() != count {
+            let help = "give --ids a different id for each directory of --to";
+            return Err(Failure::new(
+                Kind::Usage,
+                what,
+                "the ids do not match the directories",
+                help,
+            ));
+        }
+        if has_users(&first.records) {
+            print_message(
+                "the cluster's users are left out; `quorate init --from` restores them too",
+            );
+        }
+        let cluster = random_id(what)?;
+        let nodes: Vec<_> = ids.iter().copied().map(NodeId).zip(self.to.clone()).collect();
+        let mut write = || {
+            let mut new = Bootstrap::begin(ClusterId(cluster), &nodes)?;
+            let kept = [Section::SETTINGS, Section::MEMORY];
+            if kept.iter().any(|section| first.records.list(*section).next().is_some()) {
+                new.add_records(&first.records.filtered(|section| kept.contains(&section)))?;
+            }
+            first.write(&mut new).and_then(|()| new.seal())
+        };
+        as_owner_of_all(&self.to, || write().map_err(explain_found))?;
+        Ok((cluster, ids))
+    }
+
+    fn restore_directories(&self, root: &Path) -> Result<Done, Failure> {
+        let source =
+            Source::in_repository(root, &self.password, self.backup.as_deref(), &self.without)?;
+        let mut first = source.load(self.revisions.gap())?;
+        let (cluster, ids) = self.create(&mut first)?;
+        let json = json!({
+            "backup": first.backup, "cluster": format!("{cluster:x}"), "ids": ids, "needs_finish": first.next_step.is_some(),
+            "paused_lifecycle_rules": paused::json(&first.paused), "left_out": first.left_out,
+        });
+        let mut lines = vec![format!("created cluster {cluster:x} from backup {}", first.backup)];
+        lines.extend(
+            ids.iter().zip(&self.to).map(|(id, path)| format!("node {id}: {}", path.display())),
+        );
+        lines.extend(first.next_step);
+        print(self.json, &json, &lines.join("\n"));
+        Ok(if first.left_out.is_empty() { Done::Yes } else { Done::No })
+    }
+
+    fn restore_online(&self, root: &Path) -> Result<Done, Failure> {
+        let repository = self.password.open(root, Access::Read)?;
+        let manifest = select(&repository, self.backup.as_deref())?;
+        let cluster = Cluster::find(self.admin.as_deref())?;
+        let restoring = Restoring { repository, manifest, cluster, overwrite: self.overwrite };
+        let destination = self.destination.as_deref();
+        let path_for = |from: &str| {
+            let path = destination.map_or(Ok(from.into()), absolute);
+            path.map_err(|cause| Failure::new(Kind::Usage, "use --as", cause, "give a whole path"))
+        };
+        let Report { restored, left_out, paused, instances } =
+            match (&self.path, &self.znode, &self.prefix, &self.guest) {
+                (Some(path), ..) => restoring.restore_path(path, &path_for(path)?),
+                (_, Some(znode), ..) => restoring.restore_znodes(znode, &path_for(znode)?),
+                (.., Some(prefix), _) => {
+                    restoring.restore_keys(prefix, destination.unwrap_or(prefix))
+                }
+                (.., Some(guest)) => restoring.restore_guest(guest, destination.unwrap_or(guest)),
+                _ => match &self.instance {
+                    Some(name) => {
+                        restoring.restore_instance(name, destination.unwrap_or(name), &self.size)
+                    }
+                    None => restoring.finish(&self.without),
+                },
+            }?;
+        left_out.iter().for_each(|it| print_message(&format!("not restored: {}", printable(it))));
+        let backup = restoring.manifest.name();
+        let mut json = json!({ "backup": backup, "left_out": left_out, "paused_lifecycle_rules": paused::json(&paused) });
+        restored.iter().for_each(|(noun, count)| json[format!("{noun}s")] = json!(count));
+        let counts = Vec::from_iter(restored.iter().map(|(noun, count)| counted(*count, noun)));
+        json["redis"] = instances.iter().map(Loaded::json).collect();
+        let mut lines = Vec::from_iter(instances.iter().map(Loaded::text));
+        lines.push(format!("restored {} from backup {backup}", counts.join(" and ")));
+        print(self.json, &json, &lines.join("\n"));
+        Ok(if left_out.is_empty() { Done::Yes } else { Done::No })
+    }
+}
+
+impl Restoring {
+    fn finish(&self, without: &Without) -> Result<Report, Failure> {
+        let mut report = if without.has(FILES) {
+            Report { left_out: vec![Without::describe(FILES)], ..Report::default() }
+        } else {
+            self.refill()?
+        };
+        // `refill` names the files that the backup lacks.
+        let is_item = |it: &&String| it.split('/').next().and_then(service).is_some();
+        report.left_out.extend(self.manifest.omitted.iter().filter(is_item).cloned());
+        let mut count = 0;
+        for part in
+            self.manifest.parts.iter().filter(|part| part.is_item() && !is_of_instance(part))
+        {
+            match self.put_item(part, &part.name) {
+                Ok(()) => count += 1,
+                Err(RequestError::Refused(409, cause)) if self.has_item(&part.name) => {
+                    print_message(&format!("{}: {cause}", part.name))
+                }
+                Err(miss) => report.left_out.push(format!(
+                    "{}: {}",
+                    part.name,
+                    miss.into_failure("").cause()
+                )),
+            }
+        }
+        report.restored.push(("guest", count));
+        self.restore_instances(&mut report);
+        Ok(report)
+    }
+
+    fn has_item(&self, name: &str) -> bool {
+        let (service, item) = name.split_once('/').unwrap_or_default();
+        self.cluster.items(service).is_ok_and(|items| items.iter().any(|it| it == item))
+    }
+
+    fn put_item(&self, part: &Part, name: &str) -> Result<(), RequestError> {
+        let body = self.repository.joined(&part.pieces).map_err(unreadable)?;
+        self.cluster.members.call(&format!("PUT /backup/{name}"), &body).map(drop)
+    }
+
+    fn restore_guest(&self, from: &str, to: &str) -> Result<Report, Failure> {
+        let what = format!("restore the guest {to}");
+        if !to.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it)) {
+            return Err(Failure::new(
+                Kind::Usage,
+                what,
+                "that is not a guest's name",
+                "use letters, digits and hyphens",
+            ));
+        }
+        let part =
+            self.manifest.part(&format!("guests/{from}")).ok_or_else(|| not_in_backup(from))?;
+        self.put_item(part, &format!("guests/{to}")).map_err(|miss| miss.into_failure(&what))?;
+        Ok(Report { restored: vec![("guest", 1)], ..Report::default() })
+    }
+}

@@ -1,0 +1,268 @@
+//! A backup in one file: the users, and the snapshots of Redis, etcd and ZooKeeper (ZK-19, KV-8).
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_cli::admin::{self, Address};
+use quorate_cli::cluster::ask_status_within;
+use quorate_cli::data_dir::{create_private, rename_durably};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_contracts::{GroupId, NodeId};
+use quorate_etcd::store::Store;
+use quorate_management::records::from_backup;
+use quorate_runtime::catalog::restore::{read_state, voters_of};
+use quorate_runtime::catalog::{FirstState, RevisionGap};
+use quorate_runtime::cluster::records::{Records, Section};
+use quorate_server::{REDIS_CHAIN, ServicesStatus, SnapshotContent, absolute};
+use quorate_zk::tree::{StartPosition, Tree};
+use serde_json::json;
+
+use super::new_cluster::{FirstStates, service};
+use super::nodes::Cluster;
+use super::waiting::request_snapshot;
+use super::{Backup, Restore, file_writer};
+use crate::import::{NewCluster, count_keys};
+
+impl Backup {
+    pub(super) fn save_file(&self, to: &Path) -> Result<Done, Failure> {
+        let admin = quorate_cli::target::one_admin(self.admin.as_deref())?;
+        let what = format!("back up {admin}");
+        let temporary = to.with_added_extension("unfinished");
+        let backup = Contents::download(&admin, &temporary)?;
+        if backup.records.as_ref().is_some_and(has_users) && !self.unencrypted_secrets {
+            _ = std::fs::remove_file(&temporary);
+            let help = "use --repository with --password-file, or add --unencrypted-secrets";
+            return Err(Failure::new(
+                Kind::Usage,
+                what,
+                "the file would hold the users' access keys",
+                help,
+            ));
+        }
+        rename_durably(&temporary, to).map_err(|error| {
+            Failure::new(Kind::Data, &what, error, "is the directory writable?")
+        })?;
+        let status =
+            ask_status_within::<ServicesStatus>(Address::resolve(&admin)?, Duration::from_secs(10));
+        let services = status.ok().map(|status| status.services);
+        let counts =
+            services.map(|it| [it.files.files, it.jobs.submitted, it.guests.all.len() as u64]);
+        let mut report = backup.json();
+        for (at, noun) in ["files", "jobs", "guests"].into_iter().enumerate() {
+            let count = counts.map(|counts| counts[at]);
+            report[format!("{noun}_not_saved")] = json!(count);
+            if count != Some(0) && !self.json {
+                let count = count.map_or("cluster's".into(), |count| count.to_string());
+                print_message(&format!(
+                    "the {count} {noun} are not in the backup: --repository saves them too"
+                ));
+            }
+        }
+        let instances = Cluster::find(Some(&admin)).ok().and_then(|it| it.instances().ok());
+        let names = instances.map(|all| Vec::from_iter(all.into_iter().map(|it| it.name)));
+        report["redis_instances_not_saved"] = json!(names);
+        let names = names.map_or("that the cluster may have".into(), |names| names.join(", "));
+        if !names.is_empty() && !self.json {
+            print_message(&format!(
+                "the Redis instances {names} are not in the backup: --repository saves them too"
+            ));
+        }
+        print(
+            self.json,
+            &report,
+            &format!("{}: {}, {} bytes", to.display(), backup.text(), backup.bytes),
+        );
+        Ok(Done::Yes)
+    }
+}
+
+pub(super) fn has_users(records: &Records) -> bool {
+    records.list(Section::USERS).next().is_some()
+}
+
+/// Writes a backup and syncs it to disk.
+fn fetch(admin: &str, path: &Path) -> Result<(), Failure> {
+    if let Ok(cluster) = Cluster::find(Some(admin)).map(Cluster::without_retries)
+        && let Ok(records) = cluster.members.call("GET /backup/records", &[])
+    {
+        return file_writer::collect(&cluster, records.as_deref(), path);
+    }
+    fetch_whole(Address::resolve(admin)?, path).map_err(|error| {
+        let help =
+            "is the node running? `quorate status` shows admin addresses; nothing was written";
+        Failure::new(Kind::Unreachable, format!("back up {admin}"), error, help)
+    })
+}
+
+/// A node of an older build sends only the whole file. Any other node says here why it refuses.
+fn fetch_whole(admin: Address, path: &Path) -> io::Result<()> {
+    let mut answer = request_snapshot(admin, "GET /backup")?;
+    if !answer.is_success() {
+        return Err(io::Error::other(admin::text_of(&answer.text()?, "error")));
+    }
+    let mut file = create_private(path)?;
+    io::copy(&mut answer, &mut file)?;
+    file.sync_all()
+}
+
+/// The contents of a backup.
+pub(crate) struct Contents {
+    /// The cluster's users and settings, if it has any.
+    records: Option<Records>,
+    voters: Vec<NodeId>,
+    tree: Tree,
+    /// The key/value store, or `None` if the backup was written by an older build that did not save
+    /// keys.
+    store: Option<Store>,
+    /// The Redis data, or `None` if no Redis client has used the cluster.
+    pub(crate) redis: Option<quorate_redis::Store>,
+    /// The file's size.
+    bytes: u64,
+}
+
+impl Contents {
+    /// Downloads a backup from a node to `path` and reads it. If this fails, no file is left
+    /// behind.
+    pub(crate) fn download(admin: &str, path: &Path) -> Result<Self, Failure> {
+        let fetched = fetch(admin, path);
+        fetched.and_then(|()| Self::read(path)).inspect_err(|_| drop(std::fs::remove_file(path)))
+    }
+
+    /// Reads a backup file and verifies its entire contents.
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+        Self::of(path, Self::open(path)?)
+    }
+
+    /// Opens a backup file, so that a thread with another user can read it.
+    pub(super) fn open(path: &Path) -> Result<File, Failure> {
+        File::open(path).map_err(|error| {
+            let what = format!("read the backup {}", path.display());
+            Failure::new(Kind::Data, what, error, "give a file that `quorate backup` wrote")
+        })
+    }
+
+    /// Reads an open backup file.
+    pub(super) fn of(path: &Path, file: File) -> Result<Self, Failure> {
+        let what = format!("read the backup {}", path.display());
+        let bytes = file.metadata().map_or(0, |it| it.len());
+        states(BufReader::with_capacity(1 << 18, file), bytes).map_err(|error| {
+            let cause = match error.kind() {
+                io::ErrorKind::UnexpectedEof => "it ends early".to_string(),
+                _ => error.to_string(),
+            };
+            let help = "the file is truncated, damaged or not a backup; nothing was changed";
+            Failure::new(Kind::BadInput, &what, cause, help)
+        })
+    }
+
+    /// Drops the sessions, restarts the leases, and skips zxids and revisions.
+    pub(super) fn into_first_states(mut self, gap: RevisionGap) -> FirstStates {
+        self.tree.reset_for_new_cluster(StartPosition::after(self.tree.last_zxid()));
+        let mut store = self.store.unwrap_or_default();
+        store.reset_for_new_cluster();
+        store.skip_revisions(gap.0);
+        let mut states: Vec<(_, Box<dyn FirstState>)> =
+            vec![("zookeeper", Box::new(self.tree)), ("etcd", Box::new(store))];
+        if let Some(redis) = self.redis {
+            states.push((REDIS_CHAIN.name, Box::new(redis)));
+        }
+        let of_service = |(name, state)| (service(name).expect("it is in the catalog"), state);
+        let records = self.records.unwrap_or_default();
+        let services = states.into_iter().map(of_service).collect();
+        FirstStates { records, services, voters: self.voters, ..FirstStates::default() }
+    }
+
+    fn text(&self) -> String {
+        let znodes = self.tree.znodes();
+        let zxid = self.tree.last_zxid().0;
+        let keys = match &self.store {
+            Some(store) => format!("{} keys at revision {}", store.keys(), store.revision()),
+            None => {
+                "no keys: it was written by an early build, which did not save them".to_string()
+            }
+        };
+        let redis = self.redis.as_ref().map(|store| format!(", {} Redis keys", count_keys(store)));
+        format!("{znodes} znodes at zxid 0x{zxid:x}, {keys}{}", redis.unwrap_or_default())
+    }
+
+    fn json(&self) -> serde_json::Value {
+        let zxid = format!("0x{:x}", self.tree.last_zxid().0);
+        let keys = self.store.as_ref().map(Store::keys);
+        let revision = self.store.as_ref().map(|s| s.revision().0);
+        json!({
+            "zxid": zxid, "znodes": self.tree.znodes(), "revision": revision, "keys": keys,
+            "redis_keys": self.redis.as_ref().map(count_keys), "bytes": self.bytes,
+        })
+    }
+}
+
+/// Reads the state of every service. The znodes are stored last, so their absence reveals a
+/// truncated file.
+fn states(mut file: impl BufRead, bytes: u64) -> io::Result<Contents> {
+    let records = from_backup(&mut file)?;
+    let mut store = None;
+    let mut redis = None;
+    loop {
+        let (group, meta, mut content) = SnapshotContent::open(&mut file)?;
+        match group {
+            _ if group == REDIS_CHAIN.group && redis.is_none() => {
+                redis = Some(read_state(&mut content)?)
+            }
+            GroupId::KEY_VALUE if store.is_none() => store = Some(read_state(&mut content)?),
+            GroupId::COORDINATION => {
+                let tree = read_state(&mut content)?;
+                return match file.fill_buf()? {
+                    [] => Ok(Contents {
+                        records,
+                        voters: voters_of(&meta.membership)?,
+                        tree,
+                        store,
+                        redis,
+                        bytes,
+                    }),
+                    _ => Err(io::Error::other("it has extra data at its end")),
+                };
+            }
+            _ => {
+                return Err(io::Error::other(format!(
+                    "it holds the state of an unexpected group, {group}"
+                )));
+            }
+        }
+    }
+}
+
+impl Restore {
+    pub(super) fn restore_file(&self, from: &Path) -> Result<Done, Failure> {
+        let backup = Contents::read(from)?;
+        let found = backup.json();
+        let read = backup.text();
+        let sessions = backup.tree.sessions().len();
+        let ephemerals = backup.tree.ephemerals();
+        let mut founded = NewCluster {
+            cluster: 0,
+            zxid: StartPosition::after(backup.tree.last_zxid()).zxid,
+            directories: self.to.iter().map(|path| absolute(path)).collect(),
+            znodes: backup.tree.znodes() - ephemerals as usize,
+            keys: backup.store.as_ref().map_or(0, Store::keys),
+        };
+        let ids;
+        (founded.cluster, ids) =
+            self.create(&mut backup.into_first_states(self.revisions.gap()))?;
+        let report = json!({
+            "backup_zxid": found["zxid"], "backup_revision": found["revision"], "redis_keys": found["redis_keys"],
+            "dropped": {"sessions": sessions, "ephemerals": ephemerals}, "founded": founded.json(), "ids": ids,
+        });
+        let text = format!(
+            "read      {}: {read}\n\
+             dropped   {ephemerals} ephemerals, with {sessions} sessions\n\
+             node ids  {ids:?}\n{}",
+            from.display(),
+            founded.text()
+        );
+        print(self.json, &report, &text);
+        Ok(Done::Yes)
+    }
+}

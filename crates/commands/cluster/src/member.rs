@@ -1,0 +1,286 @@
+//! Lists and changes the voters and learners, for `quorate node` and its hidden spelling `quorate member`.
+//! All services share one member list. The commands use etcd's Cluster API, so they also work with etcd.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use quorate_cli::admin::text_of;
+use quorate_cli::failure::{Done, Failure, Kind, print_message, print_result};
+use quorate_cli::operate::Subject;
+use quorate_cli::target::Api;
+use quorate_cli_clients::Reach;
+use quorate_client::kv::{Kv as Client, KvError};
+use quorate_etcd::Refusal;
+use quorate_etcd::messages::etcdserverpb as pb;
+use serde_json::{Value, json};
+
+/// `quorate member`, whose flags may come before its subcommand.
+#[derive(Args)]
+pub struct Member {
+    #[command(flatten)]
+    reach: Reach,
+
+    #[command(subcommand)]
+    act: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    #[command(flatten)]
+    Etcd(Action),
+    /// Same as `quorate node demote`
+    Demote(Subject),
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Action {
+    /// Same as `quorate node list`
+    List,
+    /// Same as `quorate node add`
+    Add(NewNode),
+    /// Same as `quorate node remove`, but not for workers
+    Remove(Id),
+    /// Same as `quorate node promote`
+    Promote(Id),
+    /// Same as `quorate node move`
+    Move(NewAddress),
+}
+
+#[derive(Args)]
+pub(crate) struct NewNode {
+    /// Address at which the other nodes reach the new one
+    #[arg(value_name = "HOST:PORT", value_parser = quorate_cli::servers::address)]
+    address: String,
+
+    /// Add the node as a learner, which does not vote until it is promoted
+    #[arg(long)]
+    learner: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Id {
+    /// Node ID, as shown by `quorate status`
+    id: u64,
+}
+
+#[derive(Args)]
+pub(crate) struct NewAddress {
+    /// Node ID, as shown by `quorate status`
+    id: u64,
+
+    /// New address at which the other nodes reach it
+    #[arg(value_name = "HOST:PORT", value_parser = quorate_cli::servers::address)]
+    address: String,
+}
+
+/// The options of `quorate kv`, of which those for other systems' servers are hidden.
+#[derive(Args)]
+#[command(mut_arg("servers", |it| it.hide(true)), mut_arg("tls", |it| it.hide(true)))]
+#[command(mut_arg("plain", |it| it.hide(true)))]
+pub(crate) struct Connection {
+    #[command(flatten)]
+    reach: Reach,
+}
+
+impl Connection {
+    pub(crate) fn run(&self, action: Action) -> Result<Done, Failure> {
+        let json = self.reach.json;
+        self.reach.with_client(async move |client| action.run(&client, json).await)
+    }
+}
+
+impl Member {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        match self.act {
+            Command::Etcd(action) => Connection { reach: self.reach }.run(action),
+            Command::Demote(node) => {
+                check_same_cluster(&self.reach, &node)?;
+                demote(&node, self.reach.json)
+            }
+        }
+    }
+}
+
+/// A demotion goes to an admin port, which `--servers` cannot name. So it must not name another cluster.
+fn check_same_cluster(reach: &Reach, node: &Subject) -> Result<(), Failure> {
+    let what = format!("demote member {}", node.id().0);
+    let cluster_id = |reach: &Reach| {
+        reach.with_client(async |client| {
+            let request = pb::MemberListRequest { linearizable: false };
+            let reply = client.once(&format!("{METHOD}List"), &request).await;
+            let reply: pb::MemberListResponse = reply.map_err(|error| explain(&what, error))?;
+            Ok(reply.header.map(|header| header.cluster_id))
+        })
+    };
+    if reach.names_servers()
+        && cluster_id(reach)? != cluster_id(&reach.at(node.endpoints(Api::Etcd)?))?
+    {
+        let cause = "--servers names another cluster than the one that would be changed";
+        let help = "nothing was changed; name the cluster with --cluster instead";
+        return Err(Failure::new(Kind::Usage, what, cause, help));
+    }
+    Ok(())
+}
+
+/// Removes a voter or a learner, and prints nothing.
+pub(crate) fn remove(node: &Subject, what: &str) -> Result<Done, Failure> {
+    let action = Action::Remove(Id { id: node.id().0 });
+    Reach::of(node.endpoints(Api::Etcd)?).with_client(async move |client| {
+        action.ask(&client, false).await.map_err(|error| explain(what, error))?;
+        Ok(Done::Yes)
+    })
+}
+
+pub(crate) fn demote(node: &Subject, json: bool) -> Result<Done, Failure> {
+    let id = node.id().0;
+    let help = "nothing was changed";
+    let body = node.send(&format!("POST /demote/{id}"), &format!("demote member {id}"), help)?;
+    print_result(&if json { json!({ "demoted": id }).to_string() } else { text_of(&body, "done") });
+    Ok(Done::Yes)
+}
+
+const METHOD: &str = "/etcdserverpb.Cluster/Member";
+
+async fn list(client: &Client) -> Result<Vec<pb::Member>, KvError> {
+    let request = pb::MemberListRequest { linearizable: true };
+    let reply: pb::MemberListResponse = client.once(&format!("{METHOD}List"), &request).await?;
+    Ok(reply.members)
+}
+
+/// Promotes a learner or a worker. A worker may take longer to catch up than a request lasts, and the
+/// cluster then finishes or gives up its promotion by itself.
+async fn promote(client: &Client, id: u64) -> Result<Vec<pb::Member>, KvError> {
+    let is_worker = list(client).await.is_ok_and(|all| all.iter().all(|member| member.id != id));
+    let request = pb::MemberPromoteRequest { id };
+    let error = match client.change_once(&format!("{METHOD}Promote"), &request).await {
+        Ok(pb::MemberPromoteResponse { members, .. }) => return Ok(members),
+        Err(error @ (KvError::Unknown | KvError::Refused(Refusal::Timeout))) if is_worker => error,
+        Err(error) => return Err(error),
+    };
+    print_message(&format!("waiting for node {id} to catch up"));
+    while let Ok(members) = list(client).await {
+        match members.iter().find(|member| member.id == id) {
+            Some(member) if member.is_learner => tokio::time::sleep(Duration::from_secs(1)).await,
+            Some(_) => return Ok(members),
+            None => break,
+        }
+    }
+    Err(error)
+}
+
+impl Action {
+    async fn run(self, client: &Client, json: bool) -> Result<Done, Failure> {
+        let what = self.what();
+        let members = self.ask(client, json).await.map_err(|error| explain(&what, error))?;
+        members.iter().for_each(|member| print(member, json));
+        Ok(Done::Yes)
+    }
+
+    /// The words that follow "cannot" in an error message.
+    fn what(&self) -> String {
+        match self {
+            Self::List => "list the members".to_string(),
+            Self::Add(NewNode { address, .. }) => format!("add a member at {address}"),
+            Self::Remove(Id { id }) => format!("remove member {id}"),
+            Self::Promote(Id { id }) => format!("promote member {id}"),
+            Self::Move(NewAddress { id, .. }) => format!("move member {id}"),
+        }
+    }
+
+    /// Sends the request and returns the resulting member list.
+    async fn ask(self, client: &Client, json: bool) -> Result<Vec<pb::Member>, KvError> {
+        Ok(match self {
+            Self::List => list(client).await?,
+            Self::Add(NewNode { address, learner }) => {
+                let request =
+                    pb::MemberAddRequest { peer_ur_ls: vec![url(&address)], is_learner: learner };
+                let reply: pb::MemberAddResponse =
+                    client.change_once(&format!("{METHOD}Add"), &request).await?;
+                if !json {
+                    print_next_step(&reply);
+                }
+                reply.members
+            }
+            Self::Remove(Id { id }) => {
+                let request = pb::MemberRemoveRequest { id };
+                let reply = client.change_once(&format!("{METHOD}Remove"), &request).await?;
+                let pb::MemberRemoveResponse { members, .. } = reply;
+                members
+            }
+            Self::Promote(Id { id }) => promote(client, id).await?,
+            Self::Move(NewAddress { id, address }) => {
+                let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url(&address)] };
+                let reply = client.change_once(&format!("{METHOD}Update"), &request).await?;
+                let pb::MemberUpdateResponse { members, .. } = reply;
+                members
+            }
+        })
+    }
+}
+
+/// Adds a URL scheme to an address if it has none, because the API requires one. Quorate ignores
+/// the scheme, since the members' configuration determines whether they use TLS.
+fn url(address: &str) -> String {
+    if address.contains("://") { address.to_string() } else { format!("http://{address}") }
+}
+
+fn print_next_step(reply: &pb::MemberAddResponse) {
+    let id = reply.member.as_ref().map_or(0, |member| member.id);
+    let cluster = reply.header.as_ref().map_or(0, |header| header.cluster_id);
+    print_message(&format!(
+        "added member {id}. Next, on its machine:
+  quorate format --dir DIR --cluster-id {cluster:x} --node {id}
+  quorate serve --config serve.toml     with `join = true`, and all members including the new one"
+    ));
+}
+
+fn value(member: &pb::Member) -> Value {
+    json!({
+        "id": member.id, "name": member.name, "peers": member.peer_ur_ls,
+        "clients": member.client_ur_ls, "learner": member.is_learner, "started": !member.name.is_empty(),
+    })
+}
+
+fn print(member: &pb::Member, json: bool) {
+    if json {
+        return print_result(&value(member).to_string());
+    }
+    let role = if member.is_learner { "learner" } else { "voter" };
+    let state = if member.name.is_empty() { "not started" } else { "started" };
+    let peers = member.peer_ur_ls.join(",");
+    let clients = member.client_ur_ls.join(",");
+    print_result(&format!(
+        "{:<4} {role:<8} {state:<12} members {peers}  clients {clients}",
+        member.id
+    ));
+}
+
+fn explain(what: &str, error: KvError) -> Failure {
+    let (kind, help) = match &error {
+        KvError::Unreachable(_) => {
+            (Kind::Unreachable, "is the cluster running? name it with --cluster")
+        }
+        KvError::Unknown | KvError::Refused(Refusal::Timeout) => (
+            Kind::Unknown,
+            "the change may have taken effect, or wait for a member that is down: check `quorate status` before you stop a node or try again",
+        ),
+        KvError::Refused(Refusal::Unhealthy | Refusal::MemberNotEnoughStarted) => (
+            Kind::Refused,
+            "nothing was changed: first start the members that are down, or remove those that will not come back",
+        ),
+        KvError::Refused(Refusal::LearnerNotReady) => (
+            Kind::Refused,
+            "nothing was changed: start the member, and wait until it has caught up",
+        ),
+        KvError::Refused(Refusal::TooManyLearners) => {
+            (Kind::Refused, "promote a learner, or raise `learners_max` in `[etcd]`")
+        }
+        KvError::Refused(Refusal::MemberNotFound) => (
+            Kind::Refused,
+            "`quorate status` shows the ids and roles; `quorate node remove` also removes workers",
+        ),
+        _ => (Kind::Refused, "nothing was changed"),
+    };
+    Failure::new(kind, what, error, help)
+}

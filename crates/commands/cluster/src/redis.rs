@@ -1,0 +1,374 @@
+//! `quorate redis`: creates, lists, changes and deletes Redis instances.
+
+use std::io::{IsTerminal, stdin};
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::nodes::Nodes;
+use quorate_cli::request;
+use quorate_cli::target::{Api, Survey};
+use quorate_cli::terminal::{Table, bytes, colours, counted, left, right};
+use quorate_cli::units::parse_size;
+use quorate_cli::waiting::announce_if_slow;
+use quorate_contracts::NodeId;
+use quorate_runtime::cluster::users::{Grant, check_name};
+use quorate_server::health::{Shard, shards};
+use quorate_server::{RedisInstance, RedisOptions, ServicesStatus};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// How long `create` waits for an instance to take writes, and how often it asks the nodes.
+const START_WAIT: Duration = Duration::from_secs(30);
+const START_POLL: Duration = Duration::from_millis(50);
+
+/// Create and manage Redis instances, one for each application
+#[derive(Args)]
+#[command(after_help = "Examples:
+  quorate redis create cache --maxmemory 2G --policy allkeys-lru --durability memory
+  quorate user add shop --grant redis@cache
+  quorate redis list")]
+#[command(mut_arg("dir", |it| it.global(true)), mut_arg("admin", |it| it.global(true)))]
+pub struct Redis {
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Create an instance, and wait until it takes writes
+    #[command(after_help = "Examples:
+  quorate redis create queue
+  quorate redis create sessions --maxmemory 40G --shards 8")]
+    Create {
+        #[command(flatten)]
+        settings: Settings,
+        /// What an acknowledged write survives; fixed at creation [default: always]
+        #[arg(long, value_parser = ["always", "everysec", "memory"], ignore_case = true)]
+        durability: Option<String>,
+        /// Speak Redis Cluster's protocol, with this many chains; fixed at creation
+        #[arg(long, value_name = "N")]
+        shards: Option<usize>,
+    },
+    /// List the instances besides `default`
+    #[command(after_help = "Example:\n  quorate redis list --json")]
+    List,
+    /// Change an instance while it serves
+    #[command(after_help = "Example:\n  quorate redis set cache --maxmemory 4G")]
+    Set {
+        #[command(flatten)]
+        settings: Settings,
+        /// Fixed at creation. It is accepted here so that the refusal can say what to do
+        #[arg(long, hide = true)]
+        durability: Option<String>,
+        /// The same
+        #[arg(long, hide = true)]
+        shards: Option<usize>,
+    },
+    /// Print an instance's URL with its password, in a cluster without users
+    #[command(after_help = "Example:\n  redis-cli -u \"$(quorate redis url cache)\" ping")]
+    Url(Name),
+    /// Delete an instance with all its data
+    #[command(after_help = "Example:\n  quorate redis delete cache --yes")]
+    Delete {
+        #[command(flatten)]
+        name: Name,
+        /// Do not ask at a terminal
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Args)]
+struct Name {
+    /// Instance name
+    #[arg(value_parser = |text: &str| check_name(text).map(|()| text.to_owned()))]
+    name: String,
+}
+
+#[derive(Args)]
+struct Settings {
+    #[command(flatten)]
+    name: Name,
+    /// Limit on the data of all shards together [default at creation: 256M for each shard, or less
+    /// on a small cluster]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    maxmemory: Option<u64>,
+    /// What to evict at that limit, as Redis' maxmemory-policy [default at creation: noeviction]
+    #[arg(long)]
+    policy: Option<String>,
+    /// Replicas of each shard [default at creation: 3]
+    #[arg(long, value_name = "N")]
+    replicas: Option<u32>,
+}
+
+/// The answer to a request about one instance.
+#[derive(Deserialize)]
+struct Answer {
+    instance: RedisInstance,
+    /// A cluster with users has none.
+    password: Option<String>,
+}
+
+type Cluster = Survey<ServicesStatus>;
+
+/// What a command prints, as JSON and as text.
+type Output = Result<(Value, String), Failure>;
+
+impl Settings {
+    fn options(&self, durability: Option<&str>, shards: Option<usize>) -> Value {
+        let Self { maxmemory, replicas, .. } = *self;
+        let policy = self.policy.as_deref().map(str::to_lowercase);
+        let mut options =
+            json!(RedisOptions { maxmemory, policy, replicas, shards, ..RedisOptions::default() });
+        options["durability"] = json!(durability.map(str::to_lowercase));
+        options
+    }
+}
+
+impl Redis {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let cluster = Cluster::take(&self.nodes.addresses()?)?;
+        let (value, text) = match &self.action {
+            Action::Create { settings, durability, shards } => create(
+                cluster,
+                &settings.name.name,
+                &settings.options(durability.as_deref(), *shards),
+            )?,
+            Action::List => list(&cluster)?,
+            Action::Set { settings, durability, shards } => set(
+                &cluster,
+                &settings.name.name,
+                &settings.options(durability.as_deref(), *shards),
+            )?,
+            Action::Url(Name { name }) => show_url(&cluster, name)?,
+            Action::Delete { name: Name { name }, yes } => delete(&cluster, name, *yes)?,
+        };
+        print(self.json, &value, &text);
+        Ok(Done::Yes)
+    }
+}
+
+fn create(cluster: Cluster, name: &str, options: &Value) -> Output {
+    let what = format!("create {name}");
+    let answer = change(&cluster, &what, &format!("POST /redis/instances/{name}"), options)?;
+    note_grants(&cluster, name, "can already use it");
+    let started = announce_if_slow(&format!("{name} to take writes"), || {
+        await_start(cluster, &answer.instance)
+    });
+    let cluster = started.ok_or_else(|| {
+        let cause = "the instance exists, but does not take writes yet";
+        Failure::new(Kind::Unknown, what, cause, "`quorate status` says why")
+    })?;
+    let url = url(&cluster, &answer);
+    let next = match (&url, &answer.password) {
+        (Some(url), _) => url.clone(),
+        (None, Some(_)) => {
+            format!("On a node's own host, `quorate redis url {name}` prints its URL.")
+        }
+        (None, None) => {
+            format!("Give an application its URL:\n  quorate user add USER --grant redis@{name}")
+        }
+    };
+    let text = format!("created {}\n{next}", describe(&answer.instance));
+    Ok((json!({ "instance": answer.instance, "url": url }), text))
+}
+
+/// Names the users with a grant for an instance. Grants outlive it, because a restore creates it again.
+fn note_grants(cluster: &Cluster, name: &str, consequence: &str) {
+    #[derive(Deserialize)]
+    struct User {
+        name: String,
+        grants: Vec<Grant>,
+    }
+    // A cluster without users refuses this.
+    let users: Vec<User> =
+        request::read(cluster.voter(), "list the users", "GET /users").unwrap_or_default();
+    let is_granted =
+        |user: &User| user.grants.iter().any(|it| it.instance_of("redis") == Some(name));
+    let users = Vec::from_iter(users.into_iter().filter(is_granted).map(|user| user.name));
+    if !users.is_empty() {
+        print_message(&format!(
+            "note: these users have a grant for {name}, and {consequence}: {}. \
+             `quorate user revoke USER redis@{name}` ends that",
+            users.join(", ")
+        ));
+    }
+}
+
+/// The cluster's status once the instance has started, unless that takes too long.
+fn await_start(mut cluster: Cluster, instance: &RedisInstance) -> Option<Cluster> {
+    let deadline = Instant::now() + START_WAIT;
+    while !has_started(&cluster, instance) {
+        if Instant::now() >= deadline {
+            return None;
+        }
+        std::thread::sleep(START_POLL);
+        cluster = Cluster::take(&cluster.admins()).unwrap_or(cluster);
+    }
+    Some(cluster)
+}
+
+/// Whether each shard takes writes, and has every replica that it can have.
+fn has_started(cluster: &Cluster, instance: &RedisInstance) -> bool {
+    let shards = shards_of(cluster, &instance.name);
+    let is_up = |id: &NodeId| cluster.nodes().any(|node| node.id == *id);
+    let is_ready =
+        |shard: &Shard<'_>| shard.takes_writes() && !shard.missing().any(|id| is_up(&id));
+    shards.len() == instance.shards.len() && shards.iter().all(is_ready)
+}
+
+fn shards_of<'a>(cluster: &'a Cluster, name: &str) -> Vec<Shard<'a>> {
+    shards(cluster.nodes()).remove(name).unwrap_or_default()
+}
+
+/// The URL names the node that is best for the first shard, if this machine can reach it.
+fn url(cluster: &Cluster, Answer { instance, password }: &Answer) -> Option<String> {
+    let ports = cluster.ports(Api::Redis).ok()?;
+    let primary =
+        cluster.nodes().find(|node| Some(node.id) == instance.shards.first().map(|it| it.primary));
+    let best = primary.and_then(|node| node.ports.get("redis")).filter(|port| ports.contains(port));
+    let port = best.or(ports.first().copied())?;
+    let scheme = if port.tls { "rediss" } else { "redis" };
+    Some(format!("{scheme}://{}:{}@{}", instance.name, password.as_ref()?, port.address))
+}
+
+fn describe(instance: &RedisInstance) -> String {
+    let RedisInstance { name, maxmemory, replicas, .. } = instance;
+    let mut parts = vec![
+        bytes(*maxmemory),
+        instance.policy.as_str().into(),
+        format!("durability {}", durability(instance)),
+    ];
+    parts.extend(instance.cluster.then(|| counted(instance.shards.len() as u64, "shard")));
+    format!("{name}: {}, {}", parts.join(", "), counted((*replicas).into(), "replica"))
+}
+
+fn durability(instance: &RedisInstance) -> String {
+    json!(instance.durability).as_str().unwrap_or_default().into()
+}
+
+fn list(cluster: &Cluster) -> Output {
+    let instances: Vec<RedisInstance> =
+        request::read(cluster.voter(), "list the instances", "GET /redis/instances")?;
+    let mut table = Table::new([
+        left("instance"),
+        right("keys"),
+        right("memory"),
+        right("maxmemory"),
+        left("policy"),
+        left("durability"),
+        right("shards"),
+        right("replicas"),
+    ]);
+    let mut values = Vec::new();
+    for instance in &instances {
+        // A sum is unknown while a shard is down.
+        let shards = shards_of(cluster, &instance.name);
+        let all = Vec::from_iter(shards.iter().filter_map(Shard::newest));
+        let all = (all.len() == instance.shards.len()).then_some(all);
+        let keys = all.as_ref().map(|all| all.iter().map(|it| it.keys).sum::<usize>());
+        let memory = all.map(|all| all.iter().map(|it| it.memory_bytes).sum::<u64>());
+        table.row([
+            instance.name.as_str().into(),
+            keys.map_or("?".into(), |keys| keys.into()),
+            memory.map_or("?".into(), bytes).into(),
+            bytes(instance.maxmemory).into(),
+            instance.policy.as_str().into(),
+            durability(instance).into(),
+            if instance.cluster { instance.shards.len().into() } else { "-".into() },
+            instance.replicas.into(),
+        ]);
+        let mut value = json!(instance);
+        value["keys"] = json!(keys);
+        value["memory_bytes"] = json!(memory);
+        values.push(value);
+    }
+    let text = match instances.is_empty() {
+        true => "only `default` exists; `quorate redis create NAME` adds an instance".into(),
+        false => table.text(colours()),
+    };
+    Ok((json!(values), text))
+}
+
+fn set(cluster: &Cluster, name: &str, options: &Value) -> Output {
+    let what = format!("change {name}");
+    if options.as_object().is_some_and(|all| all.values().all(Value::is_null)) {
+        let help = "pass --maxmemory, --policy or --replicas";
+        return Err(Failure::new(Kind::Usage, what, "no setting is named", help));
+    }
+    // A replica's memory follows `maxmemory`, and a replica that is too small for its data cannot run.
+    let shards = shards_of(cluster, name);
+    let part = options["maxmemory"].as_u64().map(|bytes| bytes / shards.len().max(1) as u64);
+    let mut replicas = shards.iter().filter_map(Shard::newest);
+    if let Some(full) =
+        replicas.find(|it| part.is_some_and(|part| part < it.memory_bytes.min(it.maxmemory)))
+    {
+        let cause = format!(
+            "{} holds {}, which is more than it would have",
+            full.chain,
+            bytes(full.memory_bytes)
+        );
+        let help = "delete keys first, or let the instance evict them with `CONFIG SET maxmemory`";
+        return Err(Failure::new(Kind::Refused, what, cause, help));
+    }
+    let Answer { instance, .. } =
+        change(cluster, &what, &format!("PATCH /redis/instances/{name}"), options)?;
+    Ok((json!({ "instance": instance }), describe(&instance)))
+}
+
+fn show_url(cluster: &Cluster, name: &str) -> Output {
+    let what = format!("print the URL of {name}");
+    let answer: Answer =
+        request::read(cluster.voter(), &what, &format!("GET /redis/instances/{name}/password"))?;
+    if answer.password.is_none() {
+        let help = format!("`quorate user add USER --grant redis@{name}` prints one");
+        return Err(Failure::new(
+            Kind::Refused,
+            what,
+            "in this cluster, each user has its own URL",
+            help,
+        ));
+    }
+    let unreachable = || {
+        let cause = "no running node serves Redis at an address that this machine can reach";
+        Failure::new(Kind::Unreachable, what, cause, "run this on a node's host")
+    };
+    let url = url(cluster, &answer).ok_or_else(unreachable)?;
+    Ok((json!({ "url": url }), url))
+}
+
+fn delete(cluster: &Cluster, name: &str, is_confirmed: bool) -> Output {
+    let what = format!("delete {name}");
+    let keys: usize =
+        shards_of(cluster, name).iter().filter_map(Shard::newest).map(|it| it.keys).sum();
+    if !is_confirmed && stdin().is_terminal() {
+        print_message(&format!(
+            "This deletes {name} and its {}. Type its name to confirm:",
+            counted(keys as u64, "key")
+        ));
+        if stdin().lines().next().and_then(Result::ok).is_none_or(|line| line.trim() != name) {
+            return Err(Failure::new(
+                Kind::Refused,
+                what,
+                "that is not its name",
+                "nothing was changed",
+            ));
+        }
+    }
+    change(cluster, &what, &format!("DELETE /redis/instances/{name}"), &json!({}))?;
+    note_grants(cluster, name, "can use the next instance of that name");
+    Ok((json!({ "deleted": name }), format!("deleted {name}")))
+}
+
+fn change(cluster: &Cluster, what: &str, route: &str, body: &Value) -> Result<Answer, Failure> {
+    request::change(cluster.voter(), what, route, body, "quorate redis list")
+}

@@ -1,0 +1,126 @@
+//! Starts a node's program again in the same process, so that supervisors see no exit.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_cli::process::kernel_pid;
+use quorate_management::roles::RestartCheck;
+use quorate_runtime::cluster::level::{CONTROLLER, USERS_AND_OBJECTS};
+use quorate_runtime::threads::supervision::{HISTORY_VARIABLE, history_for_next_run};
+use quorate_server::Ended;
+use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
+
+use crate::serve::Source;
+
+/// How long children may take to end by themselves. A task's keeper first kills the task's processes.
+const CHILDREN_GRACE: Duration = Duration::from_secs(2);
+
+/// What a restart needs to know about the time before the node ran.
+pub(crate) struct Restart {
+    /// The children that the node has not started, such as the logger of a shell that executed it.
+    inherited: BTreeSet<u32>,
+    /// The path by which the program was started. An upgrade puts a new program there.
+    installed: Option<PathBuf>,
+}
+
+impl Restart {
+    pub(crate) fn prepare() -> Self {
+        // The first argument comes first, because an upgrade may redirect a symbolic link.
+        let named = std::env::args_os().next().map(PathBuf::from);
+        let named = named.filter(|path| path.is_absolute() && path.exists());
+        Self { inherited: children(), installed: named.or_else(|| std::env::current_exe().ok()) }
+    }
+
+    /// Returns the function that says why a restart would end the node.
+    pub(crate) fn check(&self, source: Source) -> RestartCheck {
+        let installed = self.installed.clone();
+        Arc::new(move |level| match installed.as_deref().filter(|path| is_other_program(path)) {
+            Some(program) => check_with(program, &source, level),
+            None => check_here(&source),
+        })
+    }
+
+    /// Replaces this process with a new run of the same command. At an operator's request, it runs
+    /// the program that is installed, and otherwise the one that is running. It returns only on
+    /// failure.
+    pub(crate) fn execute(self, ended: Ended, run: Duration) -> io::Error {
+        // The new program would neither supervise nor reap the old one's children.
+        let own = children();
+        let mut own =
+            Vec::from_iter(own.difference(&self.inherited).filter_map(|it| kernel_pid(*it)));
+        let deadline = Instant::now() + CHILDREN_GRACE;
+        while !own.is_empty() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+            own.retain(|child| matches!(waitpid(Some(*child), WaitOptions::NOHANG), Ok(None)));
+        }
+        for child in own {
+            _ = kill_process(child, Signal::KILL);
+            _ = waitpid(Some(child), WaitOptions::empty());
+        }
+        // The path keeps the process's name. The link works after an upgrade has replaced the file.
+        let upgrades = ended == Ended::ToRestart;
+        let path = if upgrades { self.installed } else { std::env::current_exe().ok() };
+        let path = path.filter(|path| path.exists());
+        let mut arguments = std::env::args_os();
+        Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()))
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .env_remove(HISTORY_VARIABLE)
+            .envs((ended == Ended::Failed).then(|| (HISTORY_VARIABLE, history_for_next_run(run))))
+            .exec()
+    }
+}
+
+fn is_other_program(path: &Path) -> bool {
+    let file = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    file(path).is_some_and(|installed| Some(installed) != file(Path::new("/proc/self/exe")))
+}
+
+fn check_here(source: &Source) -> Result<(), String> {
+    source.check().map_err(|failure| failure.cause().to_owned())
+}
+
+/// Lets a newly installed program judge the files, if it can.
+fn check_with(program: &Path, source: &Source, level: u32) -> Result<(), String> {
+    let run = |command: &mut Command| match command.stdin(Stdio::null()).output() {
+        Ok(Output { status, stdout, .. }) if status.success() => Ok(stdout),
+        Ok(Output { status, stderr, .. }) => {
+            let cause = String::from_utf8_lossy(&stderr);
+            Err(format!("{} ends with {status}: {}", program.display(), cause.trim()))
+        }
+        Err(error) => Err(format!("{} does not run: {error}", program.display())),
+    };
+    let known = level_in(&String::from_utf8_lossy(&run(Command::new(program).arg("--version"))?));
+    if known < level {
+        return Err(format!(
+            "{} knows only level {known}, and the cluster has level {level}",
+            program.display()
+        ));
+    }
+    if known < CONTROLLER {
+        return check_here(source);
+    }
+    let (option, path) = source.option();
+    run(Command::new(program).args(["serve", "--check", option]).arg(path)).map(drop)
+}
+
+/// The level in the output of `--version`. Builds up to level 4 print none.
+fn level_in(version: &str) -> u32 {
+    let rest =
+        version.split_once("format level ").map(|(_, rest)| rest.trim().trim_end_matches(')'));
+    rest.and_then(|level| level.parse().ok()).unwrap_or(USERS_AND_OBJECTS)
+}
+
+/// The children of all threads. Without `CONFIG_PROC_CHILDREN` the kernel lists none; they then end
+/// by themselves when their connections to the node close.
+fn children() -> BTreeSet<u32> {
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let lists = threads.filter_map(|it| std::fs::read_to_string(it.path().join("children")).ok());
+    lists.collect::<String>().split_whitespace().filter_map(|pid| pid.parse().ok()).collect()
+}

@@ -1,0 +1,339 @@
+//! `quorate user`: manages the users of a cluster that `quorate init` has made.
+
+mod connection;
+mod keys;
+mod reach;
+mod refusals;
+mod renew;
+mod rotation;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
+use quorate_cli::terminal::{Table, left};
+use quorate_cli::units;
+use quorate_cli::user_folder::{Secrets, UserFolder};
+use quorate_runtime::cluster::users::{ADMIN, Grant, check_name};
+use quorate_runtime::os::unix_ms;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use connection::Connection;
+use reach::{of_granting, of_revoking};
+
+const HELP: &str = "Grants:
+  zookeeper[:PATH]   etcd[:PREFIX]   redis[:PATTERN]   files[:DIRECTORY]   s3[:BUCKET[/PREFIX]]
+  redis@INSTANCE[:PATTERN]   a Redis instance of `quorate redis create`
+  read:GRANT         only read there, as in read:etcd:/shop/
+  write:s3[:SCOPE]   only upload
+  jobs, guests       run jobs, which also need `files`; run guests
+  status             read metrics, and the dashboard without data
+  backup             take backups, which hold all data and every user's S3 secret
+  members            add and remove nodes, which see all data; move leaders
+  admin              all of these, and manage users
+
+Examples:
+  quorate user add shop --grant 'redis:shop:*' --grant etcd:/shop/
+  quorate user add worker --grant redis@queue
+  quorate user grant shop s3:photos
+  quorate user refusals shop
+  quorate user renew shop --cluster shop";
+
+/// Add users, and grant them access to services
+#[derive(Args)]
+#[command(after_help = HELP)]
+pub struct User {
+    #[command(subcommand)]
+    verb: Verb,
+
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Add a user, and write a folder with the user's credentials
+    #[command(after_help = HELP)]
+    Add {
+        #[command(flatten)]
+        issue: Issue,
+        /// What the user may use; can be repeated
+        #[arg(long = "grant", value_name = "SERVICE[:SCOPE]")]
+        grants: Vec<String>,
+    },
+    /// List the users and their grants
+    #[command(after_help = "Example:\n  quorate user list --json")]
+    List,
+    /// Give a user further grants
+    #[command(after_help = HELP)]
+    Grant(Grants),
+    /// Take grants from a user; a service without a scope means all its scopes and modes
+    #[command(after_help = "Example:\n  quorate user revoke shop etcd:/shop/")]
+    Revoke(Grants),
+    /// Show what the nodes have lately refused a user, and the grants that would allow it
+    #[command(after_help = "Example:\n  quorate user refusals shop")]
+    Refusals {
+        /// User name
+        #[arg(value_parser = name)]
+        name: String,
+    },
+    /// Replace only the certificate, the CAs and the addresses in a user's folder, also after the
+    /// certificate has expired; users can do this for themselves
+    #[command(after_help = "Example:\n  quorate user renew shop --lifetime 90d")]
+    Renew(Issue),
+    /// Replace a user's credentials; users can do this for themselves
+    #[command(after_help = "Example:\n  quorate user rotate shop --keep-old")]
+    Rotate {
+        #[command(flatten)]
+        issue: Issue,
+        /// Keep the previous credentials valid until --finish, or until the next rotation has written its folder
+        #[arg(long)]
+        keep_old: bool,
+        /// Issue nothing, and end the credentials that --keep-old has kept
+        #[arg(long, conflicts_with_all = ["keep_old", "days"])]
+        finish: bool,
+    },
+    /// Add or end further access keys for S3
+    #[command(subcommand)]
+    Key(keys::Verb),
+    /// Remove a user, close the user's connections and kill the user's jobs; the data stays
+    #[command(after_help = "Example:\n  quorate user remove shop")]
+    Remove {
+        /// User name
+        #[arg(value_parser = name)]
+        name: String,
+    },
+}
+
+#[derive(Args)]
+struct Issue {
+    /// User name
+    #[arg(value_parser = name)]
+    name: String,
+    /// Folder to write [default: ./NAME, or the user's folder in --cluster]
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// Lifetime of the certificate. A bare number is in days
+    #[arg(long = "lifetime", alias = "days", value_name = "DURATION", default_value = "365d")]
+    #[arg(value_parser = units::DAYS.parser::<u64>(..))]
+    days: u64,
+}
+
+#[derive(Args)]
+struct Grants {
+    /// User name
+    #[arg(value_parser = name)]
+    name: String,
+    /// Grants
+    #[arg(value_name = "SERVICE[:SCOPE]", required = true)]
+    grants: Vec<String>,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.into())
+}
+
+/// A user, as the admin port describes one.
+#[derive(Default, Serialize, Deserialize)]
+struct Described {
+    name: String,
+    grants: Vec<Grant>,
+    /// Oldest first.
+    credentials: Vec<Validity>,
+    /// The ids of the further access keys.
+    #[serde(default)]
+    access_keys: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Validity {
+    id: String,
+    expires_unix_s: u64,
+    #[serde(default)]
+    is_unconfirmed: bool,
+}
+
+#[derive(Deserialize)]
+struct Changed {
+    user: Option<Described>,
+    removed: Option<Described>,
+    secrets: Option<Secrets>,
+    warning: Option<String>,
+}
+
+impl Described {
+    fn grants(&self) -> String {
+        let all: Vec<_> = self.grants.iter().map(Grant::to_string).collect();
+        if all.is_empty() { "none".into() } else { all.join(" ") }
+    }
+
+    fn certificate(&self) -> String {
+        let stored = self.credentials.iter().rfind(|it| !it.is_unconfirmed);
+        let expires = stored.map_or(0, |newest| newest.expires_unix_s);
+        let rotating = match &self.credentials[..] {
+            [.., newest] if newest.is_unconfirmed => ", new credentials not confirmed",
+            [_, _, ..] => ", old credentials still valid",
+            _ => "",
+        };
+        match expires.checked_sub(unix_ms() / 1000) {
+            Some(left) => format!("expires in {} days{rotating}", (left + 43_200) / 86_400),
+            None => format!("expired{rotating}"),
+        }
+    }
+}
+
+/// What a command prints, as JSON and as text.
+type Output = Result<(Value, String), Failure>;
+
+impl User {
+    /// Runs the command.
+    pub fn run(self) -> Result<Done, Failure> {
+        let cluster = Connection::open()?;
+        let (value, text) = match &self.verb {
+            Verb::Add { issue, grants } => {
+                issue.run(&cluster, Some(grants), false).inspect(|_| note(grants, of_granting))?
+            }
+            Verb::List => list(&cluster)?,
+            Verb::Grant(it) => {
+                it.run(&cluster, "grant").inspect(|_| note(&it.grants, of_granting))?
+            }
+            Verb::Revoke(it) => {
+                it.run(&cluster, "revoke").inspect(|_| note(&it.grants, of_revoking))?
+            }
+            Verb::Refusals { name } => refusals::show(&cluster, name)?,
+            Verb::Renew(issue) => issue.renew(&cluster)?,
+            Verb::Rotate { issue, finish: true, .. } => issue.finish(&cluster)?,
+            Verb::Rotate { issue, keep_old, .. } => issue.run(&cluster, None, !keep_old)?,
+            Verb::Key(verb) => verb.run(&cluster)?,
+            Verb::Remove { name } => remove(&cluster, name)?,
+        };
+        print(self.json, &value, text.trim_end());
+        Ok(Done::Yes)
+    }
+}
+
+fn change(
+    cluster: &Connection,
+    what: &str,
+    request: &str,
+    body: Value,
+) -> Result<Changed, Failure> {
+    let changed: Changed = cluster.send(what, request, &body)?;
+    changed.warning.iter().for_each(|warning| print_message(&format!("warning: {warning}")));
+    Ok(changed)
+}
+
+/// Prints what `explain` has to say about each grant.
+fn note(grants: &[impl ToString], explain: fn(&Grant) -> Option<&'static str>) {
+    for grant in grants.iter().map(|it| Grant::from(it.to_string())) {
+        if let Some(text) = explain(&grant) {
+            print_message(&format!("note on `{grant}`: {text}"));
+        }
+    }
+}
+
+fn remove(cluster: &Connection, name: &str) -> Output {
+    let what = format!("remove {name}");
+    let removed = change(cluster, &what, &format!("DELETE /users/{name}"), json!({}))?.removed;
+    note(&removed.unwrap_or_default().grants, of_revoking);
+    Ok((json!({ "removed": name }), format!("removed {name}")))
+}
+
+fn list(cluster: &Connection) -> Output {
+    let users: Vec<Described> = cluster.send("list the users", "GET /users", &json!({}))?;
+    let mut table = Table::new([left("user"), left("certificate"), left("grants")]);
+    for user in &users {
+        table.row([user.name.clone().into(), user.certificate().into(), user.grants().into()]);
+        for id in &user.access_keys {
+            table.row([String::new(), format!("access key {id}"), String::new()].map(Into::into));
+        }
+    }
+    Ok((json!(users), table.text(quorate_cli::terminal::colours())))
+}
+
+impl Grants {
+    fn run(&self, cluster: &Connection, verb: &str) -> Output {
+        let Self { name, grants } = self;
+        let what = format!("change the grants of {name}");
+        let request = format!("POST /users/{name}/{verb}");
+        let user =
+            change(cluster, &what, &request, json!({ "grants": grants }))?.user.unwrap_or_default();
+        Ok((json!(user), format!("the grants of {name}: {}", user.grants())))
+    }
+}
+
+impl Issue {
+    /// The folder of the user who runs the command, if the command is about that user.
+    fn own_folder<'a>(&self, cluster: &'a Connection) -> Option<&'a Path> {
+        cluster.folder().filter(|path| UserFolder::owner(path).as_ref() == Some(&self.name))
+    }
+
+    /// Adds a user with these grants, or else rotates its credentials. The old ones end only once
+    /// the new ones are on disk.
+    fn run(&self, cluster: &Connection, grants: Option<&[String]>, ends_old: bool) -> Output {
+        let Self { name, days, .. } = self;
+        let own = self.own_folder(cluster);
+        let path =
+            self.to.as_deref().or(own.filter(|_| grants.is_none())).unwrap_or(Path::new(name));
+        let unwritten = |error: std::io::Error, help: &str| {
+            Failure::new(Kind::Data, format!("write {}", path.display()), error, help)
+        };
+        let is_new = !path.exists();
+        let folder = UserFolder::create(path, name, grants.is_none());
+        let folder = folder.map_err(|error| unwritten(error, "name another folder with --to"))?;
+        let (what, request) = match grants {
+            Some(_) => (format!("add {name}"), format!("POST /users/{name}")),
+            None => (
+                format!("rotate the credentials of {name}"),
+                format!("POST /users/{name}/rotate?confirm=true"),
+            ),
+        };
+        let held = rotation::held_token(cluster, path, name);
+        let body = json!({ "grants": grants.unwrap_or_default(), "days": days });
+        let body = rotation::with_token(body, held.as_deref());
+        let changed = change(cluster, &what, &request, body);
+        let changed = changed.inspect_err(|_| _ = is_new.then(|| std::fs::remove_dir(path)))?;
+        let again = match grants {
+            Some(_) => "`quorate user rotate` issues new credentials",
+            None => "the previous credentials stay valid; repeat the command",
+        };
+        let missing = || Failure::new(Kind::Unknown, &what, "the answer has no credentials", again);
+        let (mut user, secrets) = changed.user.zip(changed.secrets).ok_or_else(missing)?;
+        folder.write(&secrets, &cluster.ports).map_err(|error| unwritten(error, again))?;
+        if ends_old {
+            user = rotation::end_others(cluster, name, &secrets.id)?;
+        } else if user.credentials.last().is_some_and(|it| it.is_unconfirmed) {
+            user = rotation::confirm(cluster, name, &secrets.id, held.as_deref())?.unwrap_or(user);
+        }
+        let is_granted = |service: &str| {
+            user.grants.iter().any(|it| it.service() == service || it.name == ADMIN)
+        };
+        let urls = redis_urls(&user, &secrets.token, cluster);
+        let mut text = format!(
+            "{} has the credentials of {name} (grants: {}; the certificate {}).\n{}",
+            path.display(),
+            user.grants(),
+            user.certificate(),
+            folder.instructions(&cluster.ports, is_granted),
+        );
+        for (instance, url) in &urls {
+            text += &format!("The Redis instance {instance}, with ca.pem as the CA:\n  {url}\n");
+        }
+        Ok((
+            json!({ "user": user, "folder": folder.path().to_string_lossy(), "redis_urls": urls }),
+            text,
+        ))
+    }
+}
+
+/// A URL for each named Redis instance that the user may use.
+fn redis_urls(user: &Described, token: &str, cluster: &Connection) -> BTreeMap<String, String> {
+    let address = cluster.ports.clients.get("redis").and_then(|all| all.first());
+    let url = |instance: &str| {
+        Some((instance.into(), format!("rediss://{}.{instance}:{token}@{}", user.name, address?)))
+    };
+    user.grants.iter().filter_map(|grant| url(grant.instance_of("redis")?)).collect()
+}

@@ -1,0 +1,51 @@
+//! `quorate user renew`: replaces the certificate in a user's folder.
+
+use std::path::Path;
+
+use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::user_folder::UserFolder;
+use quorate_runtime::cluster::records::Issued;
+use quorate_runtime::cluster::users::digest;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::connection::Connection;
+use super::{Issue, Output, change};
+
+#[derive(Deserialize)]
+struct Renewed {
+    /// The credential that the certificate belongs to.
+    id: String,
+    issued: Issued,
+}
+
+impl Issue {
+    /// The cluster counts on the new certificate only once it is on disk. Until then it goes on
+    /// announcing the old one's expiry, and keeps its CA.
+    pub(super) fn renew(&self, cluster: &Connection) -> Output {
+        let Self { name, days, .. } = self;
+        let path = self.to.as_deref().or(self.own_folder(cluster)).unwrap_or(Path::new(name));
+        let what = format!("renew the certificate of {name}");
+        let (folder, token) = UserFolder::open(path, name).map_err(|error| {
+            let help = format!(
+                "name the user's folder with --to; if it is lost, `quorate user rotate {name}` writes a new one"
+            );
+            Failure::new(Kind::Usage, &what, format!("{}: {error}", path.display()), help)
+        })?;
+        let body = json!({ "days": days, "token_sha256": digest(token.as_bytes()) });
+        let Renewed { id, issued } =
+            cluster.send(&what, &format!("POST /users/{name}/renew"), &body)?;
+        folder.renew(&issued, &cluster.ports).map_err(|error| {
+            let what = format!("write {}", path.display());
+            Failure::new(Kind::Data, what, error, "the token stays valid; run the command again")
+        })?;
+        let body = json!({ "id": id, "certificate_sha256": issued.fingerprint });
+        let user = change(cluster, &what, &format!("POST /users/{name}/renewed"), body)?.user;
+        let text = format!(
+            "The folder {} has a new certificate of {name} for {days} days, and the current CAs and addresses.\n\
+             The token and the S3 keys are unchanged. Let clients load the certificate before the previous one expires.",
+            path.display()
+        );
+        Ok((json!({ "user": user, "folder": folder.path().to_string_lossy() }), text))
+    }
+}

@@ -1,0 +1,125 @@
+//! Follows an authorized request to its end: records it in the audit log, and cuts its response
+//! off if its user loses the grant.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::{ConnectInfo, Request};
+use axum::middleware::Next;
+use axum::response::Response;
+use http_body::{Frame, SizeHint};
+use quorate_runtime::cluster::users::{Audit, AuditEntry, BACKUP, Login, UserWatch};
+
+use crate::Peer;
+use crate::rules::{Need, is_read};
+
+/// What a handler adds to its request's entry, as an extension of its response. A read that has one
+/// is recorded too.
+#[derive(Clone)]
+pub struct AuditDetail(pub String);
+
+/// Whether a request changes something or takes a backup.
+fn is_recorded(need: Need, request: &Request) -> bool {
+    let is_change = !is_read(request.method());
+    match need {
+        // One backup makes so many of these requests that they would displace all other entries.
+        Need::Grant(BACKUP) => !(is_change && request.uri().path().ends_with("/read")),
+        _ => is_change,
+    }
+}
+
+fn entry(user: &str, request: &Request) -> AuditEntry {
+    AuditEntry {
+        user: user.into(),
+        from: request.extensions().get::<ConnectInfo<Peer>>().map(|peer| peer.address),
+        action: format!("{} {}", request.method(), request.uri().path()),
+        outcome: "unknown".into(),
+    }
+}
+
+/// Logs a request whose user lacks the grant.
+pub(crate) fn refuse(users: Option<&UserWatch>, user: &str, need: Need, request: &Request) {
+    if let Some(users) = users.filter(|_| is_recorded(need, request)) {
+        users.audit().refuse(&AuditEntry { outcome: "403".into(), ..entry(user, request) });
+    }
+}
+
+/// Records its entry when it is dropped, so a client cannot avoid the log by disconnecting.
+struct Unfinished<'a>(&'a Audit, Option<AuditEntry>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        drop(self.1.take().map(|entry| self.0.record(entry)));
+    }
+}
+
+/// Runs a request, and records it before it is answered.
+pub(crate) async fn run(
+    users: Option<&UserWatch>,
+    user: &str,
+    need: Need,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Some(users) = users else { return next.run(request).await };
+    let mut entry = entry(user, &request);
+    let is_recorded = is_recorded(need, &request);
+    // Everybody can send requests that need no grant, so only those count that had an effect.
+    let needs_grant = matches!(need, Need::Grant(_));
+    let mut unfinished =
+        Unfinished(users.audit(), (is_recorded && needs_grant).then(|| entry.clone()));
+    let response = next.run(request).await;
+    unfinished.1 = None;
+    match response.extensions().get() {
+        Some(AuditDetail(detail)) => entry.action += &format!(" {detail}"),
+        None if is_recorded => {}
+        None => return response,
+    }
+    entry.outcome = response.status().as_str().into();
+    if needs_grant || response.status().is_success() {
+        users.audit().record(entry).await;
+    }
+    response
+}
+
+/// Makes a response fail once its user has lost a grant. Streams and backups can last for hours.
+pub(crate) fn until_revoked(
+    body: Body,
+    users: UserWatch,
+    login: Login,
+    grant: &'static str,
+) -> Body {
+    let revoked = Box::pin(async move { users.revoked(&login, &[grant]).await });
+    Body::new(Revocable { body, revoked: Some(revoked) })
+}
+
+struct Revocable {
+    body: Body,
+    /// `None` once it has completed.
+    revoked: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+}
+
+impl HttpBody for Revocable {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        self.revoked.take_if(|revoked| revoked.as_mut().poll(context).is_ready());
+        if self.revoked.is_none() {
+            return Poll::Ready(Some(Err(axum::Error::new("the user's access was revoked"))));
+        }
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

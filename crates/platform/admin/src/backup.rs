@@ -1,0 +1,275 @@
+//! Online backups (ZK-19, KV-8). The node takes a snapshot of each service and sends the snapshot files, checksums
+//! included.
+//!
+//! A repository fetches each snapshot alone. In a single file, the snapshots are ordered by service, starting with the service that was added to Quorate most
+//! recently. This order makes it possible to tell a truncated backup from a complete one that an
+//! older build wrote.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, HttpBody};
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use quorate_contracts::{Export, GroupId};
+use quorate_management::backups::Schedule;
+use quorate_management::records::for_backup;
+use quorate_management::serve::NodeHandle;
+use quorate_runtime::catalog::Backup;
+use quorate_runtime::cluster::records::{Records, Section};
+use quorate_runtime::cluster::users::{BACKUP, Credential, listed_user};
+use quorate_runtime::cluster::views;
+use quorate_runtime::config::Caller;
+use quorate_runtime::disk::open_pinned;
+use quorate_runtime::os::unix_ms;
+use quorate_runtime::status::Metrics;
+use quorate_runtime::threads::supervision::spawn_temporary_thread;
+use quorate_storage::finished_name;
+use tokio::sync::mpsc;
+
+use super::catch_up::check_groups;
+use super::{AdminHandle, Unavailable, error_response};
+
+/// How long to wait for a snapshot. The timeout is long because snapshot writes are throttled to
+/// leave disk bandwidth for the log.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// The keys of the records with the times of the last backups.
+const BEGUN: &str = "begun";
+const FINISHED: &str = quorate_management::calls::BACKUP_FINISHED;
+pub(super) const OPEN_PORT: &str = "a backup bypasses all access control lists, so it is sent only on loopback, or to an admin of `admin_access`";
+const PIECE_BYTES: usize = 256 << 10;
+/// How many chunks to read ahead when the client is slower than the disk.
+const PIECES_AHEAD: usize = 4;
+
+pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
+    let routes = Router::new()
+        .route("/backup", get(give))
+        .route("/backup/services/{name}", get(give_service))
+        .route("/backup/records", get(read_records).post(give_records))
+        .route("/backup/finished", post(finish));
+    refuse_unless(may_back_up, routes)
+}
+
+/// Makes routes refuse all requests, unless the port may serve backups.
+pub fn refuse_unless(may_back_up: bool, routes: Router<AdminHandle>) -> Router<AdminHandle> {
+    if may_back_up { routes } else { routes.route_layer(from_fn(|_: Request, _: Next| refuse())) }
+}
+
+/// The caller of a request with the token of the scheduled backup that is under way. It has only the
+/// grant `backup`, and a name that no user can have.
+pub(super) fn scheduled_caller(records: &Records, token: &str) -> Option<Caller> {
+    let claim = Schedule::read(records).filter(|it| it.accepts(token))?.running?;
+    let name = format!("schedule@{}", claim.node);
+    Some(Caller::of(&Arc::new(listed_user(&name, vec![BACKUP.into()], Credential::default()))))
+}
+
+/// Stores the current time under `key`. Afterwards, this node has all earlier records too.
+async fn record_time(admin: &AdminHandle, key: &str) -> Result<(), Response> {
+    let time = (unix_ms() / 1_000).to_string();
+    let stored =
+        admin.records().update(|it| Ok((vec![it.put(Section::BACKUPS, key, time.clone())], ())));
+    stored.await.map_err(|error| unavailable(&error))
+}
+
+fn unavailable(cause: &dyn std::fmt::Display) -> Response {
+    error_response(StatusCode::SERVICE_UNAVAILABLE, &cause.to_string())
+}
+
+/// Sends a file, or status 204 if there is nothing to save.
+pub fn send(file: io::Result<Option<File>>) -> Response {
+    match file.and_then(|file| file.map(|file| FileStream::begin(vec![file])).transpose()) {
+        Ok(Some(body)) => Body::new(body).into_response(),
+        Ok(None) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => unavailable(&error),
+    }
+}
+
+/// Begins a backup into a repository, and sends the users and settings.
+async fn give_records(State(admin): State<AdminHandle>) -> Result<Response, Response> {
+    record_time(&admin, BEGUN).await?;
+    Ok(send(for_backup(&admin.records().current())))
+}
+
+/// Sends the users and settings for a single file, which the metrics do not count as a backup.
+async fn read_records(State(admin): State<AdminHandle>) -> Response {
+    send(for_backup(&admin.records().current()))
+}
+
+async fn finish(State(admin): State<AdminHandle>) -> Result<(), Response> {
+    record_time(&admin, FINISHED).await
+}
+
+/// The times of the last backups into a repository, or 0.
+pub(super) fn metrics(records: &Records) -> String {
+    let time = |key| str::from_utf8(&records.get(Section::BACKUPS, key)?.value).ok();
+    let mut metrics = Metrics::default();
+    for (name, help, key) in [
+        ("quorate_backup_last_attempt_timestamp_seconds", "When a backup last began.", BEGUN),
+        (
+            "quorate_backup_last_success_timestamp_seconds",
+            "When a backup was last completed.",
+            FINISHED,
+        ),
+    ] {
+        metrics.gauge(name, help, time(key).unwrap_or("0"));
+    }
+    metrics.to_string()
+}
+
+/// Sends a snapshot of one service.
+async fn give_service(
+    State(admin): State<AdminHandle>,
+    Path(name): Path<String>,
+) -> Result<Response, Unavailable> {
+    let service = admin.catalog.services().find(|service| service.name == name);
+    let status = admin.status().await?;
+    Ok(match service.map(|service| (service.name, service.backup)) {
+        Some((name, Backup::Group(group, _))) => match admin.catch_up(name).await? {
+            Ok(()) => admin.send_snapshot(group).await?,
+            Err(behind) => behind.into_response(),
+        },
+        Some((name, Backup::Chain(..))) => {
+            // Without its view, a chain would look unused.
+            if let Err(failed) = check_groups(&status, |it| it.id == views::GROUP) {
+                return Ok(failed.into_response());
+            }
+            let take = async move |node: Rc<NodeHandle>| match node.services.get(name) {
+                Some(service) => service.back_up(&status).await,
+                None if status.views.iter().all(|view| view.name != name) => Ok(None),
+                None => Err(io::Error::other(format!("{name} is off on this node"))),
+            };
+            send(admin.ask(TIMEOUT, take).await?)
+        }
+        _ => error_response(StatusCode::NOT_FOUND, "no service of that name has a snapshot"),
+    })
+}
+
+/// Sends a backup in a single file.
+async fn give(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    for service in admin.catalog.services().filter(|service| !service.groups.is_empty()) {
+        if let Err(behind) = admin.catch_up(service.name).await? {
+            return Ok(behind.into_response());
+        }
+    }
+    let status = admin.status().await?;
+    if let Err(failed) = check_groups(&status, |it| it.id != GroupId::SYSTEM) {
+        return Ok(failed.into_response());
+    }
+    let groups = admin.catalog.groups().map(|group| group.id).rev();
+    let groups = groups.filter(|group| status.groups.iter().any(|running| running.id == *group));
+    // Start all snapshots together, so that they are taken at nearly the same time.
+    let taken: Vec<_> = groups.map(|group| tokio::spawn(admin.clone().snapshot(group))).collect();
+    let client = admin.ask(TIMEOUT, async move |node| node.services.back_up(&status).await);
+    let mut files = match client.await? {
+        Ok(files) => files,
+        Err(error) => return Ok(unavailable(&error)),
+    };
+    let records = for_backup(&admin.records().current()).map_err(|_| Unavailable)?;
+    files.splice(..0, records);
+    for snapshot in taken {
+        files.push(snapshot.await.map_err(|_| Unavailable)??);
+    }
+    let Ok(body) = FileStream::begin(files) else { return Err(Unavailable) };
+    Ok(Body::new(body).into_response())
+}
+
+impl AdminHandle {
+    /// The snapshot file of a state on disk is useless elsewhere, so such a state is exported.
+    async fn send_snapshot(self, group: GroupId) -> Result<Response, Unavailable> {
+        let export =
+            async move |node: Rc<NodeHandle>| node.reporter.client().inbox.export(group).await;
+        let Some(export) = self.ask(TIMEOUT, export).await?.map_err(|_| Unavailable)? else {
+            return Ok(send(Ok(Some(self.snapshot(group).await?))));
+        };
+        let body = FileStream::of(vec![export], None).map_err(|_| Unavailable)?;
+        Ok(Body::new(body).into_response())
+    }
+
+    /// Takes a new snapshot of a group and opens the file.
+    async fn snapshot(self, group: GroupId) -> Result<File, Unavailable> {
+        open_pinned(&self.take_snapshot(group).await?).map_err(|_| Unavailable)
+    }
+
+    /// Takes a snapshot of a group and returns its path. The snapshot file stays on disk.
+    pub async fn take_snapshot(&self, group: GroupId) -> Result<PathBuf, Unavailable> {
+        let taken = self
+            .ask(TIMEOUT, async move |node| node.reporter.client().inbox.take_snapshot(group).await)
+            .await?;
+        Ok(self.log.join(finished_name(group, taken.ok_or(Unavailable)?)))
+    }
+}
+
+/// Refuses a backup request. This handler is used when the admin port listens on a non-loopback
+/// address without authentication.
+pub async fn refuse() -> Response {
+    error_response(StatusCode::FORBIDDEN, OPEN_PORT)
+}
+
+/// A response body that streams files. The files are read on a separate thread.
+struct FileStream {
+    pieces: mpsc::Receiver<io::Result<Bytes>>,
+    left: Option<u64>,
+}
+
+impl FileStream {
+    fn begin(files: Vec<File>) -> io::Result<Self> {
+        let mut left = 0;
+        for file in &files {
+            left += file.metadata()?.len();
+        }
+        Self::of(files.into_iter().map(|file| Box::new(file) as Export).collect(), Some(left))
+    }
+
+    fn of(files: Vec<Export>, left: Option<u64>) -> io::Result<Self> {
+        let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
+        let read = move || files.into_iter().all(|file| read(file, &sender));
+        spawn_temporary_thread("backup", read)?;
+        Ok(Self { pieces, left })
+    }
+}
+
+/// Sends a whole file. Returns false if reading failed or the receiver is gone.
+fn read(mut file: Export, sender: &mpsc::Sender<io::Result<Bytes>>) -> bool {
+    loop {
+        let mut piece = Vec::new();
+        let read = file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece);
+        let ended = matches!(read, Ok(0));
+        let failed = read.is_err();
+        if ended || sender.blocking_send(read.map(|_| Bytes::from(piece))).is_err() || failed {
+            return ended;
+        }
+    }
+}
+
+impl HttpBody for FileStream {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.pieces.poll_recv(context).map(|piece| {
+            let piece = piece?;
+            let read = piece.as_ref().map_or(0, |piece| piece.len() as u64);
+            self.left = self.left.map(|left| left.saturating_sub(read));
+            Some(piece.map(Frame::data))
+        })
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.left.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}

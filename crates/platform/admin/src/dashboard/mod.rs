@@ -1,0 +1,276 @@
+//! The web dashboard on the admin port. It shows the cluster's status, live metrics, data and
+//! clients, and it can play back simulated runs. It is written in plain HTML, CSS and JavaScript,
+//! all embedded in the binary.
+//!
+//! | path | response |
+//! | --- | --- |
+//! | `/`, `/dashboard` | the dashboard |
+//! | `/dashboard/player` | the trace player (`docs/testing/trace.md`), which opens files on the user's machine |
+//! | `/dashboard/FILE` | static files (`assets`), including those of `quorate up --playground` |
+//! | `/dashboard/stream` | server-sent events: the members' status and time series (`broadcast`, `state`) |
+//! | `/dashboard/clients`, `/dashboard/clients/all` | JSON: sessions, and the clients of this node, or of all nodes |
+//! | `/dashboard/audit/...`, `/dashboard/history/...`, `/dashboard/settings` | JSON: the audit logs, a day of figures, and all settings (`records`) |
+//! | others | service-specific data (`Web::dashboard_routes`) |
+//! | `/dashboard/me` | JSON: the user, and what they may do |
+//! | `/dashboard/login`, `/dashboard/links`, `/dashboard/session` | the login (`login`) |
+//! | `/dashboard/sign-in` | redirects an admin to the dashboard, and other browsers to the login |
+//! | `POST /dashboard/edits` | edits a service's data, if `dashboard_edits` allows it |
+//!
+//! The pages' actions use the routes that the command line uses. Of znodes and keys, the dashboard
+//! shows only world-readable data, because its users have not authenticated with the services.
+//! Data written by clients is sent to the browser as JSON and inserted into the page as
+//! plain text. The Content Security Policy allows only the scripts that are embedded in the binary.
+
+mod assets;
+mod broadcast;
+pub(crate) mod login;
+mod player;
+mod records;
+mod sessions;
+mod state;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Extension, Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use bytes::Bytes;
+use quorate_contracts::GroupId;
+use quorate_management::calls::{ClusterAnswers, ClusterQuery};
+use quorate_runtime::catalog::edits::{Author, EditError};
+use quorate_runtime::catalog::query::{Query, Watched, is_of_one_node};
+use quorate_runtime::cluster::users::{ADMIN, STATUS};
+use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
+use serde_json::{Value, json};
+
+use crate::{AdminHandle, Peer, TIMEOUT, Unavailable, Web, error_response, json_response};
+use broadcast::Broadcaster;
+
+pub use assets::{Page, give as dashboard_file};
+pub use player::player_page;
+
+/// How long to wait for an edit. This is longer than the edit's own timeout.
+const EDIT_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The handlers' shared state.
+#[derive(Clone)]
+pub struct Dashboard {
+    admin: AdminHandle,
+    broadcaster: Arc<Broadcaster>,
+    /// Whether the services' data is shown.
+    data: bool,
+    edits: DashboardEdits,
+    /// Whether admins can take a backup, which gives them access to all data.
+    backups: bool,
+    /// Whether users can sign in.
+    guarded: bool,
+    /// Whether the cluster has users, and with them an audit log.
+    has_users: bool,
+    has_tls: bool,
+}
+
+/// Builds the dashboard's routes. `backups` says whether admins may download a backup from this
+/// port.
+pub(crate) fn router(
+    admin: AdminHandle,
+    config: &NodeConfig,
+    web: &'static [&'static Web],
+    backups: bool,
+) -> Router {
+    let broadcaster = Broadcaster::start(admin.clone(), config.node);
+    let data = config.dashboard_data;
+    let edits = config.dashboard_edits;
+    let guarded = config.admin_asks_for_credentials();
+    let has_users = config.managed;
+    let has_tls = config.admin_tls.is_some();
+    let of_services = web.iter().map(|web| (web.dashboard_routes)());
+    of_services
+        .fold(records::routes(), Router::merge)
+        .route("/", get(async move || assets::give("index.html", web)))
+        .route("/dashboard", get(async move || assets::give("index.html", web)))
+        .route("/dashboard/player", get(async move || assets::give("player.html", web)))
+        .route("/dashboard/stream", get(give_stream))
+        .route("/dashboard/clients", get(give_clients))
+        .route("/dashboard/clients/all", get(give_all_clients))
+        .route(
+            "/dashboard/{file}",
+            get(async move |Path(file): Path<String>| assets::give(&file, web)),
+        )
+        .route("/dashboard/me", get(give_rights))
+        .route("/dashboard/sign-in", get(async || Redirect::to("/")))
+        .route("/dashboard/edits", post(make_edit))
+        .with_state(Dashboard {
+            admin,
+            broadcaster,
+            data,
+            edits,
+            backups,
+            guarded,
+            has_users,
+            has_tls,
+        })
+}
+
+async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
+    dashboard.broadcaster.subscribe().map_or_else(
+        || {
+            let text = "too many dashboards are open on this node; close some of them";
+            (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
+        },
+        IntoResponse::into_response,
+    )
+}
+
+/// Responds with this node's clients and the cluster's sessions.
+async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
+    Ok(json_response(StatusCode::OK, dashboard.own_clients().await?))
+}
+
+/// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
+/// all nodes.
+async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
+    let gathered = dashboard.admin.gather(ClusterQuery::Clients).await?;
+    let mut body = dashboard.own_clients().await?;
+    if let Some(body) = body.as_object_mut() {
+        body.retain(|key, _| !is_of_one_node(key));
+        body.insert("nodes".to_string(), json!(gathered.answers));
+    }
+    Ok(json_response(StatusCode::OK, body))
+}
+
+/// Responds with the current user and their permissions.
+async fn give_rights(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+    session: Option<Extension<login::InSession>>,
+) -> Response {
+    let on = dashboard.may_edit();
+    let is_admin = caller.role == Role::Admin;
+    let rights = json!({
+        "name": caller.name, "role": caller.role, "in_session": session.is_some(),
+        "edits": on && is_admin, "sign_in": on && !is_admin,
+        "is_known": !dashboard.guarded || is_admin,
+        "has_users": dashboard.has_users, "data": dashboard.data,
+        "grants": caller.user.as_ref().map_or_else(|| json!([if is_admin { ADMIN } else { STATUS }]), |user| json!(user.grants)),
+    });
+    json_response(StatusCode::OK, rights)
+}
+
+/// A header that protects edits against cross-site requests. A script on another site can send it
+/// only after a CORS preflight, which the server never approves.
+const EDIT_HEADER: &str = "x-quorate-edit";
+
+async fn make_edit(
+    State(dashboard): State<Dashboard>,
+    Extension(caller): Extension<Caller>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    if !dashboard.may_edit() {
+        let why = "editing is disabled: `dashboard_edits` is off";
+        return error_response(StatusCode::FORBIDDEN, why);
+    }
+    if !headers.contains_key(EDIT_HEADER) {
+        return error_response(StatusCode::FORBIDDEN, "an edit needs the header x-quorate-edit");
+    }
+    let edit: Value = match serde_json::from_slice(&body) {
+        Ok(edit) => edit,
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, &error.to_string()),
+    };
+    let author = Author { name: caller.name, address: peer.address };
+    // Use status 200 even if a well-formed edit fails, because browsers log error statuses as page
+    // errors.
+    let edited = dashboard
+        .admin
+        .ask(EDIT_TIMEOUT, async move |node| node.services.edit(&edit, &author).await);
+    let body = match edited.await.unwrap_or(Err(EditError::Unknown)) {
+        Err(EditError::Malformed(why)) => return error_response(StatusCode::BAD_REQUEST, &why),
+        Ok(revision) => json!({ "done": true, "revision": revision }),
+        Err(EditError::Moved) => {
+            let why = "it was changed, created or deleted meanwhile; nothing was done";
+            json!({ "moved": true, "error": why })
+        }
+        Err(EditError::Refused(why)) => json!({ "error": why }),
+        Err(EditError::Unknown) => {
+            json!({ "error": "the outcome is unknown: check before you try again" })
+        }
+    };
+    json_response(StatusCode::OK, body)
+}
+
+impl Dashboard {
+    /// The handle for querying the node.
+    pub fn admin(&self) -> &AdminHandle {
+        &self.admin
+    }
+
+    /// Whether the admin port speaks TLS.
+    pub fn has_tls(&self) -> bool {
+        self.has_tls
+    }
+
+    /// The response for a request for the services' data, if that is hidden.
+    pub fn data_refusal(&self) -> Option<Response> {
+        (!self.data).then(not_shown)
+    }
+
+    /// Whether the user may see all data. This is allowed for users who can take a backup, because
+    /// a backup contains all data anyway.
+    pub fn has_all(&self, caller: &Caller) -> bool {
+        self.backups && caller.role == Role::Admin
+    }
+
+    /// Whether admins may edit the displayed data.
+    fn may_edit(&self) -> bool {
+        self.data && self.edits != DashboardEdits::Off
+    }
+
+    /// Responds with a group's data, if `dashboard_data` is on. `thing` describes the item in the
+    /// error message if it is not found.
+    pub async fn show_data(
+        &self,
+        group: GroupId,
+        thing: &str,
+        query: Query,
+    ) -> Result<Response, Unavailable> {
+        if !self.data {
+            return Ok(not_shown());
+        }
+        Ok(match self.admin.query(group, query).await? {
+            Some(json) => json_response(StatusCode::OK, json),
+            None => error_response(StatusCode::NOT_FOUND, &format!("there is no such {thing}")),
+        })
+    }
+
+    /// Lists the clients that are watching an item on each member. A member that does not respond
+    /// is listed as null.
+    pub async fn show_watches(&self, watched: Watched) -> Result<Response, Unavailable> {
+        if !self.data {
+            return Ok(not_shown());
+        }
+        let gathered = self.admin.gather(ClusterQuery::Watches(watched)).await?;
+        Ok(json_response(StatusCode::OK, json!({ "nodes": gathered.answers })))
+    }
+
+    /// This node's clients across all services.
+    async fn own_clients(&self) -> Result<Value, Unavailable> {
+        let clients = self.admin.ask(TIMEOUT, async |node| node.reporter.clients_page().await);
+        Ok(clients.await?.unwrap_or_default())
+    }
+}
+
+impl AdminHandle {
+    /// Collects dashboard data from every member.
+    async fn gather(&self, wanted: ClusterQuery) -> Result<ClusterAnswers, Unavailable> {
+        self.ask(TIMEOUT, async |node| node.reporter.gather(wanted).await).await
+    }
+}
+
+fn not_shown() -> Response {
+    let cause = "the services' data is hidden: `dashboard_data` is off";
+    error_response(StatusCode::FORBIDDEN, cause)
+}

@@ -1,0 +1,72 @@
+//! What only the dashboard reads: the audit logs, the histories of figures, and the described settings.
+
+use axum::Router;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::get;
+use percent_encoding::percent_decode_str;
+use quorate_management::calls::Range;
+use quorate_management::settings;
+use quorate_runtime::cluster::users::AuditSearch;
+use serde_json::json;
+use std::time::Duration;
+
+use super::Dashboard;
+use crate::{TIMEOUT, Unavailable, error_response, json_response};
+
+/// Nodes that do not answer are waited for in batches.
+const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(20);
+const TEXT_BYTES_MAX: usize = 256;
+
+type Answer = Result<Response, Unavailable>;
+
+pub(super) fn routes() -> Router<Dashboard> {
+    Router::new()
+        .route("/dashboard/audit/{through_ms}", get(audit))
+        .route("/dashboard/history/{step_ms}/{steps}", get(history))
+        .route("/dashboard/settings", get(described_settings))
+}
+
+/// The whole query is the text to search for.
+async fn audit(
+    State(dashboard): State<Dashboard>,
+    Path(through_ms): Path<u64>,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let text = percent_decode_str(&query.unwrap_or_default()).decode_utf8_lossy().into_owned();
+    if !dashboard.has_users {
+        let cause = "only a cluster that `quorate init` has made keeps an audit log";
+        return Ok(error_response(StatusCode::CONFLICT, cause));
+    }
+    if text.len() > TEXT_BYTES_MAX {
+        let cause = format!("search for at most {TEXT_BYTES_MAX} bytes");
+        return Ok(error_response(StatusCode::BAD_REQUEST, &cause));
+    }
+    let search = AuditSearch { through_ms, text };
+    let page = dashboard
+        .admin
+        .ask(ALL_NODES_TIMEOUT, async |node| node.reporter.client().audit(search).await);
+    Ok(json_response(StatusCode::OK, json!(page.await?)))
+}
+
+async fn history(
+    State(dashboard): State<Dashboard>,
+    Path((step_ms, steps)): Path<(u64, u64)>,
+) -> Answer {
+    let range = Range { step_ms, steps };
+    let history = dashboard
+        .admin
+        .ask(ALL_NODES_TIMEOUT, async move |node| node.reporter.cluster_history(range).await);
+    // A `Value` would widen each `f32`, and write twice as many digits.
+    Ok(json_response(StatusCode::OK, serde_json::to_string(&history.await?).unwrap_or_default()))
+}
+
+async fn described_settings(State(Dashboard { admin, .. }): State<Dashboard>) -> Answer {
+    let describe = admin.ask(TIMEOUT, async |node| node.settings.describe).await?;
+    let own = admin.status().await?.settings;
+    Ok(match settings::read(&admin.records().current()) {
+        Ok(values) => json_response(StatusCode::OK, describe(&values, &own)),
+        Err(error) => error_response(StatusCode::CONFLICT, &error.to_string()),
+    })
+}

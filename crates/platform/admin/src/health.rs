@@ -1,0 +1,111 @@
+//! The routes of the health model, and the checks of load balancers.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::get;
+use quorate_management::health::Health;
+use quorate_runtime::net::TRANSFERS;
+use quorate_runtime::status::{Metrics, NodeStatus};
+use quorate_runtime::threads::tasks::spawn_blocking;
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+use super::{AdminHandle, Unavailable, error_response, json_response};
+
+/// How long one assessment answers all requests, and what each worker adds to that.
+const FRESH_FOR: Duration = Duration::from_millis(500);
+const FRESH_PER_WORKER: Duration = Duration::from_millis(40);
+
+/// The rules, which must know the services.
+#[derive(Clone, Copy)]
+pub struct HealthModel {
+    /// Assesses the answer of `/cluster`.
+    pub assess: fn(Value) -> serde_json::Result<Health>,
+    /// Whether a node should get the clients of a protocol, or `None` if there is no such protocol.
+    pub is_ready: fn(&NodeStatus, &str) -> Option<bool>,
+}
+
+/// The model, and its last result with the time until which that is used.
+pub(crate) struct Assessor {
+    model: HealthModel,
+    last: Mutex<Option<(Arc<Health>, Instant)>>,
+}
+
+impl Assessor {
+    pub(crate) fn new(model: HealthModel) -> Arc<Self> {
+        Arc::new(Self { model, last: Mutex::default() })
+    }
+}
+
+pub(crate) fn routes() -> Router<AdminHandle> {
+    Router::new()
+        .route("/findings", get(give_findings))
+        .route("/health", get(give_health))
+        .route("/ready/{protocol}", get(give_readiness))
+}
+
+impl AdminHandle {
+    /// The cluster's health, as this node sees it.
+    pub(crate) async fn health(&self) -> Result<Arc<Health>, Unavailable> {
+        let mut last = self.assessor.last.lock().await;
+        if let Some((health, _)) = last.as_ref().filter(|(_, until)| Instant::now() < *until) {
+            return Ok(health.clone());
+        }
+        let cluster = self.cluster().await?;
+        let fresh_for = FRESH_FOR + FRESH_PER_WORKER * cluster.workers.len() as u32;
+        let assess = self.assessor.model.assess;
+        let assessed = spawn_blocking(move || assess(json!(cluster))).await;
+        let health = Arc::new(assessed.ok().and_then(Result::ok).ok_or(Unavailable)?);
+        *last = Some((health.clone(), Instant::now() + fresh_for));
+        Ok(health)
+    }
+
+    /// Workers export none, or each scrape of a cluster would make every node ask every other.
+    pub(crate) async fn health_metrics(&self, is_worker: bool) -> String {
+        let mut metrics = Metrics::default();
+        if !is_worker && let Ok(health) = self.health().await {
+            health.add_metrics(&mut metrics);
+        }
+        metrics.to_string()
+    }
+}
+
+async fn give_findings(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    Ok(json_response(StatusCode::OK, json!(*admin.health().await?)))
+}
+
+async fn give_health(State(admin): State<AdminHandle>) -> Response {
+    let down =
+        quorate_runtime::threads::supervision::failures().into_iter().filter(|it| it.is_down);
+    let down = Vec::from_iter(down.map(|it| it.name));
+    if !down.is_empty() {
+        // The route needs no credentials, so it leaves out the causes.
+        let health = json!({ "healthy": false, "down": down });
+        return json_response(StatusCode::SERVICE_UNAVAILABLE, health);
+    }
+    match admin.status().await {
+        Ok(status) if status.is_ready() && !TRANSFERS.is_stopping() => {
+            json_response(StatusCode::OK, "{\"healthy\":true}")
+        }
+        _ => json_response(StatusCode::SERVICE_UNAVAILABLE, "{\"healthy\":false}"),
+    }
+}
+
+/// The route needs no credentials, so it gives no cause.
+async fn give_readiness(
+    State(admin): State<AdminHandle>,
+    Path(protocol): Path<String>,
+) -> Result<Response, Unavailable> {
+    let status = admin.status().await?;
+    let Some(is_ready) = (admin.assessor.model.is_ready)(&status, &protocol) else {
+        return Ok(error_response(StatusCode::NOT_FOUND, "no service speaks that protocol"));
+    };
+    let is_ready = is_ready && !TRANSFERS.is_stopping();
+    let code = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    Ok(json_response(code, json!({ "ready": is_ready })))
+}

@@ -1,0 +1,360 @@
+//! The HTTP endpoints for administrators, health probes and metrics scrapers.
+//!
+//! | path | response |
+//! | --- | --- |
+//! | `/` | the dashboard, for people (`dashboard`) |
+//! | `/status` | JSON: [`NodeStatus`] |
+//! | `/cluster` | JSON: `ClusterStatus`, the status of every member and worker |
+//! | `POST /lead/ID` | transfers the leadership of every group to node ID; any node can be asked |
+//! | `/roles`, `/drain/ID`, `POST /remove/ID`, `POST /demote/ID`, `POST /restart/ID` | nodes come and go (`nodes`) |
+//! | `/restarts`, `/level` | rolling restarts, and the hold of the level (`nodes`) |
+//! | `POST /skip/GROUP/INDEX` | skips the entry at which a group is parked (`skip`) |
+//! | `/join`, `/renew`, `/invitations`, `/authority` | nodes join, and renew their certificates (`enrolment`) |
+//! | `/config` | the settings of the whole cluster (`settings`) |
+//! | `POST /clock/confirm/UNIX_MS` | confirms a jump of the cluster's time (`clock`) |
+//! | `/health` | 200 once the node serves the clients of every service that is not parked; 503 before, and while it stops |
+//! | `/grants` | the caller's grants, or for an admin those of all users (`grants`) |
+//! | `/ready/PROTOCOL` | 200 while a load balancer should send this node the clients of that protocol (`health`) |
+//! | `/findings` | JSON: the cluster's health |
+//! | `/metrics` | Prometheus text |
+//! | `/backup`, `/backup/...` | snapshots of the services (`backup`); on loopback, or to an admin |
+//! | `/backup/schedule`, `/backup/authority` | scheduled backups, and the authority in backups (`backup_schedule`) |
+//! | `/users` | the cluster's users (`users`) |
+//! | others | routes added by services ([`Web`]) |
+//!
+//! Handlers run their work on the control thread. While the node is shutting down, they respond
+//! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
+//! the Unix user that `owner` finds, and `audit` records them. `bodies` reads their bodies.
+
+mod access;
+mod audit;
+mod backup;
+mod backup_schedule;
+mod bodies;
+mod catch_up;
+mod clock;
+mod connections;
+mod dashboard;
+mod enrolment;
+mod grants;
+mod health;
+mod nodes;
+mod owner;
+mod rules;
+mod settings;
+mod skip;
+mod users;
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Path, Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use quorate_contracts::{GroupId, NodeId};
+use quorate_management::calls::ClusterStatus;
+use quorate_management::serve::{NodeHandle, StartAdmin};
+use quorate_runtime::budget::OwnPort;
+use quorate_runtime::catalog::Catalog;
+use quorate_runtime::catalog::query::Query;
+use quorate_runtime::cluster::records::ClusterRecords;
+use quorate_runtime::config::{ConfigError, NodeConfig};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::net::http::cross_site_error;
+use quorate_runtime::net::{Limit, Port, PortOptions};
+use quorate_runtime::service::OpenContext;
+use quorate_runtime::status::NodeStatus;
+use quorate_runtime::threads::Remote;
+use quorate_runtime::threads::tasks::spawn_essential;
+use quorate_runtime::tls::ClientTls;
+
+use access::Access;
+
+pub use audit::AuditDetail;
+pub use backup::{
+    refuse as refuse_backup, refuse_unless as refuse_backup_unless, send as send_backup,
+};
+pub use bodies::{BodyError, BodyReader, discard_body, read_body};
+pub use connections::{Peer, serve_router};
+pub use dashboard::{Dashboard, Page, dashboard_file, player_page};
+pub use health::HealthModel;
+pub use rules::{Need, Rule};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a service adds to the admin port.
+pub struct Web {
+    /// The service's page on the dashboard.
+    pub page: Page,
+    /// Its further pages, each with a card on the overview.
+    pub other_pages: &'static [Page],
+    /// The modules that the pages' scripts import: each one's file name and text.
+    pub modules: &'static [(&'static str, &'static str)],
+    /// Returns the routes that serve the data for the page.
+    pub dashboard_routes: fn() -> Router<Dashboard>,
+    /// Returns further routes. `may_back_up` says whether admins can download all data.
+    pub admin_routes: fn(may_back_up: bool) -> Router<AdminHandle>,
+    /// The paths at which even a `GET` needs the admin role, because it changes something or shows a
+    /// secret. One that ends with `/` stands for all paths below it.
+    pub admin_only_paths: &'static [&'static str],
+    /// The service's routes that need less than the grant `admin`.
+    pub rules: &'static [Rule],
+    /// The grants that the service enforces.
+    pub grants: &'static [quorate_runtime::cluster::users::GrantKind],
+}
+
+impl Web {
+    /// Describes a service that adds only a page.
+    pub const fn new(page: Page) -> Self {
+        Self {
+            page,
+            other_pages: &[],
+            modules: &[],
+            dashboard_routes: Router::new,
+            admin_routes: |_| Router::new(),
+            admin_only_paths: &[],
+            rules: &[],
+            grants: &[],
+        }
+    }
+
+    /// All pages of the service.
+    pub fn pages(&self) -> impl Iterator<Item = &Page> {
+        std::iter::once(&self.page).chain(self.other_pages)
+    }
+}
+
+/// Opens the admin port and the metrics port. Returns the function that starts serving them.
+pub fn open(
+    node: &mut OpenContext<'_>,
+    web: &'static [&'static Web],
+    health: HealthModel,
+) -> Result<StartAdmin, ServeError> {
+    let config = node.config.clone();
+    let mut load = |label, tls: &Option<ClientTls>| {
+        let load = |tls| {
+            node.loader.acceptor(label, tls, |it| it.alpn_protocols = vec![b"http/1.1".to_vec()])
+        };
+        tls.as_ref().map(load).transpose().map_err(ConfigError::from)
+    };
+    let tls = load("admin_tls", &config.admin_tls)?;
+    let metrics_tls = load("metrics_tls", &config.metrics_tls)?;
+    let access =
+        Access::new(&config, config.managed.then(|| node.users.clone()), node.records.clone())?;
+    let bind = |address, who| Port::bind_families(address, config.is_dual_stack, who);
+    let port = bind(node.own.admin, "administrators")?;
+    let metrics = config.metrics.map(|address| bind(address, "scrapers of metrics")).transpose()?;
+    if !access.is_guarded() {
+        port.warn_if_open(
+            "the admin port is open beyond loopback without authentication: see `admin_access`",
+        );
+    } else if tls.is_none() {
+        port.warn_if_open(
+            "administrators' tokens travel unencrypted beyond loopback: see `admin_tls`",
+        );
+    }
+    // A backup bypasses all access control lists, so allow it only on loopback or with
+    // authentication.
+    let may_back_up = node.own.admin.ip().is_loopback() || access.is_guarded();
+    let budgets = node.budgets.clone();
+    let options = move |port, tls| PortOptions {
+        tls,
+        limit: Some(Limit::evicting(budgets.own_port(port))),
+        ..PortOptions::default()
+    };
+    Ok(Box::new(move |node| {
+        let catalog = node.reporter.client().catalog;
+        let log = node.log.clone();
+        let records = node.records.clone();
+        let assessor = health::Assessor::new(health);
+        let admin =
+            AdminHandle { node: Remote::new(Rc::new(node)), catalog, log, records, assessor };
+        if let Some(port) = metrics {
+            // Any Host header is accepted, because scrapers may reach the node under any host name.
+            let router =
+                Router::new().route("/metrics", get(give_metrics)).with_state(admin.clone());
+            let port = port.with(options(OwnPort::Metrics, metrics_tls));
+            spawn_essential("metrics port", serve_router(port, router));
+        }
+        let router = router(admin, &config, web, access, may_back_up);
+        spawn_essential(
+            "admin port",
+            serve_router(port.with(options(OwnPort::Admin, tls)), router),
+        );
+    }))
+}
+
+/// The handle that HTTP handlers use to query the control thread.
+#[derive(Clone)]
+pub struct AdminHandle {
+    node: Remote<NodeHandle>,
+    catalog: Catalog,
+    log: PathBuf,
+    records: ClusterRecords,
+    assessor: Arc<health::Assessor>,
+}
+
+/// The event loop did not answer, because the node is shutting down or overloaded.
+pub struct Unavailable;
+
+impl IntoResponse for Unavailable {
+    fn into_response(self) -> Response {
+        let cause = "the node is stopping, or too busy to answer";
+        error_response(StatusCode::SERVICE_UNAVAILABLE, cause)
+    }
+}
+
+impl AdminHandle {
+    /// This node's status.
+    pub async fn status(&self) -> Result<NodeStatus, Unavailable> {
+        self.ask(TIMEOUT, async |node| node.reporter.status().await).await?.ok_or(Unavailable)
+    }
+
+    /// The status of every member and worker.
+    async fn cluster(&self) -> Result<ClusterStatus, Unavailable> {
+        let gather = async |node: Rc<NodeHandle>| {
+            let client = node.reporter.client();
+            let (cluster, workers) = tokio::join!(client.cluster(), client.workers());
+            ClusterStatus { workers, ..cluster }
+        };
+        self.ask(TIMEOUT, gather).await
+    }
+
+    /// Queries a group's state. Returns `None` if the requested item does not exist.
+    pub async fn query(
+        &self,
+        group: GroupId,
+        query: Query,
+    ) -> Result<Option<serde_json::Value>, Unavailable> {
+        self.ask(TIMEOUT, async move |node| node.reporter.client().inbox.query(group, query).await)
+            .await
+    }
+
+    /// A handle that a running service has exported.
+    pub async fn export<T: Clone + Send + Sync + 'static>(&self) -> Result<T, Unavailable> {
+        self.ask(TIMEOUT, async |node| node.services.exports.get().cloned())
+            .await?
+            .ok_or(Unavailable)
+    }
+
+    /// The cluster's users and settings.
+    pub fn records(&self) -> &ClusterRecords {
+        &self.records
+    }
+
+    /// The directory that holds the log and the snapshots.
+    pub fn log(&self) -> &std::path::Path {
+        &self.log
+    }
+
+    /// Runs a task on the control thread, and waits for its result.
+    async fn ask<F: Future<Output: Send> + 'static>(
+        &self,
+        timeout: Duration,
+        task: impl FnOnce(Rc<NodeHandle>) -> F + Send + 'static,
+    ) -> Result<F::Output, Unavailable> {
+        let answer = tokio::time::timeout(timeout, self.node.ask(task)).await;
+        answer.ok().and_then(Result::ok).ok_or(Unavailable)
+    }
+}
+
+fn router(
+    admin: AdminHandle,
+    config: &NodeConfig,
+    web: &'static [&'static Web],
+    access: Arc<Access>,
+    may_back_up: bool,
+) -> Router {
+    let dashboard = dashboard::router(admin.clone(), config, web, may_back_up);
+    let logins = dashboard::login::Logins::new(config, web);
+    let of_services = web.iter().map(|web| (web.admin_routes)(may_back_up));
+    of_services
+        .fold(nodes::routes().merge(enrolment::routes()), Router::merge)
+        .merge(settings::routes())
+        .merge(clock::routes())
+        .merge(skip::routes())
+        .merge(grants::routes())
+        .merge(health::routes())
+        .merge(users::routes(web, config.managed))
+        .merge(backup::routes(may_back_up))
+        .merge(backup_schedule::routes(config, may_back_up))
+        .route("/status", get(give_status))
+        .route("/cluster", get(give_cluster))
+        .route("/lead/{id}", post(give_lead))
+        .route("/metrics", get(give_metrics))
+        .fallback(async || {
+            let cause = "there are / (the dashboard), /status, /cluster, /health, /metrics, /backup, /commands, /roles, /drain/ID, POST /remove/ID, POST /demote/ID and POST /lead/ID";
+error_response(StatusCode::NOT_FOUND, cause)
+        })
+        .with_state(admin)
+        .merge(dashboard)
+        .merge(logins.clone().routes())
+        .layer(middleware::from_fn_with_state((access, web), access::authorize))
+        .merge(logins.clone().public_routes())
+        .layer(middleware::from_fn_with_state(logins, dashboard::login::with_session))
+        .layer(middleware::from_fn_with_state(config.admin_names.clone(), refuse_other_sites))
+}
+
+async fn give_status(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    let status = admin.status().await?;
+    Ok(json_response(StatusCode::OK, serde_json::to_string(&status).unwrap_or_default()))
+}
+
+async fn give_cluster(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    let cluster = admin.cluster().await?;
+    Ok(json_response(StatusCode::OK, serde_json::to_string(&cluster).unwrap_or_default()))
+}
+
+async fn give_lead(
+    State(admin): State<AdminHandle>,
+    Path(id): Path<NodeId>,
+) -> Result<Response, Unavailable> {
+    let done = admin.ask(TIMEOUT, async move |node| node.reporter.client().lead(id).await).await?;
+    Ok(match done {
+        Ok(text) => json_response(StatusCode::OK, serde_json::json!({ "done": text })),
+        Err(cause) => error_response(StatusCode::CONFLICT, &cause),
+    })
+}
+
+async fn give_metrics(State(admin): State<AdminHandle>) -> Result<Response, Unavailable> {
+    let status = admin.status().await?;
+    let health = admin.health_metrics(status.is_worker()).await;
+    let text = admin.ask(TIMEOUT, async move |node| {
+        let mut expiries = quorate_runtime::status::Metrics::default();
+        expiries.add_expiries(&node.reporter.client().expiries());
+        node.services.metrics(&status).await + &expiries.to_string()
+    });
+    let text = text.await?;
+    let text = text + &health + &backup::metrics(&admin.records().current());
+    Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
+}
+
+/// Builds a JSON response.
+pub fn json_response(status: StatusCode, text: impl ToString) -> Response {
+    let headers =
+        [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    (status, headers, text.to_string()).into_response()
+}
+
+/// A response that gives the cause of an error.
+pub fn error_response(status: StatusCode, cause: &str) -> Response {
+    json_response(status, serde_json::json!({ "error": cause }))
+}
+
+/// Middleware that blocks cross-site requests. It refuses a request if the Host header is unknown
+/// or the Origin header names another site.
+async fn refuse_other_sites(
+    State(names): State<Vec<String>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match cross_site_error(request.headers(), &names) {
+        None => next.run(request).await,
+        Some(cause) => error_response(StatusCode::FORBIDDEN, cause),
+    }
+}

@@ -1,0 +1,269 @@
+//! One run. The node starts its own program for each step, so a backup fails alone.
+//!
+//! The secrets are in a folder of the data directory, which tasks cannot read, and in the child's
+//! environment. They are never on its command line.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use quorate_controller::backups::{Outcome, Run, Schedule, Target};
+use quorate_runtime::cluster::records::Records;
+use quorate_runtime::config::NodeConfig;
+use quorate_runtime::config::address::reachable;
+use quorate_runtime::disk::write_privately;
+use quorate_runtime::threads::tasks::spawn_blocking;
+use serde_json::Value;
+use tokio::process::Command;
+
+use super::INSIDE_CLUSTER;
+use crate::authority::trusted;
+
+/// The folder in the data directory. It exists only during a run.
+const FOLDER: &str = "backup-run";
+const PASSWORD: &str = "password";
+/// How the error of a run starts whose backup is verified, but incomplete.
+const LACKS: &str = "the backup lacks";
+/// A step that takes longer than this, and than the period, counts as hung.
+const STEP_TIMEOUT_MIN: Duration = Duration::from_secs(24 * 3_600);
+
+/// What a run needs to know about its node.
+pub(super) struct Site {
+    pub(super) is_worker: bool,
+    folder: PathBuf,
+    /// The node's admin port, under a name that its certificate has.
+    admin: String,
+    obstacle: Option<&'static str>,
+}
+
+/// The commands of one run.
+struct Steps {
+    schedule: Schedule,
+    /// The arguments that all steps have.
+    arguments: Vec<OsString>,
+    variables: Vec<(&'static str, OsString)>,
+}
+
+impl Site {
+    pub(super) fn of(config: &NodeConfig) -> Option<Self> {
+        let own = config.own_address()?;
+        Some(Self {
+            is_worker: config.is_worker(),
+            folder: config.data_dir.join(FOLDER),
+            admin: reachable(&own.admin.to_string(), &own.member),
+            obstacle: super::obstacle(config),
+        })
+    }
+
+    /// Removes the secrets of the last run.
+    pub(super) async fn clean(&self) {
+        let folder = self.folder.clone();
+        _ = spawn_blocking(move || fs::remove_dir_all(folder)).await;
+    }
+
+    pub(super) async fn run(&self, records: Records, token: String) -> Outcome {
+        tracing::info!("starting a scheduled backup");
+        let mut backup = None;
+        let error = match self.prepare(&records, token).await {
+            Ok(steps) => steps.take_all(&mut backup).await.err(),
+            Err(error) => Some(format!("cannot prepare the run: {error}")),
+        };
+        match &error {
+            None => tracing::info!(backup, "stored and verified a scheduled backup"),
+            Some(error) => tracing::warn!(backup, ?error, "a scheduled backup has failed"),
+        }
+        Outcome { backup, error }
+    }
+
+    async fn prepare(&self, records: &Records, token: String) -> io::Result<Steps> {
+        if let Some(obstacle) = self.obstacle {
+            return Err(io::Error::other(obstacle));
+        }
+        let stored = Schedule::read(records).zip(Target::read(records));
+        let (schedule, target) = stored.ok_or_else(|| io::Error::other("its target is unknown"))?;
+        let arguments = vec!["--json".into(), "--repository".into(), target.repository.into()];
+        let mut steps = Steps { schedule, arguments, variables: Vec::new() };
+        let mut files = Vec::new();
+        let mut file = |name: &str, text: String| {
+            files.push((self.folder.join(name), text));
+            OsString::from(self.folder.join(name))
+        };
+        if let Some(password) = target.password {
+            steps.arguments.extend(["--password-file".into(), file(PASSWORD, password)]);
+        }
+        let variables = &mut steps.variables;
+        variables.push(("QUORATE_CLUSTER", self.admin.clone().into()));
+        variables.extend(std::env::var_os("TMPDIR").map(|it| ("TMPDIR", it)));
+        if let Some(ca) = trusted(records) {
+            variables.push(("QUORATE_ADMIN_CA", file("ca.pem", ca)));
+            variables.push(("QUORATE_ADMIN_TOKEN_FILE", file("token", token)));
+        }
+        if let Some(s3) = target.s3 {
+            variables.push(("AWS_ENDPOINT_URL", s3.endpoint.into()));
+            variables.push(("AWS_ACCESS_KEY_ID", s3.access_key.into()));
+            variables.push(("AWS_SECRET_ACCESS_KEY", s3.secret_key.into()));
+            variables.extend(s3.region.map(|it| ("AWS_REGION", it.into())));
+            variables.extend(s3.ca_pem.map(|it| ("AWS_CA_BUNDLE", file("s3-ca.pem", it))));
+        }
+        let folder = self.folder.clone();
+        spawn_blocking(move || write_all(&folder, &files)).await.map_err(io::Error::other)??;
+        Ok(steps)
+    }
+}
+
+fn write_all(folder: &Path, files: &[(PathBuf, String)]) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    files.iter().try_for_each(|(path, text)| write_privately(path, text.as_bytes()))
+}
+
+impl Steps {
+    async fn take_all(&self, backup: &mut Option<String>) -> Result<(), String> {
+        let Schedule { repository, keep, limit_rate, has_stored, runs, .. } = &self.schedule;
+        // Otherwise a host that lacks the mount would begin a new repository on its own disk.
+        if *has_stored && repository.starts_with('/') {
+            let listed = self.take(&["list".into()]).await;
+            listed.map_err(|cause| format!("{cause}; is it mounted on this host?"))?;
+        }
+        let rate = Vec::from_iter(limit_rate.map(|rate| format!("--limit-rate={rate}")));
+        let saved = self.take(&rate).await?;
+        *backup = saved["id"].as_str().map(str::to_owned);
+        let mut verify = vec!["verify".into(), "--repair".into()];
+        verify.extend(last_verified(runs).map(|id| format!("--since={id}")));
+        let found = self.take(&verify).await?;
+        if let Some(damage) = unhealed_damage(&found, backup.as_deref().unwrap_or_default()) {
+            return Err(format!("the repository is damaged, so nothing was pruned: {damage}"));
+        }
+        if let Some(damage) = summary(&found["bad_files"]) {
+            tracing::warn!(?damage, "older backups stay damaged; see `quorate backup verify`");
+        }
+        let rules = keep.rules().into_iter().filter(|(_, count)| *count > 0);
+        let rules = rules.map(|(name, count)| format!("--keep-{name}={count}"));
+        self.take(&Vec::from_iter(std::iter::once("prune".into()).chain(rules))).await?;
+        if saved["is_inside_cluster"] == true {
+            // Only the first run fails, because each repetition would save the repository once more.
+            if !has_stored {
+                return Err(INSIDE_CLUSTER.into());
+            }
+            tracing::warn!("{INSIDE_CLUSTER}");
+        }
+        summary(&saved["omitted"]).map_or(Ok(()), |it| Err(format!("{LACKS} {it}")))
+    }
+
+    /// Runs `quorate backup` with these words, and returns its JSON.
+    async fn take(&self, words: &[String]) -> Result<Value, String> {
+        // This path works even after an upgrade has replaced the program's file.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("quorate").args(["backup", "schedule", "step"]);
+        command.arg(std::process::id().to_string()).arg("--").args(words).args(&self.arguments);
+        command.env_clear().envs(self.variables.iter().cloned());
+        command.stdin(Stdio::null()).kill_on_drop(true);
+        let timeout = STEP_TIMEOUT_MIN.max(Duration::from_secs(self.schedule.every_s));
+        match tokio::time::timeout(timeout, command.output()).await {
+            Ok(Ok(output)) => result_of(&output),
+            Ok(Err(error)) => Err(format!("cannot start a process: {error}")),
+            Err(_) => {
+                Err(format!("a step has not ended within {} hours", timeout.as_secs() / 3_600))
+            }
+        }
+    }
+}
+
+/// The backup of the latest run whose verification has passed.
+fn last_verified(runs: &[Run]) -> Option<&str> {
+    let has_passed = |run: &&Run| run.error.as_ref().is_none_or(|it| it.starts_with(LACKS));
+    runs.iter().find(has_passed)?.backup.as_deref()
+}
+
+/// Damage that fails a run, so that the next one follows soon and stores the data again. Known
+/// damage of older backups does not: repetitions cannot heal it, and would displace whole backups.
+fn unhealed_damage(found: &Value, backup: &str) -> Option<String> {
+    summary(&found[if found["lost"][backup].is_null() { "new_damage" } else { "bad_files" }])
+}
+
+/// A command that exits with 1 and prints JSON has run to its end, and its JSON says what is wrong.
+fn result_of(Output { status, stdout, stderr }: &Output) -> Result<Value, String> {
+    let json = serde_json::from_slice(stdout).ok().filter(|_| matches!(status.code(), Some(0 | 1)));
+    json.ok_or_else(|| {
+        failure_in(&String::from_utf8_lossy(stderr))
+            .unwrap_or_else(|| format!("the backup's process has ended with {status}"))
+    })
+}
+
+/// What failed and why. The command's advice is left out, since it is about flags.
+fn failure_in(errors: &str) -> Option<String> {
+    let (what, rest) = errors.rsplit_once("quorate: cannot ")?.1.split_once("\n  cause: ")?;
+    Some(format!("cannot {what}: {}", rest.split("\n  help: ").next()?))
+}
+
+/// The first of a list of texts, and how many more there are.
+fn summary(list: &Value) -> Option<String> {
+    let (first, others) = list.as_array()?.split_first()?;
+    let first = first.as_str().unwrap_or_default();
+    Some(if others.is_empty() {
+        first.into()
+    } else {
+        format!("{first}, and {} more", others.len())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::ExitStatus;
+
+    use quorate_contracts::NodeId;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_new_damage_or_a_loss_in_its_own_backup_fails_a_run() {
+        for (new_damage, loser, expected) in [
+            (&["piece"][..], "older", Some("piece")),
+            (&[], "own", Some("piece")),
+            (&[], "older", None),
+        ] {
+            let lost = json!({ loser: ["etcd"] });
+            let found = json!({ "bad_files": ["piece"], "new_damage": new_damage, "lost": lost });
+            assert_eq!(unhealed_damage(&found, "own").as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_verification_goes_on_from_the_last_one_that_has_passed() {
+        let runs = [("c", Some("no room")), ("b", Some("the backup lacks /a")), ("a", None)];
+        let runs = runs.map(|(backup, error)| Run {
+            number: 0,
+            started_unix_ms: 0,
+            ended_unix_ms: 0,
+            node: NodeId(1),
+            backup: Some(backup.into()),
+            error: error.map(Into::into),
+        });
+        assert_eq!(
+            [&runs[..1], &runs, &runs[2..]].map(last_verified),
+            [None, Some("b"), Some("a")]
+        );
+    }
+
+    #[test]
+    fn a_step_yields_its_json_or_the_cause_of_its_failure() {
+        let refusal =
+            "note\nquorate: cannot open it\n  cause: the password is wrong\n  help:  a flag\n";
+        for (wait_status, stdout, stderr, expected) in [
+            (0, "{}", "", Ok("{}")),
+            (1 << 8, "[1]", "not saved: /a", Ok("[1]")),
+            (1 << 8, "", refusal, Err("cannot open it: the password is wrong")),
+            (74 << 8, "", refusal, Err("cannot open it: the password is wrong")),
+            (9, "{}", "", Err("the backup's process has ended with signal: 9 (SIGKILL)")),
+        ] {
+            let status = ExitStatus::from_raw(wait_status);
+            let found = result_of(&Output { status, stdout: stdout.into(), stderr: stderr.into() });
+            assert_eq!(found.map(|it| it.to_string()).as_deref().map_err(|it| &**it), expected);
+        }
+    }
+}

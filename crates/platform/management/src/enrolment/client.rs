@@ -1,0 +1,166 @@
+//! The blocking requests of a node that joins or renews. It sends a secret only to a server whose
+//! certificate is from a CA that the token vouches for.
+
+use std::io::{self, Read};
+use std::net::{IpAddr, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_controller::RunId;
+use quorate_http1::{Connection, Head, connect};
+use quorate_runtime::config::address::host_of;
+use quorate_runtime::tls::provider;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{
+    ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    StreamOwned,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::EnrolError::{Denied, Refused, Unavailable};
+use super::admission::{join_statement, move_statement, renew_statement};
+use super::{Applicant, EnrolError, JoinRequest, RenewRequest, Renewed, Replaces, Token, Welcome};
+use crate::addresses::Claim;
+use crate::authority::NodeKey;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A join may include the removal of a member.
+const TIMEOUT: Duration = Duration::from_secs(40);
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+
+/// Asks the voter at `address` to admit this node. `describe` gets this host's address on the route
+/// to that voter.
+pub fn join(
+    address: &str,
+    token: &Token,
+    key: &NodeKey,
+    replaces: Replaces,
+    describe: impl FnOnce(IpAddr) -> Applicant,
+) -> Result<(Applicant, Welcome), EnrolError> {
+    let builder = || {
+        let builder = ClientConfig::builder_with_provider(provider());
+        builder.with_safe_default_protocol_versions().map_err(io::Error::other)
+    };
+    let unverified = builder()?.dangerous().with_custom_certificate_verifier(Arc::new(Unverified));
+    let stream = dial(address)?;
+    let request = format!("GET /authority?token={}", token.id());
+    let applicant = describe(stream.local_addr()?.ip());
+    let offer: Value = ask(stream, address, unverified.with_no_client_auth().into(), &request, "")?;
+    let text = |key: &str| offer[key].as_str().unwrap_or_default();
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(token.vouches_for(text("ca"), text("proof")));
+    if roots.is_empty() {
+        return Err(Denied(
+            "the server does not have the authority that the token names, so the secret was not sent"
+                .into(),
+        ));
+    }
+    let signature = key.sign(&join_statement(&applicant))?;
+    let secret = token.secret.clone();
+    let body = json!(JoinRequest { secret, applicant: applicant.clone(), replaces, signature });
+    let verified = builder()?.with_root_certificates(roots).with_no_client_auth().into();
+    Ok((applicant, ask(dial(address)?, address, verified, "POST /join", &body.to_string())?))
+}
+
+pub(super) fn renew_request(
+    node: NodeId,
+    run: RunId,
+    key: &NodeKey,
+    claim: Option<&Claim>,
+) -> io::Result<RenewRequest> {
+    let sign = |claim: &Claim| key.sign(&move_statement(node, claim)).map(|it| (claim.clone(), it));
+    let claim = claim.map(sign).transpose()?;
+    Ok(RenewRequest { node, signature: key.sign(&renew_statement(node))?, claim, run })
+}
+
+pub(super) fn renew(
+    address: &str,
+    tls: Arc<ClientConfig>,
+    request: &RenewRequest,
+) -> Result<Renewed, EnrolError> {
+    ask(dial(address)?, address, tls, "POST /renew", &json!(request).to_string())
+}
+
+fn dial(address: &str) -> Result<TcpStream, EnrolError> {
+    let mut stream = Err(io::Error::other("the name has no address"));
+    for socket in address.to_socket_addrs().map_err(unavailable)? {
+        stream = stream.or_else(|_| connect(socket, CONNECT_TIMEOUT, TIMEOUT));
+    }
+    stream.map_err(unavailable)
+}
+
+fn ask<T: DeserializeOwned>(
+    stream: TcpStream,
+    address: &str,
+    tls: Arc<ClientConfig>,
+    request: &str,
+    body: &str,
+) -> Result<T, EnrolError> {
+    let name = ServerName::try_from(host_of(address).to_owned()).map_err(io::Error::other)?;
+    let exchange = || {
+        let head = Head::new(request, stream.peer_addr()?).with("Connection", "close");
+        let tls = ClientConnection::new(tls, name).map_err(io::Error::other)?;
+        let connection = Connection::over(stream, |it| Ok(Box::new(StreamOwned::new(tls, it))))?;
+        let answer = connection.exchange(head, body.as_bytes())?;
+        let mut text = Vec::new();
+        let status = answer.status;
+        answer.take(ANSWER_BYTES_MAX).read_to_end(&mut text).map(|_| (status, text))
+    };
+    let (status, text) = exchange().map_err(unavailable)?;
+    if status == 200 {
+        return serde_json::from_slice(&text).map_err(unavailable);
+    }
+    let json: Value = serde_json::from_slice(&text).unwrap_or_default();
+    let cause = json["error"].as_str().map_or_else(|| format!("HTTP status {status}"), Into::into);
+    Err(match status {
+        401 | 403 => Denied(cause),
+        400..500 => Refused(cause),
+        _ => Unavailable(cause),
+    })
+}
+
+fn unavailable(error: impl ToString) -> EnrolError {
+    Unavailable(error.to_string())
+}
+
+/// Accepts any server. Only the public CAs are fetched this way, and the token then checks them.
+#[derive(Debug)]
+struct Unverified;
+
+impl ServerCertVerifier for Unverified {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        provider().signature_verification_algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,302 @@
+//! Claims memory for the services that this node leads, and gives all its services their grants.
+//! `quorate_controller::lending` decides. What no service has claimed is the room for named instances,
+//! and what those reserve on the fullest member leaves the pool.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_contracts::NodeId;
+use quorate_controller::lending::{Claims, Grant, LoanRequest, Pool, Terms};
+use quorate_roster::{NodeRow, Placement, Replicas, Role};
+use quorate_runtime::budget::{Budgets, Demand, Granted, InstanceCapacity, Plan};
+use quorate_runtime::chains::Instances;
+use quorate_runtime::cluster::level::{self, ClusterLevel, MEMORY_POOL};
+use quorate_runtime::cluster::records::{ClusterRecords, RecordError, Records};
+use quorate_runtime::config::MemberAddress;
+use quorate_runtime::members::PlacementWatch;
+use quorate_runtime::threads::tasks::spawn_essential;
+use tokio::time::{Instant, sleep};
+
+/// A service gives memory back once it has had too much for this long.
+const EXCESS_FOR: Duration = Duration::from_secs(4);
+/// How soon a claim is looked at again while it has an excess, or after it has failed.
+const RETRY: Duration = Duration::from_millis(500);
+/// The name under which the pool holds what named instances reserve. No service has it.
+const INSTANCES: &str = "named instances";
+
+/// The pool, as a node sees it.
+#[derive(Clone)]
+pub(crate) struct Lending {
+    budgets: Budgets,
+    records: ClusterRecords,
+    placement: PlacementWatch,
+    node: NodeId,
+    is_worker: bool,
+}
+
+impl Lending {
+    /// Sets the grants at once, so that a service starts with the loans that the node has stored.
+    pub(crate) fn start(
+        budgets: &Budgets,
+        records: &ClusterRecords,
+        placement: PlacementWatch,
+        own: &MemberAddress,
+    ) -> Self {
+        let lending = Self {
+            budgets: budgets.clone(),
+            records: records.clone(),
+            placement,
+            node: own.id,
+            is_worker: own.worker,
+        };
+        lending.grant();
+        budgets.set_capacity_finder(capacity_for_instances);
+        spawn_essential("grants of memory", lending.clone().follow());
+        lending
+    }
+
+    /// The grants stay as they are while the claims are malformed.
+    fn grant(&self) {
+        let own = self.budgets.plan();
+        let records = self.records.current();
+        let placement = self.placement.borrow().clone();
+        let reserved = Instances::read(&records).reserved();
+        let pool = pool(own, &placement, &reserved);
+        let Ok(claims) = Claims::read(&records) else { return };
+        let mut grants = pool.grants(&claims);
+        grants.remove(INSTANCES);
+        let reserved_here = reserved.get(&self.node).copied().unwrap_or(0);
+        let granted = grants.into_iter().map(|(service, Grant { bytes, most })| {
+            let here = |bytes| match self.is_worker {
+                true => on_worker(own, &service, &pool, bytes, reserved_here),
+                false => on_member(own, &service, &pool, bytes),
+            };
+            let granted = Granted { bytes: here(bytes), most: here(most) };
+            (service, granted)
+        });
+        self.budgets.set_grants(granted.collect());
+    }
+
+    /// Keeps the grants in line with the record and the nodes.
+    async fn follow(mut self) {
+        let mut records = self.records.watch();
+        loop {
+            self.grant();
+            tokio::select! {
+                Ok(()) = records.changed() => {}
+                Ok(()) = self.placement.changed() => {}
+                else => return,
+            }
+        }
+    }
+
+    /// Keeps the claims of the services that this node leads in line with their demand.
+    pub(crate) async fn claim(mut self, level: ClusterLevel) {
+        level.reached(MEMORY_POOL).await;
+        let mut records = self.records.watch();
+        let mut excess_since = BTreeMap::new();
+        loop {
+            let plan = |records: &Records| {
+                let claims = self.adapt(records, &mut excess_since);
+                Ok::<_, RecordError>((Vec::from_iter(claims.map(|it| it.put(records))), ()))
+            };
+            if self.records.update(plan).await.is_err() {
+                sleep(RETRY).await;
+                continue;
+            }
+            tokio::select! {
+                () = self.budgets.demand_changed() => {}
+                () = sleep(RETRY), if !excess_since.is_empty() => {}
+                Ok(()) = records.changed() => {}
+                Ok(()) = self.placement.changed() => {}
+            }
+        }
+    }
+
+    /// Returns the new claims, if they differ. A malformed record hides how much memory is free.
+    fn adapt(
+        &self,
+        records: &Records,
+        excess_since: &mut BTreeMap<String, Instant>,
+    ) -> Option<Claims> {
+        let own = self.budgets.plan();
+        let placement = self.placement.borrow().clone();
+        // A worker's own plan lacks the services that run only on voters.
+        if self.is_worker && smallest_voter(&placement).is_none() {
+            return None;
+        }
+        let pool = pool(own, &placement, &Instances::read_all(records).ok()?.reserved());
+        let old = Claims::read(records).ok()?;
+        let mut claims = old.clone();
+        let earlier = std::mem::take(excess_since);
+        for (service, terms) in pool.0.iter().filter(|(name, _)| *name != INSTANCES) {
+            let demand = self.budgets.demand(service).get();
+            let request = loan_request(own, service, terms.share, demand);
+            if demand.leads && pool.has_excess(&claims, service, request) {
+                let since = earlier.get(service).copied().unwrap_or_else(Instant::now);
+                excess_since.insert(service.clone(), since);
+            }
+            let may_fall = excess_since.get(service).is_some_and(|it| it.elapsed() >= EXCESS_FOR);
+            if demand.leads || demand.stands_in && !claims.contains(service) {
+                pool.claim(&mut claims, service, request, may_fall);
+            }
+        }
+        (claims != old).then_some(claims)
+    }
+}
+
+fn smallest_voter(placement: &Placement) -> Option<&NodeRow> {
+    let rows = placement.table.nodes.iter();
+    let voters = rows.filter(|(node, _)| placement.role(**node) == Some(Role::Voter));
+    voters.map(|(_, row)| row).min_by_key(|row| row.registration.memory_bytes)
+}
+
+/// The pool of the smallest voter, by what it has last reported. A worker that holds a service's
+/// data limits its loan too.
+fn pool(own: &Plan, placement: &Placement, reserved: &BTreeMap<NodeId, u64>) -> Pool {
+    let plan_of = |row| plan_of(own, row);
+    let plan = smallest_voter(placement).map_or_else(|| own.clone(), plan_of);
+    let terms = plan.shares().map(|(service, share)| {
+        let groups = placement.table.groups.values().filter(|group| group.service == service);
+        let holders = groups.filter_map(|group| match &group.replicas {
+            Replicas::Chain { nodes, .. } => Some(nodes),
+            Replicas::Raft => None,
+        });
+        let rows = holders.flatten().filter_map(|node| placement.table.nodes.get(node));
+        let most = rows.map(|row| plan_of(row).most(service)).fold(plan.most(service), u64::min);
+        let floor = plan.floor(service);
+        let share = share.memory_bytes;
+        (service.to_owned(), Terms { floor, share, most: most.max(share) })
+    });
+    let mut pool = Pool(terms.collect());
+    let on_members = placement.roster.members.keys().filter_map(|node| reserved.get(node));
+    pool.reserve(INSTANCES, on_members.max().copied().unwrap_or(0));
+    pool
+}
+
+fn plan_of(own: &Plan, NodeRow { registration, .. }: &NodeRow) -> Plan {
+    own.for_node(registration.memory_bytes, |service| registration.services.contains(service))
+}
+
+/// On a member, instances get what no service has claimed. On a worker, they get what the services that
+/// are at their floors can lend there.
+fn capacity_for_instances(
+    own: &Plan,
+    records: &Records,
+    placement: &Placement,
+    service: &str,
+) -> InstanceCapacity {
+    let Ok(claims) = Claims::read(records) else { return InstanceCapacity::default() };
+    let mut pool = pool(own, placement, &BTreeMap::new());
+    pool.0.remove(INSTANCES);
+    let holds_chain = |node| {
+        let mut rows = placement.table.groups.values().filter(|group| group.service == service);
+        rows.any(
+            |row| matches!(&row.replicas, Replicas::Chain { nodes, .. } if nodes.contains(node)),
+        )
+    };
+    let on_worker = |node, row| {
+        let plan = plan_of(own, row);
+        let kept = |name: &str, share: u64| match pool
+            .0
+            .get(name)
+            .map(|it| (it, pool.taken(&claims, name)))
+        {
+            _ if name == service && !holds_chain(node) => plan.floor(name),
+            Some((terms, taken)) if taken <= terms.floor => plan.floor(name),
+            Some((_, taken)) if name == service => taken.max(plan.floor(name)),
+            _ => share,
+        };
+        let all: u64 = plan.shares().map(|(_, share)| share.memory_bytes).sum();
+        all.saturating_sub(plan.shares().map(|(name, share)| kept(name, share.memory_bytes)).sum())
+    };
+    let bytes = placement.table.nodes.iter().map(|(node, row)| match placement.role(*node) {
+        _ if row.registration.level() < level::INSTANCES => (*node, 0),
+        Some(Role::Worker) => (*node, on_worker(node, row)),
+        _ => (*node, pool.unclaimed(&claims)),
+    });
+    let is_final = pool.0.keys().all(|service| claims.contains(service));
+    InstanceCapacity { bytes: bytes.collect(), is_final }
+}
+
+/// Translates a grant on the smallest voter. A larger node has more to lend.
+fn on_member(own: &Plan, service: &str, pool: &Pool, bytes: u64) -> u64 {
+    let share = own.share(service).memory_bytes;
+    match pool.0[service].share.checked_sub(bytes) {
+        None => bytes.min(own.most(service)).max(share),
+        Some(lent) => share.saturating_sub(lent).max(own.floor(service)),
+    }
+}
+
+/// A worker holds too little of the borrowed data to lend to other services. But what its instances
+/// reserve comes out of the services that run programs, once it exceeds what the others can spare.
+fn on_worker(own: &Plan, service: &str, pool: &Pool, bytes: u64, reserved: u64) -> u64 {
+    let share = own.share(service).memory_bytes;
+    if own.sizing(service).is_some() {
+        return on_member(own, service, pool, bytes).max(share);
+    }
+    let spare = |stores_data: bool| -> u64 {
+        let shares = own.shares().filter(|(name, _)| own.sizing(name).is_some() == stores_data);
+        shares.map(|(name, share)| share.memory_bytes - own.floor(name)).sum()
+    };
+    let missing = u128::from(reserved.saturating_sub(spare(true)).min(spare(false)));
+    let part = missing * u128::from(share - own.floor(service)) / u128::from(spare(false).max(1));
+    share - part as u64
+}
+
+/// A service that runs programs wants its share as soon as it is used.
+fn loan_request(own: &Plan, service: &str, share: u64, demand: Demand) -> LoanRequest {
+    let is_used = demand.data_bytes.is_some();
+    let Some(sizing) = own.sizing(service) else {
+        return LoanRequest { bytes: if is_used { share } else { 0 }, promised: 0, is_used };
+    };
+    let data_bytes = demand.data_bytes.map_or(0, |bytes| sizing.with_room(bytes, share));
+    let bytes = sizing.grant_for(data_bytes, share);
+    match demand.configured_bytes.map(|limit| sizing.grant_for(limit, share)) {
+        Some(promised) => LoanRequest { bytes: bytes.max(share).min(promised), promised, is_used },
+        None => LoanRequest { bytes, promised: 0, is_used },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_runtime::budget::{Claim, MemorySource, Resources, Sizing, Weights};
+    use quorate_runtime::config::BudgetConfig;
+    use tokio::sync::watch;
+
+    use super::*;
+
+    fn lending() -> Lending {
+        let resources = Resources {
+            memory_bytes: 1 << 30,
+            memory_source: MemorySource::Cgroup,
+            descriptors: 1_024,
+            disk_bytes: None,
+        };
+        let sizing = Some(Sizing::PACED);
+        let claim = |service| Claim { service, weights: Weights::DEFAULT, sizing, is_on: true };
+        let plan = Plan::new(&BudgetConfig::default(), resources, &["cache", "other"].map(claim));
+        Lending {
+            budgets: Budgets::new(plan),
+            records: ClusterRecords::fixed(Records::default()),
+            placement: watch::channel(Placement::default()).1,
+            node: NodeId(1),
+            is_worker: false,
+        }
+    }
+
+    #[test]
+    fn a_voter_that_stands_in_makes_only_the_first_claim() {
+        let lending = lending();
+        let adapt = |records: &Records| lending.adapt(records, &mut BTreeMap::new());
+        let mut records = Records::default();
+        assert_eq!(adapt(&records), None);
+        let demand = lending.budgets.demand("cache");
+        demand.set_stands_in(true);
+        let claims = adapt(&records).expect("a first claim");
+        assert!(claims.contains("cache") && !claims.contains("other"));
+        records.apply(vec![claims.put(&records)]).unwrap();
+        demand.set_configured(Some(100 << 20));
+        assert_eq!(adapt(&records), None);
+    }
+}

@@ -1,0 +1,43 @@
+//! Starts a node, and manages the cluster that it belongs to. No client's request passes through this
+//! crate, and no service uses it. Like the runtime, it names no service.
+//!
+//! This crate is optimised less than the runtime. An `async fn` or a generic function is compiled in the
+//! crate that calls it, so the runtime starts its busy loops through plain functions.
+//!
+//! A module uses only modules in lower rows.
+//!
+//! | modules | what they do |
+//! | --- | --- |
+//! | `serve` | runs a node |
+//! | `enrolment`, `backups` | invitations, joining, and the renewal of certificates; scheduled backups |
+//! | `offline`, `parts` | create and repair the data directory of a stopped node; notice a log or a mount that is gone |
+//! | `roles`, `addresses` | carries out what the controller decides; a node's address and names |
+//! | `settings`, `lending` | the settings that are set once for the whole cluster; the pool of memory |
+//! | `workers`, `records` | admits nodes without Raft state, and keeps the placement table on all nodes; stores and changes users and settings |
+//! | `timekeeping`, `level`, `skip_file` | learns the cluster's time; learns its level; stores the entries that its groups skip |
+//! | `calls` | calls between members |
+//! | `malformed` | finds the records that do not decode, and protects them |
+//! | `authority` | the cluster's certificate authority |
+
+pub mod addresses;
+pub mod authority;
+pub mod backups;
+pub mod calls;
+pub mod enrolment;
+pub mod health;
+mod lending;
+pub mod level;
+mod malformed;
+pub mod offline;
+mod parts;
+pub mod records;
+pub mod roles;
+pub mod serve;
+pub mod settings;
+mod skip_file;
+#[cfg(test)]
+mod test_support;
+pub mod timekeeping;
+mod workers;
+
+pub use level::bootstrap as bootstrap_level;

@@ -1,0 +1,93 @@
+//! The file `records` in the data directory: a version byte, the records and a CRC-32C. With it, a
+//! node knows its users and renews its certificates before it has reached a majority.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_contracts::WireFormat;
+use quorate_runtime::cluster::records::Records;
+use quorate_runtime::disk::write_privately;
+use quorate_runtime::threads::tasks::spawn_blocking;
+use tokio::sync::watch;
+
+const VERSION: u8 = 1;
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Reads the stored records. A damaged file counts as empty, because the cluster sends them again.
+pub(crate) fn load(file: &Path, is_worker: bool) -> io::Result<Records> {
+    let bytes = match std::fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Records::default()),
+        read => read?,
+    };
+    let Some(records) = decode(&bytes) else {
+        tracing::warn!(file = %file.display(), "ignored a damaged copy of the cluster's records");
+        return Ok(Records::default());
+    };
+    // A former member must not keep the authority's keys.
+    if is_worker && records != records.shared() {
+        store(file, &records.shared())?;
+        return Ok(records.shared());
+    }
+    Ok(records)
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Option<Records> {
+    let (content, checksum) = bytes.split_last_chunk()?;
+    let is_intact = crc32c::crc32c(content) == u32::from_be_bytes(*checksum);
+    let records = content.strip_prefix(&[VERSION]).filter(|_| is_intact)?;
+    Records::from_bytes(&Bytes::copy_from_slice(records)).ok()
+}
+
+pub(super) fn encode(records: &Records) -> Vec<u8> {
+    let content = [&[VERSION][..], &records.to_bytes()].concat();
+    [&content[..], &crc32c::crc32c(&content).to_be_bytes()].concat()
+}
+
+pub(crate) fn store(file: &Path, records: &Records) -> io::Result<()> {
+    write_privately(file, &encode(records))
+}
+
+/// Stores the records after each change.
+pub(crate) async fn keep_stored(file: PathBuf, mut records: watch::Receiver<Arc<Records>>) {
+    let mut has_failed = false;
+    while has_failed || records.changed().await.is_ok() {
+        let file = file.clone();
+        let newest = records.borrow_and_update().clone();
+        let stored = spawn_blocking(move || store(&file, &newest)).await;
+        let error = stored.ok().and_then(Result::err);
+        if let Some(error) = error.as_ref().filter(|_| !has_failed) {
+            tracing::warn!(%error, "cannot store the cluster's records; a restart begins with older ones");
+        }
+        has_failed = error.is_some();
+        if has_failed {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_runtime::cluster::records::Section;
+
+    #[test]
+    fn a_worker_forgets_the_keys_and_a_damaged_file_is_empty() {
+        let file = std::env::temp_dir().join(format!("quorate-records-{}", std::process::id()));
+        let mut records = Records::default();
+        let edits = [Section::USERS, Section::KEYS].map(|it| records.put(it, "a", "b"));
+        records.apply(edits.into()).unwrap();
+        store(&file, &records).unwrap();
+        assert_eq!(load(&file, false).unwrap(), records);
+        assert_eq!(load(&file, true).unwrap(), records.shared());
+        assert_eq!(load(&file, false).unwrap(), records.shared());
+        let mut bytes = std::fs::read(&file).unwrap();
+        assert_eq!(bytes[..14], [1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 1]);
+        bytes[8] ^= 2;
+        std::fs::write(&file, bytes).unwrap();
+        assert_eq!(load(&file, false).unwrap(), Records::default());
+        std::fs::remove_file(file).unwrap();
+    }
+}

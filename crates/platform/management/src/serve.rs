@@ -1,0 +1,664 @@
+//! Runs a node. The node opens its data directory, listens on its ports and runs until it is told
+//! to stop.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_contracts::{GroupId, NoState, Recovered};
+use quorate_controller::RunId;
+use quorate_node::{MembershipTracker, Node};
+use quorate_roster::{Registrar, Roster};
+use quorate_runtime::budget::{Budgets, Buffers, OwnPort, Plan};
+use quorate_runtime::catalog::Catalog;
+use quorate_runtime::cluster::level::{BOUNDED_WORK, CONTAINMENT, ClusterLevel};
+use quorate_runtime::cluster::membership::{MembershipHandle, Registry};
+use quorate_runtime::cluster::records::{ClusterRecords, Requests};
+use quorate_runtime::cluster::users::UserWatch;
+use quorate_runtime::cluster::views::ViewService;
+use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
+use quorate_runtime::disk::{DataDir, RealDisk};
+use quorate_runtime::error::ServeError;
+use quorate_runtime::groups::idle::{self, Closed, Idle};
+use quorate_runtime::groups::{
+    AllRecovered, GroupBuilder, Host, Inbox, Incoming, Inputs, Peers, Shared, first_request,
+};
+use quorate_runtime::members::{
+    Acceptor, Certified, Connector, KnownMembers, Lane, Lanes, Links, MemberAuth, Members, Secret,
+    Traffic,
+};
+use quorate_runtime::net::{Limit, Port, TRANSFERS};
+use quorate_runtime::os::{fit_allocator_to_limits, notify_service_manager, random_u64};
+use quorate_runtime::service::{NodeService, OpenContext, Services, Start, StartContext};
+use quorate_runtime::status::ClientPort;
+use quorate_runtime::threads::event_loop::{EventLoop, Mailbox, Queue, local_runtime};
+use quorate_runtime::threads::supervision::{panic_message, restart_node, restart_requested};
+use quorate_runtime::threads::tasks::{LocalFuture, keep_running, spawn_essential, spawn_local};
+use quorate_runtime::tls::{CertificateLoader, Certificates};
+use quorate_storage::{Completion, Damage, Storage, StorageOptions};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{Notify, oneshot};
+
+use crate::calls::{CALLS, Calls, Handlers, MemberClient, Reporter};
+use crate::enrolment::Enrolment;
+use crate::lending::Lending;
+use crate::parts;
+use crate::records::{self, RecordsDriver};
+use crate::roles::{self, RestartCheck, Restarter, Roles};
+use crate::settings::{self, Settings};
+use crate::timekeeping::{ClusterClock, Timekeeping};
+use crate::workers::{Admission, Switch, Uplinks, keep_registered, registration, with_published};
+
+/// What a node runs. The caller has checked the configuration.
+pub struct Setup<'a> {
+    /// The node's own settings.
+    pub config: &'a NodeConfig,
+    /// The whole configuration, including the services' tables.
+    pub settings: serde_json::Value,
+    /// All services, also those that are off.
+    pub catalog: Catalog,
+    /// The services, in the order in which they start.
+    pub services: &'a [&'a dyn NodeService],
+    /// The services' shares of the node.
+    pub plan: Plan,
+    /// The settings of the whole cluster, which `config` includes.
+    pub cluster_settings: Settings,
+    /// Decides whether the node agrees to restart.
+    pub check_restart: RestartCheck,
+    /// Opens the admin port.
+    pub open_admin: &'a dyn Fn(&mut OpenContext<'_>) -> Result<StartAdmin, ServeError>,
+}
+
+/// Starts serving the admin port.
+pub type StartAdmin = Box<dyn FnOnce(NodeHandle)>;
+
+/// The admin port's access to a running node.
+pub struct NodeHandle {
+    /// Answers queries about this node and the other members.
+    pub reporter: Reporter,
+    /// The running services.
+    pub services: Services,
+    /// Drains, removes, demotes and restarts nodes, and holds the level.
+    pub roles: Rc<Roles>,
+    /// Changes the settings of the whole cluster.
+    pub settings: Settings,
+    /// The cluster's users and settings.
+    pub records: ClusterRecords,
+    /// Invites and admits nodes, if `quorate init` has created the cluster.
+    pub enrolment: Option<Rc<Enrolment>>,
+    /// Confirms a jump of the cluster's time.
+    pub clock: Rc<ClusterClock>,
+    /// The directory that holds the log and the snapshots.
+    pub log: PathBuf,
+}
+
+/// How a node shuts down.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stop {
+    /// The node lets uploads and downloads finish, for at most `shutdown_grace_ms`. It then transfers
+    /// leadership and answers pending requests, which takes a second or two.
+    Graceful,
+    /// The node exits immediately. This is safe because it is equivalent to a crash, and the other
+    /// members detect it just as quickly.
+    Immediate,
+}
+
+/// Why a node has stopped running.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ended {
+    /// It was told to stop.
+    Stopped,
+    /// Its role has changed, and it must be started again.
+    InOtherRole,
+    /// An operator has asked it to start again, with the program that is installed.
+    ToRestart,
+    /// An essential thread or task has failed, and the same program must be started again.
+    Failed,
+}
+
+/// The time limit for a graceful shutdown, after the transfers have finished.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(2_500);
+
+/// Runs a node until `stop` completes, its role changes, or an essential thread or task fails.
+pub fn serve(setup: &Setup<'_>, stop: LocalFuture<'_, Stop>) -> Result<Ended, ServeError> {
+    fit_allocator_to_limits();
+    let mut data_dir = DataDir::open(&setup.config.data_dir, setup.config.node)?;
+    // Recovery writes to the log, so the formats must be known first.
+    crate::level::stored(data_dir.path())?;
+    parts::check(&data_dir, !setup.config.is_worker())?;
+    data_dir.discard_former_log()?;
+    if setup.config.join || setup.config.is_worker() {
+        data_dir.joins()?;
+    }
+    // The directory stays locked until the runtime and its tasks are gone.
+    let data_dir = Rc::new(data_dir);
+    let runtime = local_runtime("control")?;
+    let run = AssertUnwindSafe(|| runtime.block_on(run(setup, &data_dir, stop)));
+    let ended = catch_unwind(run).unwrap_or_else(|payload| {
+        restart_node("control thread", panic_message(&*payload));
+        Ok(Ended::Failed)
+    });
+    // After a panic in its scheduler, a runtime panics again when it is dropped.
+    _ = catch_unwind(AssertUnwindSafe(|| drop(runtime)));
+    ended
+}
+
+async fn run(
+    setup: &Setup<'_>,
+    data_dir: &Rc<DataDir>,
+    stop: LocalFuture<'_, Stop>,
+) -> Result<Ended, ServeError> {
+    let opened = open_ports(setup, data_dir)?;
+    let waker = Arc::new(Notify::new());
+    let restart = opened.restarter.notify.clone();
+    let mut restarts = None;
+    if setup.config.managed && opened.records.0.current().version() == 0 {
+        spawn_essential(
+            "first settings",
+            settings::adopt_first(
+                setup.cluster_settings.need_restart,
+                opened.records.0.clone(),
+                data_dir.records(),
+                restart.clone(),
+            ),
+        );
+    }
+    let records = opened.records.0.clone();
+    let placement = opened.known.watch();
+    let grants = opened.budgets.watch_grants();
+    let (mut host, services, switch) = start(setup, data_dir, opened, &waker)?;
+    host.ports = client_ports(setup);
+    setup.cluster_settings.follow(
+        &records,
+        placement,
+        grants,
+        services.clone(),
+        host.settings.clone(),
+    );
+    notify_service_manager("READY=1");
+    let is_worker = !setup.config.is_worker();
+    let mut new_roster = None;
+    let stop = async {
+        let stop = tokio::select! {
+            stop = stop => stop,
+            () = restart.notified() => {
+                restarts = Some(Ended::ToRestart);
+                Stop::Graceful
+            }
+            // The node may be unable to finish its transfers.
+            _ = restart_requested() => {
+                restarts = Some(Ended::Failed);
+                return Stop::Graceful;
+            }
+            // The cluster waits for the new role, so transfers do not delay it.
+            roster = switch.wait() => {
+                new_roster = Some(roster);
+                tracing::info!("restarting as a {}", if is_worker { "worker" } else { "member" });
+                return Stop::Graceful;
+            }
+        };
+        if stop == Stop::Immediate {
+            stop
+        } else {
+            finish_transfers(setup.config.shutdown_grace()).await
+        }
+    };
+    let (mut host, stop) = run_host(host, EventLoop::new(waker.clone()), Box::pin(stop)).await?;
+    notify_service_manager(if restarts.is_some() || new_roster.is_some() {
+        "RELOADING=1"
+    } else {
+        "STOPPING=1"
+    });
+    if stop == Stop::Graceful {
+        shut_down(&services, &mut host, EventLoop::new(waker)).await;
+    }
+    if let Some(ended) = restarts {
+        return Ok(ended);
+    }
+    // A crash before this point leaves the old role, in which the node finds out again.
+    let Some(roster) = new_roster else { return Ok(Ended::Stopped) };
+    data_dir.switch(is_worker, &roster)?;
+    Ok(Ended::InOtherRole)
+}
+
+/// The ports of the services that run on this node.
+fn client_ports(
+    &Setup { config, catalog, services, .. }: &Setup<'_>,
+) -> BTreeMap<String, ClientPort> {
+    let running = catalog.services().zip(services);
+    let running = running.filter(|(service, _)| service.runs_on_workers || !config.is_worker());
+    let ports = running.filter_map(|(_, service)| Some(service.ports(config.own_address()?)));
+    ports.flatten().filter_map(|(name, port)| Some((name.to_owned(), port?))).collect()
+}
+
+/// A node whose ports are open, and whose log has not been read yet.
+struct Opened<'a> {
+    own: &'a MemberAddress,
+    member_port: Port,
+    auth: MemberAuth,
+    admin: StartAdmin,
+    services: Vec<(&'static str, Start)>,
+    certificates: Certificates,
+    budgets: Budgets,
+    lending: Lending,
+    restarter: Rc<Restarter>,
+    known: KnownMembers,
+    records: (ClusterRecords, Requests),
+    users: UserWatch,
+}
+
+fn open_ports<'a>(setup: &Setup<'a>, data_dir: &DataDir) -> Result<Opened<'a>, ServeError> {
+    let config = setup.config;
+    let own = config.own_address().ok_or_else(|| {
+        ConfigError::Invalid(format!("`members` has no entry with id = {}", config.node.0))
+    })?;
+    let mut loader = CertificateLoader::default();
+    let secret = config.member_secret()?.map(|secret| Secret::new(&secret));
+    let tls = config.member_tls.as_ref().map(|tls| loader.members(tls));
+    let auth = MemberAuth { secret, tls: tls.transpose().map_err(ConfigError::from)? };
+    let listen = own.member_listen.as_ref().unwrap_or(&own.member);
+    let mut member_port = Port::bind_families(listen, config.is_dual_stack, "members")?;
+    setup.plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let budgets = Budgets::new(setup.plan.clone());
+    let watched = budgets.clone();
+    keep_running("budget sampling", move || watched.clone().watch());
+    member_port.options.limit = Some(Limit::evicting(budgets.own_port(OwnPort::Members)));
+    let known = KnownMembers::default();
+    known.offer_records(Arc::new(records::load(&data_dir.records(), own.worker)?));
+    let file = data_dir.records();
+    let changes = known.watch_records();
+    keep_running("stored records", move || records::keep_stored(file.clone(), changes.clone()));
+    let records = ClusterRecords::new(known.watch_records());
+    let lending = Lending::start(&budgets, &records.0, known.watch(), own);
+    let users = UserWatch::new(config, records.0.clone());
+    let mut node = OpenContext {
+        config,
+        own,
+        budgets: &budgets,
+        loader: &mut loader,
+        records: &records.0,
+        users: &users,
+    };
+    let admin = (setup.open_admin)(&mut node)?;
+    if auth.is_disabled() {
+        let text = "the members' port is open beyond loopback, without `member_tls` or `member_secret_file`";
+        member_port.warn_if_open(text);
+    }
+    let mut services = Vec::new();
+    for (descriptor, service) in setup.catalog.services().zip(setup.services) {
+        if descriptor.runs_on_workers || !own.worker {
+            services.extend(service.open(&mut node)?.map(|start| (descriptor.name, start)));
+        }
+    }
+    let certificates = loader.certificates();
+    spawn_essential("certificate reload", loader.watch());
+    Ok(Opened {
+        own,
+        member_port,
+        auth,
+        admin,
+        services,
+        certificates,
+        budgets,
+        lending,
+        known,
+        records,
+        users,
+        restarter: Restarter::new(setup.check_restart.clone()),
+    })
+}
+
+/// Opens the log, starts the services and their groups, and accepts members and administrators.
+fn start(
+    &Setup { config, catalog, ref settings, ref cluster_settings, .. }: &Setup<'_>,
+    data_dir: &Rc<DataDir>,
+    opened: Opened<'_>,
+    waker: &Arc<Notify>,
+) -> Result<(Host, Services, Switch), ServeError> {
+    let roster = data_dir.roster()?.unwrap_or_else(|| catalog.roster(&config.members));
+    let inbox = Inbox::new(waker.clone());
+    let events = Queue::new(waker.clone());
+    let completions = Mailbox::new(waker.clone());
+    let buffers = opened.budgets.buffers();
+    let group_events = Mailbox::new(waker.clone());
+    let log = (!config.is_worker())
+        .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
+    let (storage, recovered) = log.transpose()?.unzip();
+
+    let own = config.node;
+    let known = opened.known;
+    let incarnation = random_u64()? | 1;
+    known.list(&roster);
+    let calls = inbox.requests(CALLS);
+    let client = MemberClient {
+        own,
+        catalog,
+        members: known.clone(),
+        inbox: inbox.clone(),
+        certificates: opened.certificates,
+        users: opened.users.clone(),
+        malformed: Rc::default(),
+        calls: calls.clone(),
+        relay: Rc::default(),
+    };
+    let reporter = Reporter::new(client.clone(), incarnation);
+    let level = crate::level::start(data_dir, client.clone())?;
+    compare_digests(config, level.clone(), inbox.clone());
+    let recording = parts::keep_recorded(data_dir.clone(), !config.is_worker(), level.clone());
+    spawn_essential("data directory record", recording);
+    report_failures(level.clone(), inbox.clone());
+    spawn_essential("claims of memory", opened.lending.claim(level.clone()));
+    let membership = MembershipHandle::new(inbox.clone(), catalog)
+        .with_own_address(opened.own, client.clone().into_ask_address());
+    let connector = Connector::new(data_dir, opened.auth.clone());
+    crate::addresses::follow_moves(data_dir.path(), connector.moves().clone(), known.watch())?;
+
+    let links = Links::default();
+    let (records, requests) = opened.records;
+    let timekeeping = Timekeeping::start(data_dir, level.clone(), known.clone(), &inbox, &links)?;
+    let clock = timekeeping.clock.clone();
+    let keeper = RecordsDriver {
+        client: client.clone(),
+        membership: membership.clone(),
+        links: links.clone(),
+        level: level.clone(),
+        is_worker: config.is_worker(),
+    };
+
+    let mut context = StartContext {
+        config,
+        settings,
+        catalog,
+        data_dir,
+        roster: &roster,
+        groups: GroupBuilder::new(
+            config,
+            buffers,
+            data_dir,
+            recovered.unwrap_or_default(),
+            group_events.clone(),
+        )?,
+        placement: known.watch(),
+        budgets: &opened.budgets,
+        inbox: &inbox,
+        membership: &membership,
+        records: records.clone(),
+        users: opened.users,
+        level: level.clone(),
+        disk: storage.as_ref().map(|storage| storage.disk().gauge()).unwrap_or_default(),
+        views: ViewService::new(config.node, &inbox),
+        exports: Default::default(),
+        published: Default::default(),
+        lanes: Lanes::default(),
+        links: links.clone(),
+        connector: connector.clone(),
+    };
+    let skips = roles::OwnSkips::open(data_dir.skips())?;
+    context.groups.skips = skips.stored.borrow().groups.clone();
+    let services = Services::start(opened.services, &mut context)?;
+    reporter.start_sampling(services.clone());
+    let StartContext { mut groups, views, mut lanes, published, .. } = context;
+    let parts = roles::Parts {
+        client,
+        membership: membership.clone(),
+        services: services.clone(),
+        links: links.clone(),
+        level: level.clone(),
+        moves: connector.moves().clone(),
+        cluster: data_dir.identity().cluster,
+        run: RunId(incarnation),
+        restarter: opened.restarter,
+        skips,
+    };
+    let roles = Roles::start(config, cluster_settings, parts);
+    let enrolment = Enrolment::start(config, &reporter, &records, &roles);
+    crate::backups::start(config, &roles, &records);
+    let handlers = Handlers {
+        roles: roles.clone().handler(),
+        records: keeper.start(requests),
+        prepare: crate::calls::users::preparer(services.clone()),
+    };
+    let calls = Calls::new(calls, reporter.clone(), handlers, &links, incarnation);
+    let switch = Switch {
+        is_worker: config.is_worker(),
+        known: known.clone(),
+        connector: connector.on_lane(Lane::LINK),
+        level: level.clone(),
+        configured: catalog.roster(&config.members),
+    };
+    let registration = registration(config, opened.own, catalog, opened.budgets.plan(), data_dir);
+    let registration = with_published(registration, published.subscribe());
+    let refusals = calls.refusals.clone();
+    groups.add(calls);
+    groups.add(timekeeping);
+    if config.is_worker() {
+        views.connect(&mut groups, &links);
+        let connector = connector.on_lane(Lane::LINK);
+        let known = known.clone();
+        let data_dir = data_dir.clone();
+        let uplinks = Uplinks { registration, connector, known, links, data_dir, refusals };
+        spawn_essential("links to voters", uplinks.run());
+    } else {
+        groups.service = "system";
+        host_own_groups(config, catalog, Registry::new(&membership, known.clone()), &mut groups)?;
+        views.host(&mut groups, &links)?;
+        let admission = Admission::start(known.clone(), links, level.clone(), membership.clone());
+        lanes.open(Lane::LINK, move |worker, channel| {
+            if let Ok(channel) = channel.attach() {
+                spawn_local(admission.clone().serve(worker, channel));
+            }
+        });
+        let rows = groups.rows.clone();
+        let placement = known.watch();
+        spawn_essential(
+            "registration",
+            keep_registered(
+                own,
+                registration,
+                rows,
+                placement,
+                level,
+                data_dir.has_joined(),
+                membership.clone(),
+            ),
+        );
+    }
+
+    let silence = silence(config);
+    let traffic = Traffic::default();
+    let members =
+        Members::new(connector, silence, is_adaptive(config), random_u64()?, traffic.clone())
+            .within(buffers);
+    let peers = Peers::new(
+        opened.own.clone(),
+        catalog,
+        membership.queue.clone(),
+        data_dir.clone(),
+        known.clone(),
+    );
+    // A worker has no groups to adjust to the roster, and no connections to members but its links.
+    let roster = if config.is_worker() { Roster::default() } else { roster.clone() };
+    peers.begin(&roster, &members);
+    let acceptor = Acceptor {
+        data_dir: data_dir.clone(),
+        certified: config.managed.then(|| Certified::start(&known)),
+        members: known.clone(),
+        auth: opened.auth,
+        events: events.clone(),
+        lanes,
+        silence,
+        traffic,
+    };
+    acceptor.start(opened.member_port);
+    (opened.admin)(NodeHandle {
+        reporter,
+        services: services.clone(),
+        roles,
+        settings: cluster_settings.clone(),
+        log: data_dir.log(),
+        records,
+        enrolment,
+        clock,
+    });
+
+    let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
+    let inputs = Inputs { inbox, events, completions, group_events };
+    let shared = Shared::new(storage, members, known);
+    Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
+}
+
+/// Makes the groups compare their digests, once every member understands the messages.
+fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
+    let Some(interval) = config.digest_interval() else { return };
+    spawn_essential("start of digests", async move {
+        level.reached(BOUNDED_WORK).await;
+        inbox.push(Incoming::CompareDigests(interval));
+    });
+}
+
+/// Lets failed and stalled replicas tell the others, once every member understands that.
+fn report_failures(level: ClusterLevel, inbox: Inbox) {
+    spawn_essential("reports of failed replicas", async move {
+        level.reached(CONTAINMENT).await;
+        inbox.push(Incoming::ReportFailures);
+    });
+}
+
+/// Starts the system group, which stores the member list. Also starts any idle groups that a
+/// benchmark has requested.
+fn host_own_groups(
+    config: &NodeConfig,
+    catalog: Catalog,
+    adapter: Registry,
+    groups: &mut GroupBuilder<'_>,
+) -> io::Result<()> {
+    let members = catalog.roster(&config.members).members;
+    let registrar = Registrar::new(config.node, members, first_request()?);
+    let machine = quorate_roster::Registry::default();
+    groups.host(GroupId::SYSTEM, None, machine, registrar, adapter)?;
+    for number in 0..config.idle_groups {
+        let id = GroupId(idle::FIRST_GROUP + number);
+        groups.host(id, None, NoState, Idle, Closed)?;
+    }
+    Ok(())
+}
+
+/// Returns how long a member may be silent before it is considered unreachable.
+fn silence(config: &NodeConfig) -> Duration {
+    Duration::from_millis(config.election_timeout_min_ms)
+}
+
+/// Whether adaptive failure detection is on. Setting a custom election timeout turns it off, unless
+/// the operator enables it explicitly.
+fn is_adaptive(config: &NodeConfig) -> bool {
+    let is_default = silence(config) == quorate_raft::Timing::default().election_min;
+    config.adaptive_failure_detection.unwrap_or(is_default)
+}
+
+/// Waits for the uploads and downloads that are in progress. SIGINT makes the node stop at once.
+async fn finish_transfers(grace: Duration) -> Stop {
+    let connections = TRANSFERS.stop();
+    if connections == 0 {
+        return Stop::Graceful;
+    }
+    tracing::info!(connections, ?grace, "waiting for uploads and downloads to finish");
+    // The unit's own time limit may be shorter than the setting.
+    let limit = grace.saturating_add(4 * SHUTDOWN_TIMEOUT);
+    notify_service_manager(&format!("EXTEND_TIMEOUT_USEC={}", limit.as_micros()));
+    let interrupted = async { signal(SignalKind::interrupt()).ok()?.recv().await };
+    let connections = tokio::select! {
+        open = TRANSFERS.finish(grace) => open,
+        Some(()) = interrupted => return Stop::Immediate,
+    };
+    if connections > 0 {
+        tracing::warn!(
+            connections,
+            "cutting off transfers that have stalled, or have outlasted `shutdown_grace_ms`"
+        );
+    }
+    Stop::Graceful
+}
+
+/// Shuts down gracefully: stops accepting clients, transfers leadership and answers pending requests.
+async fn shut_down(services: &Services, host: &mut Host, mut event_loop: EventLoop) {
+    let drained = async {
+        services.close().await;
+        host.shut_down(&mut event_loop).await;
+    };
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
+        tracing::warn!(
+            "stopped before all leadership was handed over and all requests were answered"
+        );
+    }
+    // Let the last replies reach the connection threads.
+    tokio::task::yield_now().await;
+    services.flush().await;
+}
+
+/// Runs the event loop until `stop` completes or the disk fails.
+async fn run_host(
+    host: Host,
+    event_loop: EventLoop,
+    stop: LocalFuture<'_, Stop>,
+) -> Result<(Host, Stop), ServeError> {
+    let (halt, halted) = oneshot::channel::<()>();
+    let mut running = host.spawn(event_loop, halted);
+    let (stop, ended) = tokio::select! {
+        ended = &mut running => (Stop::Immediate, ended),
+        stop = stop => {
+            drop(halt);
+            (stop, running.await)
+        }
+    };
+    match ended {
+        Ok((host, None)) => Ok((host, stop)),
+        Ok((_, Some(reason))) => Err(ServeError::DiskFailed(reason)),
+        Err(error) => std::panic::resume_unwind(error.into_panic()),
+    }
+}
+
+fn open_log(
+    config: &NodeConfig,
+    buffers: Buffers,
+    data_dir: &DataDir,
+    roster: &Roster,
+    completions: Mailbox<Completion>,
+) -> Result<(Storage<RealDisk>, AllRecovered), ServeError> {
+    let delay = config.disk_delay_file.as_deref();
+    let completed = move |completion| completions.push(completion);
+    let disk = RealDisk::delayed(&data_dir.log(), delay, completed)?;
+    let mut options = StorageOptions { alone: roster.members.len() == 1, ..config.storage() };
+    buffers.fit_storage(&mut options);
+    let (storage, recovered) =
+        Storage::open(disk, data_dir.identity(), options).map_err(|error| {
+            let directory = data_dir.log().display().to_string();
+            ServeError::Open { directory, error }
+        })?;
+    if let Some(Damage { file, byte, what, .. }) = storage.torn_write() {
+        tracing::info!(%file, byte, %what, "discarded a torn write at the end of the log");
+    }
+    log_damage(storage.damage(), &recovered);
+    Ok((storage, recovered))
+}
+
+/// Reports damage to the log, which will be repaired with data from other members. In a single-node
+/// cluster, such damage would already have prevented the log from opening.
+fn log_damage(damage: &[Damage], recovered: &AllRecovered) {
+    for Damage { file, byte, what, .. } in damage {
+        tracing::warn!(%file, byte, %what, "found damaged data");
+    }
+    if damage.is_empty() {
+        return;
+    }
+    if recovered.values().all(Recovered::is_whole) {
+        tracing::warn!(
+            "nothing is lost: the damaged data has been replaced since, or exists elsewhere in the log"
+        );
+    } else {
+        tracing::warn!("this node does not lead until another member has sent the lost data");
+    }
+}

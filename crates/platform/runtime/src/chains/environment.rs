@@ -1,0 +1,135 @@
+//! The sockets, files and clock that a chain's driver (`quorate_chain::Driver`) gets in the
+//! replica's process.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_chain::{ChainEnvironment, LogDirectory, Message, Notice, Replica};
+use quorate_contracts::{NodeId, Service, Time};
+use quorate_storage::{Completion, Identity};
+use quorate_views::{Nonce, ViewServerRequest};
+use tokio::sync::{Notify, oneshot};
+
+use super::memory::Memory;
+use super::protocol::{Report, Start};
+use super::{ChainAdapter, ChainName, Directory};
+use crate::disk::RealDisk;
+use crate::members::Members;
+use crate::net::child::Link;
+use crate::os::{random_u64, unix_ms};
+use crate::status::{ViewStatus, log_alarm, numbers};
+use crate::threads::event_loop::Mailbox;
+
+pub(super) struct Environment<F> {
+    pub(super) name: ChainName,
+    pub(super) start: Start,
+    pub(super) identity: Identity,
+    pub(super) directory: Directory,
+    pub(super) node: Rc<Link>,
+    pub(super) waker: Arc<Notify>,
+    pub(super) members: Members,
+    pub(super) adapter: F,
+    pub(super) completions: Mailbox<Completion>,
+    pub(super) memory: RefCell<Memory>,
+    /// The number of replies sent to clients in this round.
+    pub(super) replies: usize,
+}
+
+impl<F: ChainAdapter> ChainEnvironment for Environment<F> {
+    type Service = F::Service;
+    type Disk = RealDisk;
+    type Requests = Option<<F::Service as Service>::Request>;
+    type Backup = oneshot::Sender<io::Result<File>>;
+
+    fn open_directory(&mut self) -> io::Result<LogDirectory<RealDisk>> {
+        let path = self.directory.log();
+        let identity = self.directory.open(self.identity)?;
+        self.completions = Mailbox::new(self.waker.clone());
+        let delay = self.start.disk_delay_file();
+        let completions = self.completions.clone();
+        let disk = RealDisk::delayed(&path, delay, move |it| completions.push(it))?;
+        Ok(LogDirectory { disk, identity, path: path.display().to_string() })
+    }
+
+    fn quarantine(&mut self, reason: &str) -> io::Result<()> {
+        self.directory.quarantine(reason)
+    }
+
+    fn take_completions(&mut self) -> Vec<Completion> {
+        self.completions.take()
+    }
+
+    fn start_service(&mut self) -> io::Result<(F::Service, Nonce)> {
+        Ok((self.adapter.start_service(random_u64()?), Nonce(random_u64()? << 32)))
+    }
+
+    fn is_busy(service: &F::Service) -> bool {
+        F::is_busy(service)
+    }
+
+    fn take_requests(&mut self) -> Self::Requests {
+        self.adapter.take_request()
+    }
+
+    fn reply(&mut self, reply: <F::Service as Service>::Reply) {
+        self.replies += 1;
+        self.adapter.reply(reply);
+    }
+
+    fn flush_replies(&mut self) {
+        self.adapter.flush();
+    }
+
+    fn send(&mut self, to: NodeId, message: Message<<F::Service as Service>::Message>) {
+        self.members.push(to, self.name.group, &message);
+    }
+
+    fn flush_messages(&mut self) {
+        self.members.flush();
+    }
+
+    fn ask_views(&mut self, request: ViewServerRequest) {
+        Report::of_request(request).inspect(|report| self.node.offer(report, Vec::new()));
+    }
+
+    fn finish_backup(&mut self, answer: Self::Backup, file: &str) {
+        _ = answer.send(quorate_bulk::open_pinned(&self.directory.log().join(file)));
+    }
+
+    fn unix_ms(&self, _: Time) -> i64 {
+        unix_ms().cast_signed()
+    }
+
+    fn report(&self, now: Time, replica: &Replica<F::Service>) {
+        let data_bytes = F::data_bytes(replica);
+        let memory_limit = self.memory.borrow_mut().update(&replica.status(), data_bytes);
+        let status = self.adapter.status(now, replica);
+        self.node.offer(&Report::Status { memory_limit, status }, Vec::new());
+    }
+
+    fn notice(&self, notice: Notice<'_>) {
+        let chain = self.name.name;
+        match notice {
+            Notice::ViewChanged(view) => {
+                let status = ViewStatus::new(chain, view);
+                let serving = numbers(&status.serving);
+                let joining = numbers(&status.joining);
+                let epoch = view.epoch;
+                tracing::info!(chain, %epoch, ?serving, ?joining, "the chain has changed");
+            }
+            Notice::ViewProposed(reason) if reason.is_fault() => tracing::warn!(chain, "{reason}"),
+            Notice::ViewProposed(reason) => tracing::info!(chain, "{reason}"),
+            Notice::Transfer(transfer) => tracing::info!(chain, "{transfer}"),
+            Notice::AlarmChanged(findings) => log_alarm(&chain, findings),
+            Notice::SnapshotAbandoned(reason) => {
+                tracing::warn!(chain, %reason, "snapshot abandoned")
+            }
+            Notice::DiskFull(lack) => {
+                tracing::warn!(chain, %lack, "the disk is full: free some space");
+            }
+        }
+    }
+}

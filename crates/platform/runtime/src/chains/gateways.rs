@@ -1,0 +1,108 @@
+//! Lets a node serve clients through any replica. The process of the service's own chain accepts on the
+//! clients' ports while the route is local and the service has no named instance. Otherwise the
+//! service's gateways do.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::rc::Rc;
+
+use quorate_contracts::NodeId;
+use tokio::sync::mpsc;
+
+use super::Chain;
+use super::instances::{InstanceChains, Purpose};
+use super::protocol::NodeMessage;
+use super::supervisor::{Supervisor, Task};
+use crate::members::{Connector, Lane, PlacementWatch};
+use crate::net::child::{descriptor, into_channel};
+use crate::net::{Channel, Detached};
+use crate::service::StartContext;
+use crate::threads::tasks::spawn_essential;
+
+/// Connects a gateway to a replica. Any thread can use it.
+#[derive(Clone)]
+pub struct GatewayDialler {
+    own_chain: Connector,
+    instances: Connector,
+    placement: PlacementWatch,
+    /// Takes the connections to this node's replicas, each with the name of an instance's chain.
+    local: mpsc::UnboundedSender<(Option<String>, OwnedFd)>,
+}
+
+impl GatewayDialler {
+    /// This node.
+    pub fn node(&self) -> NodeId {
+        self.own_chain.identity().node
+    }
+
+    /// Opens a connection for [`ChainAdapter::serve_gateway`] on a node, which may be this one. Without
+    /// a `chain`, it leads to the service's own. It is closed if no process runs there.
+    ///
+    /// [`ChainAdapter::serve_gateway`]: super::ChainAdapter::serve_gateway
+    pub async fn dial(&self, chain: Option<&str>, node: NodeId) -> io::Result<Channel> {
+        if node == self.node() {
+            let (near, far) = UnixStream::pair()?;
+            self.local.send((chain.map(Into::into), far.into())).map_err(io::Error::other)?;
+            return into_channel(near.into());
+        }
+        let address = self.placement.borrow().addresses().remove(&node).unwrap_or_default();
+        match chain {
+            Some(chain) => {
+                Purpose::Gateway.connector(&self.instances, chain).connect(node, &address).await
+            }
+            None => self.own_chain.connect(node, &address).await,
+        }
+    }
+}
+
+impl Supervisor {
+    pub(super) fn accept_gateway(&self, gateway: NodeId, channel: Detached) {
+        if !self.has_process() {
+            return;
+        }
+        match descriptor(channel) {
+            Ok(socket) => self.pass_gateway(Rc::new(socket)),
+            Err(error) => tracing::warn!(%gateway, %error, "closed a gateway's connection"),
+        }
+    }
+}
+
+impl Chain {
+    /// Accepts the connections that gateways open to the service's own chain on `lane`. Returns the
+    /// dialler for this node's gateways. The first connection of one of them makes the replicas start.
+    pub fn open_gateway_lane(
+        &self,
+        node: &mut StartContext<'_>,
+        lane: Lane,
+        instances: &InstanceChains,
+    ) -> GatewayDialler {
+        let supervisor = self.supervisor.clone();
+        let own_chain =
+            node.open_lane(lane, move |from, channel| supervisor.accept_gateway(from, channel));
+        let (local, mut connections) = mpsc::unbounded_channel::<(Option<String>, OwnedFd)>();
+        let Self { supervisor: own, named, .. } = self.clone();
+        spawn_essential("local gateways", async move {
+            while let Some((chain, socket)) = connections.recv().await {
+                let found = chain.map_or(Some(own.clone()), |it| named.borrow().get(&it).cloned());
+                if let Some(supervisor) = found {
+                    supervisor.tasks.push(Task::MarkUsed);
+                    supervisor.pass_gateway(Rc::new(socket));
+                }
+            }
+        });
+        let placement = node.placement.clone();
+        GatewayDialler { own_chain, instances: instances.connector(), placement, local }
+    }
+
+    /// Tells the process when it must begin or cease to accept clients.
+    pub(super) fn follow_route(&self) {
+        let supervisor = self.supervisor.clone();
+        let mut route = self.route();
+        spawn_essential("chain route", async move {
+            while route.changed().await.is_ok() {
+                supervisor.send(&NodeMessage::Accept(supervisor.accepts()));
+            }
+        });
+    }
+}

@@ -1,0 +1,159 @@
+//! The chains of a service's named instances. Each has a supervisor on every node, like the service's
+//! own chain, and shares the node's lease. They come and go with their records, so they also share one
+//! lane and one place in the event loop.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | here | the interface for the service |
+//! | `follower` | makes the supervisors follow the records, and runs the planner on voters |
+//! | `lane` | says which chain a connection is for |
+
+mod follower;
+mod lane;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate_chain::{ChainRoute, Cluster, Instance, Instances};
+use quorate_contracts::NodeId;
+use tokio::sync::watch;
+
+use super::{Chain, ChainObserver};
+use crate::budget::{Budgets, InstanceCapacity};
+use crate::cluster::records::{ClusterRecords, MalformedRecord, RecordError, Records};
+use crate::members::{Connector, Lane};
+use crate::service::StartContext;
+use follower::Follower;
+pub(super) use lane::Purpose;
+
+/// What a service decides for its instances' replicas.
+pub trait InstanceService {
+    /// The settings of a shard's process. They are asked for again whenever the instance changes.
+    fn settings(
+        &self,
+        name: &str,
+        instance: &Instance,
+        shard: usize,
+    ) -> Result<ReplicaSettings, MalformedRecord>;
+
+    /// The part of a shard's replica that stays in the node.
+    fn observer(&self, name: &str, instance: &Instance, shard: usize) -> Box<dyn ChainObserver>;
+}
+
+/// The settings of a replica's process.
+pub struct ReplicaSettings {
+    /// See [`super::ChainLimits::memory_bytes`].
+    pub memory_bytes: u64,
+    /// See [`super::ChainLimits::settings`].
+    pub service: Vec<u8>,
+}
+
+/// The instances, as this node knows them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct InstanceState {
+    /// Their records.
+    pub instances: Instances,
+    /// A number that rises when they change.
+    pub version: u64,
+    /// The replicas that can serve this node's clients, by the chain's name.
+    pub routes: BTreeMap<String, ChainRoute>,
+}
+
+/// A handle to the chains of all instances.
+#[derive(Clone)]
+pub struct InstanceChains {
+    chain: Chain,
+    connector: Connector,
+    records: ClusterRecords,
+    budgets: Budgets,
+    state: watch::Sender<Arc<InstanceState>>,
+    /// The nodes that are up, as far as this one knows.
+    reachable: Rc<RefCell<BTreeSet<NodeId>>>,
+}
+
+impl Chain {
+    /// Hosts the replicas of the service's named instances. Their connections use `lane`.
+    pub fn host_instances(
+        &self,
+        node: &mut StartContext<'_>,
+        lane: Lane,
+        service: impl InstanceService + 'static,
+    ) -> InstanceChains {
+        let instances = Instances::read(&node.records.current());
+        self.supervisor.set_shares_ports(!instances.is_empty());
+        let chains = InstanceChains {
+            chain: self.clone(),
+            connector: lane::open(node, lane, self.clone()),
+            records: node.records.clone(),
+            budgets: node.budgets.clone(),
+            state: watch::Sender::new(Arc::new(InstanceState { instances, ..Default::default() })),
+            reachable: Rc::default(),
+        };
+        let follower = Follower::new(node, chains.clone(), lane, Box::new(service));
+        node.groups.add(follower);
+        chains
+    }
+}
+
+impl InstanceChains {
+    /// Follows the instances and their routes.
+    pub fn watch(&self) -> watch::Receiver<Arc<InstanceState>> {
+        self.state.subscribe()
+    }
+
+    /// The instances in the newest records that this node has.
+    pub fn current(&self) -> Instances {
+        Instances::read(&self.records.current())
+    }
+
+    /// The nodes' memory for instances.
+    pub fn room(&self) -> InstanceCapacity {
+        self.room_in(&self.records.current())
+    }
+
+    /// Stores what `edit` makes of the instances, and edits again after a conflict.
+    pub async fn change<T>(
+        &self,
+        edit: impl Fn(&mut Instances, &Cluster<'_>) -> Result<T, String>,
+    ) -> Result<T, RecordError> {
+        let plan = |records: &Records| {
+            let mut instances = Instances::read_all(records)?;
+            let result = self.with_cluster(records, |cluster| edit(&mut instances, cluster));
+            result.map(|result| (instances.edits(records), result)).map_err(RecordError::Refused)
+        };
+        self.records.update(plan).await
+    }
+
+    /// Returns a snapshot of a chain that contains every acknowledged write.
+    pub async fn back_up(&self, chain: &str) -> io::Result<File> {
+        let supervisor = self.chain.named.borrow().get(chain).cloned();
+        let supervisor = supervisor
+            .ok_or_else(|| io::Error::other(format!("this node does not know {chain}")))?;
+        supervisor.snapshot(&Purpose::Backup.connector(&self.connector, chain)).await
+    }
+
+    pub(super) fn connector(&self) -> Connector {
+        self.connector.clone()
+    }
+
+    fn room_in(&self, records: &Records) -> InstanceCapacity {
+        let service = self.chain.supervisor.name.name;
+        self.budgets.capacity_for_instances(records, &self.chain.placement.borrow(), service)
+    }
+
+    fn with_cluster<T>(&self, records: &Records, work: impl FnOnce(&Cluster<'_>) -> T) -> T {
+        let own = &self.chain.supervisor;
+        let placement = self.chain.placement.borrow().clone();
+        work(&Cluster {
+            key: own.name.key(),
+            placement: &placement,
+            views: &own.views.all(),
+            reachable: &self.reachable.borrow(),
+            room: &self.room_in(records).bytes,
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! Stands for a replica among the node's groups. It exchanges notices with the other nodes, lets the
+//! replica follow the placement table, and delays a graceful shutdown until the process has exited.
+//! The decisions are those of `quorate_chain::Placer`.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use quorate_chain::ViewKnowledge;
+use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat};
+use quorate_node::{Event, Hosted};
+use quorate_roster::{Placement, Replicas, TableEdit};
+
+use super::notices::Notices;
+use super::protocol::MemberNotice;
+use super::supervisor::{Supervisor, Task};
+use crate::cluster::membership::MembershipHandle;
+use crate::groups::{Administered, Shared};
+use crate::members::{Link, LinkEvent, PlacementWatch};
+use crate::service::StartContext;
+use crate::status::NodeStatus;
+use crate::threads::tasks::spawn_essential;
+
+pub(super) struct Proxy {
+    supervisor: Rc<Supervisor>,
+    link: Link,
+    placement: PlacementWatch,
+    membership: MembershipHandle,
+    /// Whether an edit of the table is on its way.
+    is_editing: Rc<Cell<bool>>,
+}
+
+impl Proxy {
+    pub(super) fn new(node: &StartContext<'_>, supervisor: Rc<Supervisor>, link: Link) -> Self {
+        let placement = node.placement.clone();
+        let membership = node.membership.clone();
+        Self { supervisor, link, placement, membership, is_editing: Rc::default() }
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.supervisor.lifecycle.borrow().is_stopping()
+    }
+
+    fn run_task(&mut self, now: Time, task: Task, shared: &Shared) {
+        match task {
+            Task::Announce(notice) => self.notices(shared).announce(notice),
+            Task::MarkUsed => {
+                let is_new = self.supervisor.placer.borrow_mut().mark_used(now);
+                if is_new {
+                    self.refresh(now, shared);
+                }
+            }
+            Task::Refresh => self.refresh(now, shared),
+            Task::Link(LinkEvent::Message(from, body)) => match MemberNotice::from_bytes(&body) {
+                Ok(notice) => self.receive(from, notice, shared),
+                Err(_) => self.link.close(from),
+            },
+            Task::Link(_) => {}
+        }
+    }
+
+    fn refresh(&mut self, now: Time, shared: &Shared) {
+        let placement = self.placement.borrow().clone();
+        self.follow_table(now, &placement, shared);
+        if self.is_stopping() {
+            return;
+        }
+        if self.supervisor.placer.borrow().must_ask_for_row(&placement) {
+            self.notices(shared).announce(MemberNotice::Used);
+        }
+        if !self.is_editing.get() {
+            self.plan(now, &placement, shared);
+        }
+    }
+
+    fn follow_table(&self, now: Time, placement: &Placement, shared: &Shared) {
+        let Supervisor { placer, directory, .. } = &*self.supervisor;
+        let view = self.supervisor.view();
+        placer.borrow_mut().follow(now, placement, view.as_ref(), || directory.exists());
+        pass_decisions(&self.supervisor, placement, shared);
+    }
+
+    fn plan(&self, now: Time, placement: &Placement, shared: &Shared) {
+        let Supervisor { name, views, placer, .. } = &*self.supervisor;
+        placer.borrow_mut().set_replace_after(self.supervisor.limits.borrow().replace_after);
+        let view = views.latest(name.name);
+        let views = ViewKnowledge { view: view.as_ref(), is_current: views.is_current() };
+        let connected = || shared.known.heard().into_iter().chain(self.link.peers()).collect();
+        let Some(edit) = placer.borrow_mut().plan(now, placement, views, connected) else { return };
+        let chain = name.name;
+        let membership = self.membership.clone();
+        let is_editing = self.is_editing.clone();
+        is_editing.set(true);
+        spawn_essential("chain placement edit", async move {
+            if membership.edit_table(edit.clone()).await.is_ok()
+                && let TableEdit::PlaceGroup { to, .. } = edit
+                && let Replicas::Chain { length, nodes } = to.replicas
+            {
+                tracing::info!(chain, replicas = length, ?nodes, "placed the chain's replicas");
+            }
+            is_editing.set(false);
+        });
+    }
+
+    fn notices<'a>(&'a self, shared: &'a Shared) -> Notices<'a> {
+        Notices { supervisor: &self.supervisor, group: self.id(), link: &self.link, shared }
+    }
+
+    fn receive(&self, from: NodeId, notice: MemberNotice, shared: &Shared) {
+        self.notices(shared).receive(from, notice, &self.placement.borrow());
+    }
+}
+
+/// Passes what a chain's placer has decided to its process, with the addresses of its peers.
+pub(super) fn pass_decisions(supervisor: &Supervisor, placement: &Placement, shared: &Shared) {
+    let mut members = shared.members.addresses();
+    if let Some(peers) = supervisor.placer.borrow().peers() {
+        let find = |it: &NodeId| Some((*it, members.get(it).or(address(placement, *it))?.clone()));
+        members = peers.iter().filter_map(find).collect();
+    }
+    supervisor.follow(members);
+}
+
+fn address(placement: &Placement, node: NodeId) -> Option<&String> {
+    let of_worker = || placement.table.nodes.get(&node).map(|row| &row.registration.address);
+    placement.roster.members.get(&node).map(|member| &member.address).or_else(of_worker)
+}
+
+impl Hosted<Shared> for Proxy {
+    fn id(&self) -> GroupId {
+        self.supervisor.name.group
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        None
+    }
+
+    fn step(&mut self, now: Time, event: Event, shared: &mut Shared) {
+        match event {
+            Event::Second { .. } => self.refresh(now, shared),
+            Event::Requests => {
+                self.supervisor
+                    .tasks
+                    .take()
+                    .into_iter()
+                    .for_each(|it| self.run_task(now, it, shared));
+            }
+            Event::HandOver => self.supervisor.stop(),
+            _ => {}
+        }
+    }
+
+    fn received(
+        &mut self,
+        _: Time,
+        from: NodeId,
+        body: &Bytes,
+        shared: &mut Shared,
+    ) -> Result<(), Malformed> {
+        self.receive(from, MemberNotice::from_bytes(body)?, shared);
+        Ok(())
+    }
+
+    fn is_busy(&self) -> bool {
+        self.is_stopping() && self.supervisor.has_process()
+    }
+}
+
+impl Administered for Proxy {
+    fn report(&self, status: &mut NodeStatus) {
+        self.supervisor.report(status);
+    }
+}

@@ -1,0 +1,48 @@
+//! Gives a replica's process the cluster's users.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use super::Chain;
+use crate::cluster::users::{User, UserWatch, Users};
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Passes the users to the processes, now and whenever they change.
+pub(super) async fn share(watch: UserWatch, chain: Chain) {
+    loop {
+        let users = watch.current();
+        match write(&users).map(Rc::new) {
+            Ok(file) => chain.for_each(|supervisor| supervisor.pass_users(file.clone())),
+            Err(error) => {
+                tracing::error!(%error, "cannot pass the users to the replica's process");
+                tokio::time::sleep(RETRY_DELAY).await;
+                continue;
+            }
+        }
+        watch.wait_for(|now| !Arc::ptr_eq(now, &users)).await;
+    }
+}
+
+fn write(users: &Users) -> io::Result<OwnedFd> {
+    let mut file = File::from(memfd_create("users", MemfdFlags::CLOEXEC)?);
+    file.write_all(&serde_json::to_vec(&users.iter().map(|it| &**it).collect::<Vec<_>>())?)?;
+    Ok(file.into())
+}
+
+/// Reads what the node has passed. If that fails, there are no users.
+pub(super) fn read(file: Option<OwnedFd>) -> Users {
+    let read = |file: OwnedFd| -> io::Result<Vec<User>> {
+        let text = std::fs::read(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+        Ok(serde_json::from_slice(&text)?)
+    };
+    let users = file.ok_or_else(|| io::Error::other("no descriptor is free")).and_then(read);
+    let users = users.inspect_err(|error| tracing::error!(%error, "cannot read the users"));
+    users.unwrap_or_default().into_iter().collect()
+}

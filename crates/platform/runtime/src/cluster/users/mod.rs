@@ -1,0 +1,240 @@
+//! The cluster's users, as every service sees them. They are stored among the cluster's records.
+
+mod audit;
+mod lobby;
+mod refusals;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+pub use audit::{AUDIT_PAGE, Audit, AuditEntry, AuditLine, AuditSearch};
+pub use lobby::{Eviction, Lobby, Seat};
+pub use quorate_roster::users::*;
+pub use refusals::{Refusal, Refusals};
+
+use crate::cluster::records::{ClusterRecords, Issued, RecordEdit, Records, Section};
+use crate::config::NodeConfig;
+pub use crate::config::credential_file::{CredentialFile, listed_user, parse_credentials};
+use crate::os::log_rate_limit::LogRateLimit;
+use crate::threads::sync::lock;
+
+/// The current users. It works on every thread, and also without a quorum.
+#[derive(Clone)]
+pub struct UserWatch {
+    records: ClusterRecords,
+    is_enforced: bool,
+    /// The users, and the version of the section that they were read from.
+    parsed: Arc<Mutex<(u64, Arc<Users>)>>,
+    audit: Audit,
+    refusals: Refusals,
+    strangers: Arc<Mutex<LogRateLimit<()>>>,
+    files: Arc<Mutex<Vec<Arc<CredentialFile>>>>,
+}
+
+/// How a connection has been admitted.
+pub enum Entry {
+    /// By a user's certificate.
+    User(Login),
+    /// It may do nothing but log in.
+    Anonymous(Seat, Eviction),
+}
+
+impl UserWatch {
+    /// Follows the users among these records.
+    pub fn new(config: &NodeConfig, records: ClusterRecords) -> Self {
+        let audit = Audit::new(config.managed.then_some(&config.data_dir));
+        Self {
+            records,
+            is_enforced: config.managed,
+            parsed: Arc::default(),
+            audit,
+            refusals: Refusals::default(),
+            strangers: Arc::default(),
+            files: Arc::default(),
+        }
+    }
+
+    /// Whether clients must be users. That is so in a cluster that `quorate init` has made.
+    pub fn is_enforced(&self) -> bool {
+        self.is_enforced
+    }
+
+    /// This node's audit log.
+    pub fn audit(&self) -> &Audit {
+        &self.audit
+    }
+
+    /// What this node has lately refused its users.
+    pub fn refusals(&self) -> &Refusals {
+        &self.refusals
+    }
+
+    /// Notes a file whose credentials a port accepts beside those of the users.
+    pub fn note_file(&self, file: Arc<CredentialFile>) {
+        lock(&self.files).push(file);
+    }
+
+    /// Describes the credentials that this node's files have for a name. They do not follow the
+    /// user of that name.
+    pub fn file_credentials(&self, name: &str) -> Vec<String> {
+        lock(&self.files).iter().filter_map(|file| file.describe(name)).collect()
+    }
+
+    /// The users as far as this node knows them.
+    pub fn current(&self) -> Arc<Users> {
+        let mut parsed = lock(&self.parsed);
+        let records = self.records.current();
+        let version = records.section_version(Section::USERS);
+        if parsed.0 != version {
+            *parsed = (version, Arc::new(read_users(&records)));
+        }
+        parsed.1.clone()
+    }
+
+    /// Admits a connection by its certificate in DER, if that is a user's with this grant. One without
+    /// a certificate waits in the lobby, which a port has only with TLS. A refusal is logged, because
+    /// the client only sees its connection close.
+    pub fn admit(
+        &self,
+        der: Option<&[u8]>,
+        grant: &str,
+        peer: SocketAddr,
+        lobby: Option<&Lobby>,
+    ) -> Option<Entry> {
+        if let (None, Some(lobby)) = (der, lobby) {
+            let (seat, eviction) = lobby.enter();
+            return Some(Entry::Anonymous(seat, eviction));
+        }
+        let login = der.and_then(|der| self.current().by_certificate(der));
+        self.admit_login(login, grant, peer).map(Entry::User)
+    }
+
+    /// Admits a client that has shown a credential, if that is valid and its user has this grant.
+    pub fn admit_login(
+        &self,
+        login: Option<Login>,
+        grant: &str,
+        peer: SocketAddr,
+    ) -> Option<Login> {
+        let Some(login) = login else {
+            if let Some(more) = lock(&self.strangers).admit(Instant::now(), peer.ip(), ()) {
+                let cause = format!("`{grant}` needs the current certificate or token of a user");
+                tracing::warn!(%peer, more = std::num::NonZero::new(more), "refused a client: {cause}");
+            }
+            return None;
+        };
+        if !login.user.may_enter(grant) {
+            self.refusals.record(&login.user.name, grant, "log in", grant.into());
+            return None;
+        }
+        Some(login)
+    }
+
+    /// Waits until the users satisfy a condition.
+    pub async fn wait_for(&self, is_met: impl Fn(&Arc<Users>) -> bool) {
+        let mut changes = self.records.watch();
+        while !is_met(&self.current()) {
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Completes when a login's credential has ceased to be valid, or one of these grants has
+    /// changed. A connection that has checked its client only once must end then.
+    pub async fn revoked(&self, login: &Login, grants: &[&str]) {
+        self.wait_for(|users| !users.upholds(login, grants)).await;
+    }
+}
+
+/// Reads all users. One whose record cannot be read has no access.
+pub fn read_users(records: &Records) -> Users {
+    let read = |(name, record): (&str, &crate::cluster::records::Record)| {
+        let user = serde_json::from_slice(&record.value).ok();
+        user.or_else(|| {
+            tracing::error!(name, "cannot read the record of a user, who is therefore refused");
+            None
+        })
+    };
+    records.list(Section::USERS).filter_map(read).collect()
+}
+
+/// The edit that stores a user.
+pub fn put_user(records: &Records, user: &User) -> RecordEdit {
+    records.put(Section::USERS, &user.name, serde_json::json!(user).to_string())
+}
+
+/// The secrets of a new credential. Only its user gets them, and only once.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[expect(missing_docs, reason = "`Credential` and `Issued` describe them")]
+pub struct Secrets {
+    pub id: String,
+    pub token: String,
+    pub access_key: String,
+    pub secret_key: String,
+    pub certificate: String,
+    pub key: String,
+    pub ca: String,
+    pub expires_unix_s: u64,
+}
+
+impl Secrets {
+    /// Completes a certificate with random secrets. Also returns what the user's record keeps.
+    pub fn generate(issued: Issued) -> std::io::Result<(Self, Credential)> {
+        let Issued { certificate, key, ca, fingerprint, issuer, expires_unix_s } = issued;
+        let Credential { id, access_key, secret_key, .. } = new_access_key()?;
+        let token = random_hex(32)?;
+        let credential = Credential {
+            id: id.clone(),
+            token_sha256: digest(token.as_bytes()),
+            certificate_sha256: fingerprint,
+            issuer,
+            expires_unix_s,
+            access_key: access_key.clone(),
+            secret_key: secret_key.clone(),
+            other_certificates: Vec::new(),
+            is_unconfirmed: false,
+        };
+        Ok((
+            Self { id, token, access_key, secret_key, certificate, key, ca, expires_unix_s },
+            credential,
+        ))
+    }
+}
+
+/// Makes a credential that has only an access key.
+pub fn new_access_key() -> std::io::Result<Credential> {
+    let access_key = format!("QK{}", random_hex(9)?.to_uppercase());
+    Ok(Credential {
+        id: random_hex(8)?,
+        access_key,
+        secret_key: random_hex(20)?,
+        ..Credential::default()
+    })
+}
+
+fn random_hex(bytes: usize) -> std::io::Result<String> {
+    let mut random = vec![0; bytes];
+    getrandom::fill(&mut random).map_err(std::io::Error::other)?;
+    Ok(quorate_contracts::hex(&random))
+}
+
+/// Makes a user without grants, with a number that none of `others` has. The number is large, so
+/// that what it marks differs from the small ids that people choose.
+pub fn new_user(name: &str, credential: Credential, others: &Users) -> std::io::Result<User> {
+    loop {
+        let number = (crate::os::random_u64()? >> 34) as u32 | 1 << 30;
+        if others.iter().all(|other| other.number != number) {
+            let grants = Default::default();
+            let credentials = vec![credential];
+            return Ok(User {
+                name: name.into(),
+                number,
+                grants,
+                credentials,
+                access_keys: Vec::new(),
+            });
+        }
+    }
+}

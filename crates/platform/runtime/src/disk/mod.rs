@@ -1,0 +1,445 @@
+//! Runs file I/O on two threads. One serves the log, and the other does background work such as
+//! writing snapshots and creating or deleting segments. Operations on the same file run in order.
+//! Dropping the disk handle blocks until all submitted operations have finished.
+
+mod appending;
+mod data_dir;
+mod member_state;
+
+use std::collections::HashMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+pub use quorate_bulk::open_pinned;
+use quorate_bulk::{free_deleted, shrink};
+use quorate_contracts::Histogram;
+use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use rustix::io::Errno;
+
+use crate::threads::supervision::spawn_essential_thread;
+use crate::threads::sync::lock;
+use appending::Appender;
+
+pub use data_dir::Generation;
+pub use data_dir::{
+    DataDir, DataDirError, LockError, absolute, lock_file, write_atomically, write_privately,
+};
+pub use member_state::MemberState;
+pub use quorate_storage::is_shortage;
+
+/// A disk that is backed by a directory in the real file system.
+#[derive(Debug)]
+pub struct RealDisk {
+    directory: PathBuf,
+    log: Lane,
+    background: Lane,
+    gauge: DiskGauge,
+}
+
+/// The physical sector of current disks: the unit in which they lose data.
+pub(crate) const SECTOR_BYTES: u64 = 4 << 10;
+/// How long a thread waits before it repeats an operation after a shortage.
+const SHORTAGE_DELAY: Duration = Duration::from_millis(10);
+const READ_ATTEMPTS: usize = 3;
+/// The number of open files at which a thread closes those that it can open again.
+const OPEN_FILES_MAX: usize = 6;
+
+type Submitted = (Ticket, Operation);
+
+/// A worker thread, which runs until its queue is closed.
+#[derive(Debug)]
+struct Lane {
+    submit: Option<Sender<Submitted>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Drop for Lane {
+    fn drop(&mut self) {
+        self.submit = None;
+        if let Some(thread) = self.thread.take() {
+            // Ignore the result, because the thread has exited even if it panicked.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Statistics of a disk.
+#[derive(Clone, Debug, Default)]
+pub struct DiskGauge {
+    directory: PathBuf,
+    syncs: Arc<Mutex<Histogram>>,
+    /// When the running append to the log began.
+    busy_since: Arc<Mutex<Option<Instant>>>,
+}
+
+/// The number and total size of the files of one kind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Files {
+    /// The number of files.
+    pub count: usize,
+    /// Their total size.
+    pub bytes: u64,
+}
+
+impl DiskGauge {
+    /// The histogram of data sync latencies.
+    pub fn syncs(&self) -> Histogram {
+        *lock(&self.syncs)
+    }
+
+    /// For how long the running append to the log has taken. One that hangs is in no histogram.
+    pub fn busy_for(&self) -> Duration {
+        lock(&self.busy_since).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Counts the readable files with this suffix.
+    pub fn files(&self, end: &str) -> Files {
+        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        let ours = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(end));
+        ours.filter_map(|entry| entry.metadata().ok()).fold(Files::default(), |sum, file| Files {
+            count: sum.count + 1,
+            bytes: sum.bytes + file.len(),
+        })
+    }
+}
+
+impl RealDisk {
+    /// Creates a disk that keeps its files in `directory`. `completed` is called on the disk's
+    /// threads.
+    pub fn new(
+        directory: &Path,
+        completed: impl Fn(Completion) + Clone + Send + 'static,
+    ) -> io::Result<Self> {
+        Self::delayed(directory, None, completed)
+    }
+
+    /// Like [`new`](Self::new), but can simulate a slow disk. If `delay` is set, each sync is
+    /// delayed by the number of milliseconds stored in that file.
+    pub fn delayed(
+        directory: &Path,
+        delay: Option<&Path>,
+        completed: impl Fn(Completion) + Clone + Send + 'static,
+    ) -> io::Result<Self> {
+        let gauge = DiskGauge { directory: directory.to_path_buf(), ..DiskGauge::default() };
+        let spawn = |name: &'static str, background: Option<Sender<Submitted>>| {
+            let (submit, submitted) = channel();
+            let mut worker = Worker {
+                directory: directory.to_path_buf(),
+                open: HashMap::new(),
+                gauge: gauge.clone(),
+                delay: delay.map(Path::to_path_buf),
+                background,
+                appender: None,
+            };
+            let completed = completed.clone();
+            let thread = spawn_essential_thread(name, move || worker.run(&submitted, &completed))?;
+            Ok::<_, io::Error>(Lane { submit: Some(submit), thread: Some(thread) })
+        };
+        let background = spawn("beside the log", None)?;
+        let log = spawn("log", background.submit.clone())?;
+        Ok(Self { directory: directory.to_path_buf(), log, background, gauge })
+    }
+
+    /// The disk's statistics.
+    pub fn gauge(&self) -> DiskGauge {
+        self.gauge.clone()
+    }
+}
+
+impl Disk for RealDisk {
+    fn list(&self) -> io::Result<Vec<FileInfo>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            if let (Ok(name), true) =
+                (entry.file_name().into_string(), entry.file_type()?.is_file())
+            {
+                files.push(FileInfo { name, bytes: entry.metadata()?.len() });
+            }
+        }
+        Ok(files)
+    }
+
+    fn sync_existing(&self, name: &str) -> io::Result<()> {
+        File::open(&self.directory)?.sync_all()?;
+        let file = File::open(self.directory.join(name))?;
+        file.sync_data()?;
+        // After a failed sync, the kernel keeps the unwritten pages and marks them clean. Drop the
+        // cache to read what is really on disk. This is best effort, because the kernel may
+        // silently ignore the request.
+        let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        Ok(())
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let found = rustix::fs::statvfs(&self.directory)?;
+        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+    }
+
+    fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        read(&File::open(self.directory.join(name))?, offset, length)
+    }
+
+    fn open_at(&self, name: &str, offset: u64) -> io::Result<Box<dyn Read + Send>> {
+        let mut file = open_pinned(&self.directory.join(name))?;
+        file.seek(SeekFrom::Start(offset))?;
+        Ok(Box::new(BufReader::new(file)))
+    }
+
+    fn submit(&mut self, ticket: Ticket, operation: Operation) {
+        let lane = if operation.is_background() { &self.background } else { &self.log };
+        if let Some(submit) = &lane.submit {
+            // Sending cannot fail, because the thread exits only after this sender is dropped.
+            let _ = submit.send((ticket, operation));
+        }
+    }
+}
+
+fn read(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let left = file.metadata()?.len().saturating_sub(offset);
+    let length = length.min(usize::try_from(left).unwrap_or(usize::MAX));
+    let mut bytes = vec![0; length];
+    repeat_read(|| file.read_exact_at(&mut bytes, offset))?;
+    Ok(bytes)
+}
+
+/// A read of the log that fails stops the node. Unlike a sync, it can safely be tried again.
+fn repeat_read(mut read: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    for _ in 1..READ_ATTEMPTS {
+        let Err(error) = read() else { return Ok(()) };
+        tracing::warn!(%error, "a read has failed, and is tried again; check the disk");
+    }
+    read()
+}
+
+/// The state of one I/O thread, including its open files.
+struct Worker {
+    directory: PathBuf,
+    open: HashMap<String, File>,
+    gauge: DiskGauge,
+    /// See `RealDisk::delayed`.
+    delay: Option<PathBuf>,
+    /// The background worker that frees disk space on behalf of this worker.
+    background: Option<Sender<Submitted>>,
+    appender: Option<Appender>,
+}
+
+impl Worker {
+    fn run(&mut self, operations: &Receiver<Submitted>, completed: &impl Fn(Completion)) {
+        while let Ok((ticket, operation)) = operations.recv() {
+            if let Some(background) = self.background.as_ref().filter(|_| operation.frees_space()) {
+                // A deleted file's space is freed when its last handle is closed. Close our handle
+                // first, so that the background thread does that work.
+                self.open.remove(operation.file());
+                let _ = background.send((ticket, operation)); // cannot fail; see `submit`
+                continue;
+            }
+            let is_log_append = operation.is_log_append();
+            if is_log_append {
+                *lock(&self.gauge.busy_since) = Some(Instant::now());
+            }
+            let result = self.execute_with_retries(&operation);
+            if is_log_append {
+                *lock(&self.gauge.busy_since) = None;
+            }
+            completed(Completion { ticket, result });
+        }
+    }
+
+    /// Repeats an operation for as long as descriptors or memory are short.
+    fn execute_with_retries(&mut self, operation: &Operation) -> io::Result<Bytes> {
+        let mut is_first = true;
+        loop {
+            match self.execute(operation) {
+                Err(error) if is_shortage(&error) && is_first => {
+                    tracing::warn!(%error, file = operation.file(), "the log is short of descriptors or memory, and tries again; raise the node's limits");
+                    self.close_files();
+                }
+                Err(error) if is_shortage(&error) => thread::sleep(SHORTAGE_DELAY),
+                result => return result,
+            }
+            is_first = false;
+        }
+    }
+
+    /// Closes all files but unfinished snapshots, which may have writes that are not synced.
+    fn close_files(&mut self) {
+        self.open.retain(|name, _| name.ends_with(".unfinished"));
+    }
+
+    /// Runs an operation. It can be repeated after a shortage.
+    fn execute(&mut self, operation: &Operation) -> io::Result<Bytes> {
+        let is_log_append = operation.is_log_append();
+        match *operation {
+            Operation::Create { ref name, bytes } => {
+                self.open.remove(name);
+                self.create(name, bytes)?;
+            }
+            Operation::Write { ref name, offset, ref data, sync } => {
+                self.file(name)?;
+                let file = &self.open[name];
+                if is_log_append {
+                    let known = self.appender.take().filter(|it| it.name == *name);
+                    let appender = known.map_or_else(|| Appender::new(name, file), Ok)?;
+                    self.appender.insert(appender).append(file, offset, data)?;
+                } else {
+                    file.write_all_at(data, offset)?;
+                }
+                if sync {
+                    let began = Instant::now();
+                    file.sync_data().map_err(never_repeated)?;
+                    self.delay();
+                    let took = began.elapsed();
+                    lock(&self.gauge.syncs).add(took);
+                }
+            }
+            Operation::Read { ref name, offset, length } => {
+                return read(self.file(name)?, offset, length).map(Bytes::from);
+            }
+            Operation::Rename { ref from, ref to } => {
+                self.open.remove(from);
+                self.open.remove(to);
+                // Open the directory first, because the rename cannot be repeated.
+                let directory = File::open(&self.directory)?;
+                fs::rename(self.directory.join(from), self.directory.join(to))?;
+                directory.sync_all().map_err(never_repeated)?;
+            }
+            Operation::Trim { ref name, bytes } => {
+                // Ignore errors, because shrinking is optional and can fail on a full disk.
+                let _ = shrink(self.file(name)?, bytes);
+                self.open.remove(name);
+            }
+            Operation::Remove { ref name } => {
+                // Remove the file even if it cannot be opened.
+                _ = self.file(name);
+                let file = self.open.remove(name);
+                fs::remove_file(self.directory.join(name)).or_else(ignore_missing)?;
+                file.into_iter().for_each(free_deleted);
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    fn delay(&self) {
+        let Some(file) = &self.delay else { return };
+        let text = fs::read_to_string(file).unwrap_or_default();
+        thread::sleep(Duration::from_millis(text.trim().parse().unwrap_or(0)));
+    }
+
+    /// Creates a file and preallocates its space. If the disk is full, this call fails without
+    /// leaving a usable file behind. The file size is synced too, so that later data syncs do not
+    /// have to update it.
+    fn create(&self, name: &str, bytes: u64) -> io::Result<()> {
+        let path = self.directory.join(name);
+        let reserved = reserve(&path, bytes);
+        match &reserved {
+            // The file may have space that could not be allocated again.
+            Err(error) if is_shortage(error) => {}
+            Err(_) => fs::remove_file(&path).or_else(ignore_missing)?,
+            Ok(()) if bytes > 0 => {
+                File::open(&self.directory)?.sync_all().map_err(never_repeated)?
+            }
+            Ok(()) => {}
+        }
+        reserved
+    }
+
+    fn file(&mut self, name: &str) -> io::Result<&File> {
+        if !self.open.contains_key(name) {
+            if self.open.len() >= OPEN_FILES_MAX {
+                self.close_files();
+            }
+            // The name may belong to another file than before.
+            self.appender.take_if(|it| it.name == name);
+            let path = self.directory.join(name);
+            let file = OpenOptions::new().read(true).write(true).open(path)?;
+            self.open.insert(name.to_string(), file);
+        }
+        Ok(&self.open[name])
+    }
+}
+
+/// Keeps the error of a sync from counting as a shortage. The kernel may have dropped the data, so
+/// a second sync could succeed without writing it.
+fn never_repeated(error: io::Error) -> io::Error {
+    if is_shortage(&error) { io::Error::other(error) } else { error }
+}
+
+/// Grows a file to the given size. Any space that the file already has is kept, because it might be
+/// impossible to allocate it again on a full disk. The file reaches its full size only when it is
+/// ready for use.
+fn reserve(path: &Path, bytes: u64) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).create(true).truncate(bytes == 0).open(path)?;
+    if bytes > 0 {
+        match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes) {
+            // Fall back to writing zeros if the file system cannot preallocate.
+            Err(Errno::OPNOTSUPP) => write_zeros(&file, bytes)?,
+            result => result?,
+        }
+        file.set_len(bytes)?;
+        file.sync_all().map_err(never_repeated)?;
+    }
+    Ok(())
+}
+
+/// Appends zeros until the file has the given size.
+fn write_zeros(mut file: &File, bytes: u64) -> io::Result<()> {
+    let there = file.seek(SeekFrom::End(0))?;
+    io::copy(&mut io::repeat(0).take(bytes.saturating_sub(there)), &mut file)?;
+    Ok(())
+}
+
+/// Creates an unlinked temporary file in the log directory. If the process dies before unlinking
+/// the file, the node recognizes it by its suffix and removes it at the next startup.
+pub fn create_unlinked(log: &Path) -> io::Result<File> {
+    static NUMBER: AtomicU64 = AtomicU64::new(0);
+    let name = format!("scratch-{}.unfinished", NUMBER.fetch_add(1, Ordering::Relaxed));
+    let path = log.join(name);
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+    std::fs::remove_file(path)?;
+    Ok(file)
+}
+
+fn ignore_missing(error: io::Error) -> io::Result<()> {
+    if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When a replica rejoins a chain, it may receive a snapshot that has the same file name as its
+    /// current snapshot.
+    #[test]
+    fn a_replaced_file_is_opened_again() {
+        let directory = std::env::temp_dir().join(format!("quorate-rename-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let (open, gauge, delay, background, appender) = Default::default();
+        let mut worker =
+            Worker { directory: directory.clone(), open, gauge, delay, background, appender };
+        for content in ["old", "new"] {
+            fs::write(directory.join("a"), content).unwrap();
+            worker.execute(&Operation::Rename { from: "a".into(), to: "b".into() }).unwrap();
+            let read = worker.execute(&Operation::Read { name: "b".into(), offset: 0, length: 3 });
+            assert_eq!(read.unwrap(), content);
+        }
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_read_fails_only_if_every_attempt_does() {
+        for (failures, is_read) in [(0, true), (2, true), (3, false)] {
+            let mut results = (0..failures).map(|_| Err(io::Error::other("bad sector")));
+            assert_eq!(repeat_read(|| results.next().unwrap_or(Ok(()))).is_ok(), is_read);
+        }
+    }
+}

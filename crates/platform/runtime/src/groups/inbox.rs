@@ -1,0 +1,101 @@
+//! The commands that tasks on the control thread give to the Raft groups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_contracts::{EntryId, Export, GroupId, NodeId};
+use quorate_raft::{Skips, TransferOutcome};
+use quorate_roster::{Convergence, InitialMembers, Roster, RosterVersion, Table};
+use tokio::sync::oneshot;
+
+use super::peers::Progress;
+use crate::catalog::query::{PendingQuery, Query};
+use crate::status::NodeStatus;
+use crate::threads::event_loop::{Queue, RequestQueue};
+
+/// An input for the event loop.
+#[expect(missing_docs, reason = "the variants explain their fields")]
+pub enum Incoming {
+    /// Client requests are waiting in the group's [`RequestQueue`].
+    Requests(GroupId),
+    /// A dashboard query about a group's state.
+    Query(GroupId, PendingQuery),
+    /// Take a snapshot of a group, and reply with the id of the last entry that it covers.
+    TakeSnapshot(GroupId, oneshot::Sender<EntryId>),
+    /// Start streaming a snapshot file of a group, if its state machine needs no file for that.
+    Export(GroupId, oneshot::Sender<Option<Export>>),
+    /// Transfer a group's leadership.
+    Lead { group: GroupId, to: NodeId, answer: oneshot::Sender<TransferOutcome> },
+    /// The member list has changed.
+    Roster(Roster),
+    /// The system group has confirmed that this member list is the newest.
+    Confirmed(Roster),
+    /// The placement table has changed.
+    Table(Arc<Table>),
+    /// Groups that were added by an upgrade have started.
+    AddedGroups(InitialMembers),
+    /// Wait until the groups reach a given stage of a membership change or the timeout expires,
+    /// then report their progress.
+    Progress {
+        version: Option<RosterVersion>,
+        stage: Convergence,
+        timeout: Duration,
+        answer: oneshot::Sender<Progress>,
+    },
+    /// Report the roster's version, and whether this node has seen every group commit it.
+    IsThrough(oneshot::Sender<(RosterVersion, bool)>),
+    /// The cluster has reached this level.
+    Level(u32),
+    /// The level allows the log to write a mark with every batch.
+    MarkEveryBatch,
+    /// Compare the groups' digests at this interval from now on.
+    CompareDigests(Duration),
+    /// Every member understands the reports of failed and stalled replicas.
+    ReportFailures,
+    /// These are all the skips of a group. They are stored on this node.
+    Skip(GroupId, Skips),
+    /// Report this node's status.
+    Status(oneshot::Sender<NodeStatus>),
+}
+
+/// The control thread's queue of commands.
+pub type Inbox = Queue<Incoming>;
+
+impl Inbox {
+    /// Creates the queue of client requests for a group that stays on the control thread.
+    pub fn requests<R>(&self, group: GroupId) -> RequestQueue<R> {
+        let inbox = self.clone();
+        RequestQueue::new(move || inbox.push(Incoming::Requests(group)))
+    }
+
+    /// Returns this node's status, or `None` if the node is shutting down.
+    pub async fn status(&self) -> Option<NodeStatus> {
+        let (answer, status) = oneshot::channel();
+        self.push(Incoming::Status(answer));
+        status.await.ok()
+    }
+
+    /// Queries a group's state. Returns `None` if the item does not exist.
+    pub async fn query(&self, group: GroupId, query: Query) -> Option<serde_json::Value> {
+        let (pending, answer) = PendingQuery::at(query);
+        self.push(Incoming::Query(group, pending));
+        answer.await.ok()
+    }
+
+    /// See [`Incoming::Export`]. Fails during an outage.
+    pub async fn export(
+        &self,
+        group: GroupId,
+    ) -> Result<Option<Export>, oneshot::error::RecvError> {
+        let (answer, export) = oneshot::channel();
+        self.push(Incoming::Export(group, answer));
+        export.await
+    }
+
+    /// Takes a snapshot of a group, and returns the last entry that it covers.
+    pub async fn take_snapshot(&self, group: GroupId) -> Option<EntryId> {
+        let (answer, taken) = oneshot::channel();
+        self.push(Incoming::TakeSnapshot(group, answer));
+        taken.await.ok()
+    }
+}

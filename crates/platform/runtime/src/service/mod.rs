@@ -1,0 +1,134 @@
+//! The interface between a node and its services.
+
+mod context;
+mod traits;
+
+use std::fs::File;
+use std::io;
+use std::rc::Rc;
+
+use quorate_chain::Instances;
+use quorate_contracts::NodeId;
+
+use crate::catalog::edits::{Author, EditError, EditResult};
+use crate::error::ServeError;
+use crate::status::{Metrics, NodeStatus, ViewStatus};
+
+pub use crate::threads::tasks::LocalFuture;
+pub use context::{OpenContext, Start, StartContext};
+pub use quorate_roster::Departure;
+pub use traits::{Figure, Holding, NodeService, Running};
+
+/// The services that have started.
+#[derive(Clone)]
+pub struct Services {
+    running: Rc<[Box<dyn Running>]>,
+    names: Rc<[&'static str]>,
+    /// The handles that the services offer, by type.
+    pub exports: hyper::http::Extensions,
+}
+
+impl Services {
+    /// Starts the services whose ports are open.
+    pub fn start(
+        opened: Vec<(&'static str, Start)>,
+        node: &mut StartContext<'_>,
+    ) -> Result<Self, ServeError> {
+        let start = |(service, start): (_, Start)| {
+            node.groups.service = service;
+            start(node)
+        };
+        let names = opened.iter().map(|(name, _)| *name).collect();
+        let running = opened.into_iter().map(start).collect::<Result<_, _>>()?;
+        Ok(Self { running, names, exports: node.exports.clone() })
+    }
+
+    /// The service with this name, unless it is off.
+    pub fn get(&self, name: &str) -> Option<&dyn Running> {
+        self.names.iter().position(|it| *it == name).map(|at| &*self.running[at])
+    }
+
+    /// Stops accepting clients, and waits until all requests accepted by other threads have reached
+    /// the groups' threads.
+    pub async fn close(&self) {
+        self.running.iter().for_each(|service| service.close());
+        for service in &*self.running {
+            service.quiesce().await;
+        }
+    }
+
+    /// Waits briefly for the last replies to be sent.
+    pub async fn flush(&self) {
+        for service in &*self.running {
+            service.flush().await;
+        }
+    }
+
+    /// Takes snapshots of the state that services keep outside their Raft groups. The snapshots are
+    /// ordered by service, starting with the service that was added to Quorate most recently.
+    pub async fn back_up(&self, status: &NodeStatus) -> io::Result<Vec<File>> {
+        let mut files = Vec::new();
+        for service in self.running.iter().rev() {
+            files.extend(service.back_up(status).await?);
+        }
+        let is_own = |view: &&ViewStatus| Instances::parse_chain(&view.name).is_none();
+        if files.len() < status.views.iter().filter(is_own).count() {
+            return Err(io::Error::other(
+                "a service of the cluster is off on this node; ask another node",
+            ));
+        }
+        Ok(files)
+    }
+
+    /// Returns what the services have yet to move off a node.
+    pub async fn holdings(&self, node: NodeId) -> Vec<Holding> {
+        let mut holdings = Vec::new();
+        for service in &*self.running {
+            holdings.extend(service.holdings(node).await);
+        }
+        holdings
+    }
+
+    /// Returns the first answer to [`Running::loss_by`].
+    pub async fn loss_by(&self, departure: &Departure) -> Option<&'static str> {
+        for service in &*self.running {
+            if let Some(loss) = service.loss_by(departure).await {
+                return Some(loss);
+            }
+        }
+        None
+    }
+
+    /// Creates what a user needs to use the granted services.
+    pub async fn prepare_for(&self, user: &crate::cluster::users::User) -> io::Result<()> {
+        for service in &*self.running {
+            service.prepare_for(user).await?;
+        }
+        Ok(())
+    }
+
+    /// Renders the metrics of the services and of the node.
+    pub async fn metrics(&self, status: &NodeStatus) -> String {
+        let mut metrics = Metrics::default();
+        for service in &*self.running {
+            service.add_metrics(status, &mut metrics).await;
+        }
+        metrics.add_node(status);
+        metrics.to_string()
+    }
+
+    /// The figures of all services.
+    pub fn figures(&self, status: &NodeStatus) -> Vec<Figure> {
+        self.running.iter().flat_map(|service| service.figures(status)).collect()
+    }
+
+    /// Applies an edit from the dashboard.
+    pub async fn edit(&self, edit: &serde_json::Value, author: &Author) -> EditResult {
+        let act = edit["act"].as_str().unwrap_or_default();
+        let thing = act.rsplit_once('_').map_or("", |(_, thing)| thing);
+        match self.running.iter().find_map(|service| service.edit(thing, edit, author)) {
+            Some(made) => made.await,
+            None => Err(EditError::Malformed(format!("no service knows the act `{act}`"))),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Gives one store its pages, and counts those that it changes.
+
+use std::sync::Arc;
+
+use crate::pages::page::{Address, Link, Page};
+use crate::pages::segments::Segments;
+use crate::pages::{Options, Pool, ReadError};
+
+#[derive(Clone, Default)]
+pub(crate) struct Pager {
+    /// Without a pool, all pages stay dirty.
+    pub(crate) pool: Option<Arc<Pool>>,
+    pub(crate) segments: Segments,
+    pub(crate) dirty_bytes: usize,
+    /// The number of stored pages that have become garbage, and that cleaning has yet to make up for.
+    pub(crate) released: usize,
+    /// Whether pages that are read stay out of the cache.
+    pub(crate) bypasses_cache: bool,
+}
+
+pub(crate) fn or_panic<T>(result: Result<T, ReadError>) -> T {
+    result.unwrap_or_else(|error| panic!("{error}"))
+}
+
+impl Pager {
+    pub(crate) fn page_bytes(&self) -> usize {
+        self.pool.as_ref().map_or(Options::default(), |pool| pool.options).page_bytes
+    }
+
+    pub(crate) fn pool(&self) -> &Arc<Pool> {
+        self.pool.as_ref().expect("only a store with a pool has stored pages")
+    }
+
+    pub(crate) fn page(&self, link: &Link) -> Result<Arc<Page>, ReadError> {
+        match link {
+            Link::Dirty(page) => Ok(page.clone()),
+            Link::Stored(at) => self.pool().cached(*at).map_or_else(|| self.load(*at), Ok),
+        }
+    }
+
+    fn load(&self, address: Address) -> Result<Arc<Page>, ReadError> {
+        let page = self.pool().read(address)?;
+        if !self.bypasses_cache {
+            self.pool().cache([(address, page.clone())], self.dirty_bytes);
+        }
+        Ok(page)
+    }
+
+    /// Makes a page dirty, and changes it. It is copied first if another store shares it.
+    pub(crate) fn change<T>(
+        &mut self,
+        link: &mut Link,
+        change: impl FnOnce(&mut Self, &mut Page) -> T,
+    ) -> T {
+        if let Link::Stored(address) = *link {
+            let page = self.release(address);
+            *link = self.add(page);
+        }
+        let Link::Dirty(page) = link else { unreachable!("the page was made dirty") };
+        let page = Arc::make_mut(page);
+        self.dirty_bytes -= page.memory_bytes();
+        let result = change(self, page);
+        self.dirty_bytes += page.memory_bytes();
+        result
+    }
+
+    /// Counts a page that joins a tree.
+    pub(crate) fn add(&mut self, page: Arc<Page>) -> Link {
+        self.dirty_bytes += page.memory_bytes();
+        self.trim_cache();
+        Link::Dirty(page)
+    }
+
+    /// Returns a page that leaves its tree.
+    pub(crate) fn take(&mut self, link: Link) -> Arc<Page> {
+        match link {
+            Link::Stored(address) => self.release(address),
+            Link::Dirty(page) => {
+                self.dirty_bytes -= page.memory_bytes();
+                page
+            }
+        }
+    }
+
+    pub(crate) fn trim_cache(&self) {
+        self.pool.iter().for_each(|pool| pool.cache([], self.dirty_bytes));
+    }
+
+    fn release(&mut self, address: Address) -> Arc<Page> {
+        let pool = self.pool();
+        let page = pool.take_cached(address).unwrap_or_else(|| or_panic(pool.read(address)));
+        self.segments.release(address);
+        self.released += 1;
+        page
+    }
+}
