@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_cli::process::kernel_pid;
+use quorate_contracts::Feature;
 use quorate_management::roles::RestartCheck;
-use quorate_runtime::cluster::level::{CONTROLLER, USERS_AND_OBJECTS};
 use quorate_runtime::threads::supervision::{HISTORY_VARIABLE, history_for_next_run};
 use quorate_server::Ended;
 use rustix::process::{Signal, WaitOptions, kill_process, waitpid};
@@ -103,7 +103,7 @@ fn check_with(program: &Path, source: &Source, level: u32) -> Result<(), String>
             program.display()
         ));
     }
-    if known < CONTROLLER {
+    if !Feature::Controller.is_on(known) {
         return check_here(source);
     }
     let (option, path) = source.option();
@@ -114,7 +114,7 @@ fn check_with(program: &Path, source: &Source, level: u32) -> Result<(), String>
 fn level_in(version: &str) -> u32 {
     let rest =
         version.split_once("format level ").map(|(_, rest)| rest.trim().trim_end_matches(')'));
-    rest.and_then(|level| level.parse().ok()).unwrap_or(USERS_AND_OBJECTS)
+    rest.and_then(|level| level.parse().ok()).unwrap_or(Feature::UsersAndObjects.level())
 }
 
 /// The children of all threads. Without `CONFIG_PROC_CHILDREN` the kernel lists none; they then end

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::Web;
-use quorate_contracts::GroupId;
+use quorate_contracts::{Feature, GroupId};
 use quorate_etcd::Buffers;
 use quorate_etcd::server::{ClientRequest, Context, Request, Server, ServerConfig};
 use quorate_etcd::store::Store;
@@ -20,7 +20,7 @@ use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{
     Backup, Descriptor, FirstState, MemberKey, RestoreOptions, ServiceGroup,
 };
-use quorate_runtime::cluster::level::{BOUNDED_WORK, ClusterLevel, SAFEGUARDS, WORKERS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::users::Lobby;
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress};
@@ -215,11 +215,11 @@ fn start(
 }
 
 async fn follow_level(level: ClusterLevel, requests: GroupQueue<NodeMessage>) {
-    level.reached(BOUNDED_WORK).await;
+    level.reached(Feature::BoundedWork).await;
     requests.push(GroupMessage::Asked(ClientRequest::LogLimits));
-    level.reached(WORKERS).await;
+    level.reached(Feature::Workers).await;
     requests.push(GroupMessage::Asked(ClientRequest::AllowAnyDeletion));
-    level.reached(SAFEGUARDS).await;
+    level.reached(Feature::Safeguards).await;
     requests.push(GroupMessage::Asked(ClientRequest::Resubmit));
 }
 
@@ -231,8 +231,8 @@ fn server_config(
     let mut server = ServerConfig {
         cluster_id: node.data_dir.identity().cluster,
         limits: budget.limits,
-        logs_limits: node.level.get() >= BOUNDED_WORK,
-        resubmits: node.level.get() >= SAFEGUARDS,
+        logs_limits: node.level.has(Feature::BoundedWork),
+        resubmits: node.level.has(Feature::Safeguards),
         watch_memory_bytes: budget.watch_memory_bytes,
         event_memory_bytes: budget.event_memory_bytes,
         ..ServerConfig::new(node.node(), first_request()?)

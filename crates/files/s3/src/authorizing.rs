@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Lock, LockSettings, ObjectAnswer, ObjectQuery, POLICY_SETTING, Settings, Span, Tags, VersionId,
 };
@@ -96,7 +97,7 @@ impl<E: Exchange> Call<'_, E> {
         let policy = self.exchange.settings().policies.get(&self.request.bucket);
         if !is_common
             || !is_plain
-            || !self.has_versions()
+            || !self.has(Feature::Versions)
             || policy.as_ref().is_some_and(|it| it.reads_tags())
         {
             return Ok(false);

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use http::Method;
 use http::request::Parts;
+use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Bucket, ObjectAnswer, ObjectChange, ObjectQuery, Terms, VersionId, is_bucket_name,
 };
@@ -120,21 +121,17 @@ impl<E: Exchange> Call<'_, E> {
         }
     }
 
-    pub(crate) fn has_safeguards(&self) -> bool {
-        (self.exchange.settings().has_safeguards)()
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.exchange.has(feature)
     }
 
     pub(crate) fn user(&self) -> &str {
         self.identity.key.as_ref().map_or("anonymous", |key| &key.user)
     }
 
-    pub(crate) fn has_versions(&self) -> bool {
-        (self.exchange.settings().has_versions)()
-    }
-
     pub(crate) fn require_versions(&self, feature: &str) -> Result<()> {
         ensure!(
-            self.has_versions(),
+            self.has(Feature::Versions),
             ServiceUnavailable,
             "{feature} needs all members to run this release; finish the upgrade"
         );

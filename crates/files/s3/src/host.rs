@@ -2,9 +2,9 @@
 #![expect(async_fn_in_trait, reason = "a request stays on one thread")]
 
 use std::net::IpAddr;
-use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Bucket, Condition, ObjectAnswer, ObjectChange, ObjectQuery, Terms,
 };
@@ -29,11 +29,6 @@ pub struct Settings {
     pub replication: std::cell::Cell<u16>,
     /// Whether the ACL of a new bucket also applies to its objects that have none.
     pub bucket_acl_opens_objects: bool,
-    /// Whether all members have cluster level 5. A node that has just started may not know yet, so
-    /// ask only after the namespace has answered a query.
-    pub has_safeguards: Rc<dyn Fn() -> bool>,
-    /// The same for level 12, which brings versions, locks and policies.
-    pub has_versions: Rc<dyn Fn() -> bool>,
     /// The policies that the node has read.
     pub policies: PolicyCache,
     /// The signing keys that the node has derived.
@@ -84,8 +79,9 @@ pub trait ObjectStore {
     fn unix_ms(&self) -> i64;
     /// Whether a majority has agreed on that time, and it has not jumped.
     fn is_time_agreed(&self) -> bool;
-    /// Whether all members are known to have cluster level 14.
-    fn has_fifth_release(&self) -> bool;
+    /// Whether all members have a feature. A node that has just started may not know yet, so ask
+    /// only after the namespace has answered a query.
+    fn has(&self, feature: Feature) -> bool;
     /// Reads the namespace linearizably.
     async fn query(&self, query: Query) -> Result<Answer>;
     /// Applies an edit once.
@@ -176,7 +172,7 @@ pub(crate) fn deletion(
     key: String,
     conditions: Vec<Condition>,
 ) -> ObjectChange {
-    match store.has_fifth_release() {
+    match store.has(Feature::FifthRelease) {
         true => ObjectChange::Remove { key, conditions },
         false => ObjectChange::Delete { key, conditions },
     }

@@ -1,5 +1,6 @@
 //! Finds the version that a request names, and tells the client which one it was.
 
+use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Object, ObjectAnswer, ObjectQuery, Opened, Settings, Span, Stamp, VersionId, Versioning,
 };
@@ -66,7 +67,7 @@ impl<E: Exchange> Call<'_, E> {
         version: Option<VersionId>,
         span: Span,
     ) -> Result<Lookup> {
-        if !self.has_versions()
+        if !self.has(Feature::Versions)
             && let Some(found) =
                 Box::pin(self.look_up_without_versions(bucket, key, version, span)).await?
         {

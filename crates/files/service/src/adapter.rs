@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, Time, WireFormat};
+use quorate_contracts::{Feature, GroupId, Time, WireFormat};
 use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, Unanswered};
 use quorate_namespace::{Caller, QueryKind};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::catalog::query::{PendingQuery, Query};
-use quorate_runtime::cluster::level::{CONTAINMENT, ClusterLevel};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::groups::{Arrival, GroupLink, Inspect, Movable};
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::os::file_expiry_ms;
@@ -135,7 +135,7 @@ impl ClientAdapter<Master> for MasterAdapter {
     }
 
     fn turn_away(&mut self, request: Request, outage: Outage) -> Option<Request> {
-        let is_parked = matches!(outage, Outage::Parked(_)) && self.level.get() >= CONTAINMENT;
+        let is_parked = matches!(outage, Outage::Parked(_)) && self.level.has(Feature::Containment);
         match request.turn_away(Error::NoLeader, is_parked.then(|| outage.to_string()).as_deref()) {
             TurnedAway::Refused(reply) => self.reply(reply),
             TurnedAway::Dropped => {}

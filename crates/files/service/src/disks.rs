@@ -3,8 +3,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorate_contracts::Feature;
 use quorate_files::{DiskDone, DiskJob, Input};
-use quorate_runtime::cluster::level::{CHUNK_LAYOUT, ClusterLevel, SAFEGUARDS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::config::ConfigError;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::threads::tasks::{spawn_blocking, spawn_essential};
@@ -50,8 +51,8 @@ impl Disks {
     pub(super) fn start(&self, job: DiskJob, data_path: Rc<DataPath>) {
         let directory = self.directories[job.disk()].clone();
         let buffers = data_path.buffers.clone();
-        let may_record = self.level.get() >= SAFEGUARDS;
-        let may_spread = self.level.get() >= CHUNK_LAYOUT;
+        let may_record = self.level.has(Feature::Safeguards);
+        let may_spread = self.level.has(Feature::ChunkLayout);
         spawn_essential("disk job", async move {
             let done = match read_from_cache(&directory, job, &buffers) {
                 Ok(done) => done,

@@ -5,8 +5,9 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorate_contracts::Feature;
 use quorate_files::{FromVoter, Request, Tuning};
-use quorate_runtime::cluster::level::{BOUNDED_WORK, CHECKPOINTS, CHUNK_LAYOUT, ClusterLevel};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::groups::GroupLink;
 use quorate_runtime::members::{Link, LinkEvent};
 use quorate_runtime::service::StartContext;
@@ -54,9 +55,9 @@ pub(super) fn follow_settings(
         let mut is_on_disk = false;
         loop {
             tokio::select! {
-                () = level.reached(BOUNDED_WORK), if !logs_limit => logs_limit = true,
-                () = level.reached(CHUNK_LAYOUT), if !merges_extents => merges_extents = true,
-                () = level.reached(CHECKPOINTS), if !is_on_disk => is_on_disk = true,
+                () = level.reached(Feature::BoundedWork), if !logs_limit => logs_limit = true,
+                () = level.reached(Feature::ChunkLayout), if !merges_extents => merges_extents = true,
+                () = level.reached(Feature::Checkpoints), if !is_on_disk => is_on_disk = true,
                 Ok(()) = changes.changed() => {}
                 else => return,
             }

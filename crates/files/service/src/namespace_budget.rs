@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use quorate_contracts::Feature;
 use quorate_files::{DISK_BYTES_PER_BYTE, Master};
 use quorate_namespace::Namespace;
 use quorate_raft::Replica;
 use quorate_runtime::budget::{Budgets, DemandGauge, Meter, Share};
-use quorate_runtime::cluster::level::{CHECKPOINTS, ClusterLevel};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::Metrics;
 use quorate_storage::pages::{Options, Pool};
@@ -54,7 +55,7 @@ impl NamespaceBudget {
     pub(crate) fn configure(&self, config: &Config) -> u64 {
         let share = self.budgets.share(DESCRIPTOR.name);
         let configured = Some(config.namespace_bytes_max).filter(|bytes| *bytes > 0);
-        if self.level.get() < CHECKPOINTS && !self.pool.allows_checkpoints() {
+        if !self.level.has(Feature::Checkpoints) && !self.pool.allows_checkpoints() {
             self.demand.set_configured(configured);
             self.meter.set_limit(Limits::namespace_bytes(config, share));
             return self.meter.limit();

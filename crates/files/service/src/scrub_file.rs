@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_contracts::Feature;
 use quorate_files::{ScrubPass, ScrubProgress};
 use quorate_namespace::ChunkId;
-use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::disk::write_atomically;
 use quorate_runtime::threads::sync::lock;
 use quorate_runtime::threads::tasks::spawn_blocking;
@@ -80,7 +81,7 @@ impl ScrubFile {
         let is_current = self.saved.try_lock().is_ok_and(|saved| {
             position(&saved) == position(&progress) && progress.age <= saved.age + lag
         });
-        if is_current || self.level.get() < SAFEGUARDS {
+        if is_current || !self.level.has(Feature::Safeguards) {
             return Ok(());
         }
         let file = self.clone();

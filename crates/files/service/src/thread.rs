@@ -9,9 +9,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{Random, Time};
+use quorate_contracts::{Feature, Random, Time};
 use quorate_files::{DataDriver, DataNode, Input};
-use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::Connector;
 use quorate_runtime::net::Port;
 use quorate_runtime::os::Uptime;
@@ -166,7 +166,7 @@ async fn run(
     if let Some(port) = port {
         spawn_essential("WebHDFS port", accept(api.clone(), port, Protocol::WebHdfs));
     }
-    let gateway = s3_port.is_some().then(|| Gateway::new(&api, &config, parts.keys, level));
+    let gateway = s3_port.is_some().then(|| Gateway::new(&api, &config, parts.keys));
     if let Some((port, gateway)) = s3_port.zip(gateway.clone()) {
         spawn_essential("S3 port", accept(api.clone(), port, Protocol::S3(gateway)));
     }
@@ -195,6 +195,6 @@ async fn follow_settings(data_path: Rc<DataPath>) {
 }
 
 async fn report_hangs(data_path: Rc<DataPath>, level: ClusterLevel) {
-    level.reached(SAFEGUARDS).await;
+    level.reached(Feature::Safeguards).await;
     data_path.wake().input(Input::ReportHangs);
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use quorate_contracts::Feature;
 use quorate_files::{Knowledge, NodeInfo, Role, Topology};
 use quorate_roster::Placement;
-use quorate_runtime::cluster::level::WORKERS;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::threads::tasks::spawn_essential;
 
@@ -14,13 +14,13 @@ use crate::DESCRIPTOR;
 pub(super) fn follow(node: &StartContext<'_>, publish: impl Fn(Arc<Topology>) + 'static) {
     let mut placement = node.placement.clone();
     let level = node.level.clone();
-    let mut has_level = node.is_worker() || level.get() >= WORKERS;
+    let mut has_level = node.is_worker() || level.has(Feature::Workers);
     let mut last = Arc::new(topology(&placement.borrow_and_update(), has_level));
     publish(last.clone());
     spawn_essential("files topology", async move {
         loop {
             tokio::select! {
-                () = level.reached(WORKERS), if !has_level => has_level = true,
+                () = level.reached(Feature::Workers), if !has_level => has_level = true,
                 changed = placement.changed() => if changed.is_err() { return },
             }
             let new = topology(&placement.borrow_and_update(), has_level);

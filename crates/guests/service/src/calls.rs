@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use axum::response::Response;
 use bytes::Bytes;
-use quorate_contracts::{NodeId, RequestId};
+use quorate_contracts::{Feature, NodeId, RequestId};
 use quorate_guests::{Action, Export, Guests, Hash, Rejection, Request, Spec};
 use quorate_raft::Outage;
 use quorate_runtime::catalog::query::PendingQuery;
-use quorate_runtime::cluster::level::USERS_AND_OBJECTS;
 use quorate_runtime::threads::tasks::spawn_local;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
@@ -288,7 +287,7 @@ pub(super) fn cannot_store(error: io::Error) -> Value {
 /// Older members cannot read format 2 of the registry.
 fn check_level(local_guests: &LocalGuests) -> Result<(), Value> {
     let cause = "this needs the same version of Quorate on every member";
-    (local_guests.level.get() >= USERS_AND_OBJECTS).then_some(()).ok_or(refusal(503, cause))
+    (local_guests.level.has(Feature::UsersAndObjects)).then_some(()).ok_or(refusal(503, cause))
 }
 
 /// Checks that this node can take a new guest with files of this size.

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::{Page, Web};
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use quorate_jobs::{Answer, Call, Event, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::{Budgets, Weights};
 use quorate_runtime::catalog::query::Query;
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
-use quorate_runtime::cluster::level::BOUNDED_WORK;
 use quorate_runtime::config::{ConfigError, NodeConfig};
 use quorate_runtime::error::ServeError;
 use quorate_runtime::groups::{GroupLink, Inbox};
@@ -152,7 +151,7 @@ fn host(
     let requests = queue.clone();
     let limit = meters.state.limit();
     spawn_essential("jobs memory limit", async move {
-        level.reached(BOUNDED_WORK).await;
+        level.reached(Feature::BoundedWork).await;
         requests.push(Request::LimitMemory(limit));
     });
     spawn_essential("jobs topology", links::follow_table(node.placement.clone(), queue.clone()));

@@ -18,10 +18,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
+use quorate_contracts::Feature;
 use quorate_management::authority::RecoveryKey;
 use quorate_management::backups::{Schedule, ScheduleRequest, obstacle};
 use quorate_management::calls::schedule_status;
-use quorate_runtime::cluster::level::SCHEDULED_BACKUPS;
 use quorate_runtime::cluster::records::RecordError::{self, Refused};
 use quorate_runtime::cluster::records::{RecordEdit, Records};
 use quorate_runtime::config::NodeConfig;
@@ -92,7 +92,7 @@ async fn change(
         return Err(conflict("this node is a worker; ask a voter"));
     }
     let level = admin.ask(TIMEOUT, async |node| node.roles.level().level).await;
-    if !level.is_ok_and(|it| it >= SCHEDULED_BACKUPS) {
+    if !level.is_ok_and(|it| Feature::ScheduledBackups.is_on(it)) {
         return Err(conflict("this needs all members to run this release; finish the upgrade"));
     }
     let changed = admin.records().update(|records| Ok((plan(records)?, ()))).await;

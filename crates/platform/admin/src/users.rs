@@ -25,8 +25,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use bytes::Bytes;
-use quorate_contracts::NodeId;
-use quorate_runtime::cluster::level::{FIFTH_RELEASE, VERSIONS};
+use quorate_contracts::{Feature, NodeId};
 use quorate_runtime::cluster::records::{Issued, MalformedRecord, RecordError, Section};
 use quorate_runtime::cluster::users::{
     ADMIN, Certificate, Credential, Grant, GrantKind, Login, Mode, Refusal, Secrets, User, Users,
@@ -184,15 +183,15 @@ impl Call {
         .await
     }
 
-    async fn has_level(&self, wanted: u32) -> bool {
+    async fn has(&self, feature: Feature) -> bool {
         let level = self.admin.ask(NODES_TIMEOUT, async |node| node.roles.level().level).await;
-        level.is_ok_and(|it| it >= wanted)
+        level.is_ok_and(|it| feature.is_on(it))
     }
 
     /// Refuses what an older member would not enforce, or would drop from the user's record.
     async fn require_level(&self, what: &str) -> Result<(), Error> {
         let cause = format!("{what} needs all members to run this release; finish the upgrade");
-        self.has_level(VERSIONS).await.then_some(()).ok_or(Error(StatusCode::CONFLICT, cause))
+        self.has(Feature::Versions).await.then_some(()).ok_or(Error(StatusCode::CONFLICT, cause))
     }
 
     async fn check_modes(&self) -> Result<(), Error> {
@@ -372,7 +371,8 @@ async fn revoke(call: Call) -> Answer {
 
 /// The option is in the query, because older builds refuse unknown fields of a body.
 async fn rotate(RawQuery(query): RawQuery, call: Call) -> Answer {
-    let confirms = query.as_deref() == Some("confirm=true") && call.has_level(FIFTH_RELEASE).await;
+    let confirms =
+        query.as_deref() == Some("confirm=true") && call.has(Feature::FifthRelease).await;
     let (secrets, credential) = call.issue().await?;
     let in_use = call.login.as_ref().map(|login| login.credential().id.as_str());
     let rotated = call.change(|user| {

@@ -7,8 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_contracts::Feature;
 use quorate_controller::levels::Level;
-use quorate_runtime::cluster::level::{ClusterLevel, FIRST, SAFEGUARDS, USERS_AND_OBJECTS};
+use quorate_runtime::cluster::level::{ClusterLevel, FIRST};
 use quorate_runtime::disk::{DataDir, write_atomically};
 use quorate_runtime::groups::{Inbox, Incoming};
 use quorate_runtime::status::BUILD_LEVEL;
@@ -91,7 +92,7 @@ async fn raise(level: watch::Sender<u32>, client: MemberClient, file: PathBuf) {
 /// Tells the control thread the level, and what it allows.
 fn announce(level: u32, inbox: &Inbox) {
     inbox.push(Incoming::Level(level));
-    if level >= SAFEGUARDS {
+    if Feature::Safeguards.is_on(level) {
         inbox.push(Incoming::MarkEveryBatch);
     }
 }
@@ -102,7 +103,7 @@ fn common_level(cluster: &ClusterStatus) -> u32 {
         cluster.nodes.iter().map(level)
     };
     let of_all = levels("build_level").min().filter(|_| cluster.unreachable.is_empty());
-    let of_all = of_all.map(|level| level.min(USERS_AND_OBJECTS));
+    let of_all = of_all.map(|level| level.min(Feature::UsersAndObjects.level()));
     levels("cluster_level").chain(of_all).fold(FIRST, u32::max).min(BUILD_LEVEL)
 }
 
@@ -120,7 +121,7 @@ mod tests {
         let witness = json!({ "build_level": 2, "cluster_level": 2 });
         let newest = json!({ "build_level": BUILD_LEVEL, "cluster_level": 1 });
         for (nodes, unreachable, expected) in [
-            (vec![&newest, &newest], vec![], USERS_AND_OBJECTS),
+            (vec![&newest, &newest], vec![], Feature::UsersAndObjects.level()),
             (vec![&new, &new, &old], vec![], 1),
             (vec![&new, &new], vec![NodeId(3)], 1),
             (vec![&new, &new, &new], vec![], 2),

@@ -9,13 +9,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NoState, Recovered};
+use quorate_contracts::{Feature, GroupId, NoState, Recovered};
 use quorate_controller::RunId;
 use quorate_node::{MembershipTracker, Node};
 use quorate_roster::{Registrar, Roster};
 use quorate_runtime::budget::{Budgets, Buffers, OwnPort, Plan};
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::cluster::level::{BOUNDED_WORK, CONTAINMENT, ClusterLevel};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::{MembershipHandle, Registry};
 use quorate_runtime::cluster::records::{ClusterRecords, Requests};
 use quorate_runtime::cluster::users::UserWatch;
@@ -515,7 +515,7 @@ fn start(
 fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
     let Some(interval) = config.digest_interval() else { return };
     spawn_essential("start of digests", async move {
-        level.reached(BOUNDED_WORK).await;
+        level.reached(Feature::BoundedWork).await;
         inbox.push(Incoming::CompareDigests(interval));
     });
 }
@@ -523,7 +523,7 @@ fn compare_digests(config: &NodeConfig, level: ClusterLevel, inbox: Inbox) {
 /// Lets failed and stalled replicas tell the others, once every member understands that.
 fn report_failures(level: ClusterLevel, inbox: Inbox) {
     spawn_essential("reports of failed replicas", async move {
-        level.reached(CONTAINMENT).await;
+        level.reached(Feature::Containment).await;
         inbox.push(Incoming::ReportFailures);
     });
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_chain::Replica;
-use quorate_contracts::Time;
+use quorate_contracts::{Feature, Time};
 use quorate_redis::{
     Accounts, Config, Defragmentation, LOW_PERCENT, Request, Response, Server, Store,
 };
 use quorate_runtime::chains::{ChainAdapter, Operation};
-use quorate_runtime::cluster::level::{BOUNDED_WORK, INSTANCES, USERS_AND_OBJECTS};
 use quorate_runtime::cluster::users::{Credential, Users};
 use quorate_runtime::net::Channel;
 use quorate_runtime::threads::tasks::spawn_local;
@@ -48,7 +47,7 @@ impl RedisAdapter {
     }
 
     fn set_accounts(&mut self, mut accounts: Accounts) {
-        if self.level >= INSTANCES {
+        if Feature::Instances.is_on(self.level) {
             accounts.upgrade();
         }
         self.config.accounts = Some(accounts.clone());
@@ -75,10 +74,10 @@ impl ChainAdapter for RedisAdapter {
     }
 
     fn reach_level(&mut self, level: u32) {
-        if level >= BOUNDED_WORK {
+        if Feature::BoundedWork.is_on(level) {
             self.connections.sockets.push(Request::Upgrade);
         }
-        if level >= USERS_AND_OBJECTS {
+        if Feature::UsersAndObjects.is_on(level) {
             self.connections.sockets.push(Request::UpgradeDialect);
         }
         self.level = level;

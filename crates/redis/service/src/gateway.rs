@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_chain::Instance;
-use quorate_contracts::{NodeId, Time};
+use quorate_contracts::{Feature, NodeId, Time};
 use quorate_redis::{
     ConnectionId, DEFAULT_INSTANCE, GatewayAction, GatewayConfig, Guards, Peer, Request, Response,
     ShardNodes, SlotMap,
 };
 use quorate_runtime::budget::{Budgets, Meter, Unit};
 use quorate_runtime::chains::{ChainRoute, GatewayDialler, InstanceState};
-use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::net::{Detached, Slot};
 use quorate_runtime::threads::event_loop::{Mailbox, RestartableThread};
@@ -310,7 +310,7 @@ impl Driver {
         let Connections { output, sockets, .. } = &self.connections;
         if self.reports_room {
             output.report_new_room(sockets);
-        } else if self.node.level.get() >= SAFEGUARDS {
+        } else if self.node.level.has(Feature::Safeguards) {
             self.reports_room = true;
             output.report_room(sockets);
         }

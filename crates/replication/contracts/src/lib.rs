@@ -16,6 +16,7 @@
 
 mod checkpoint;
 mod codec;
+mod feature;
 mod gate;
 mod hex;
 mod histogram;
@@ -34,6 +35,7 @@ mod wire;
 
 pub use checkpoint::{Checkpoint, DiskState, Export};
 pub use codec::{Encoding, Fixed, WireFormat};
+pub use feature::Feature;
 pub use gate::Gate;
 pub use hex::{from_hex, hex};
 pub use histogram::Histogram;

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_contracts::{EntryId, GroupId, LogIndex, NodeId, Term};
+use quorate_contracts::{EntryId, Feature, GroupId, LogIndex, NodeId, Term};
 use quorate_raft::{Skip, Skips};
 use quorate_roster::{Change, MalformedRecord, Section};
 use serde::{Deserialize, Serialize};
@@ -20,8 +20,6 @@ use crate::stored::{put, read};
 use crate::survey::names;
 use crate::{Decision, Refusal, ReplicaReport, RunId, Survey, View};
 
-/// The level at which all members follow skips.
-pub const LEVEL: u32 = 7;
 /// A proposal is withdrawn if it is not decided within this time.
 pub const TIMEOUT_S: u64 = 30;
 /// The start of each skip's key.
@@ -89,8 +87,9 @@ pub fn propose(
 ) -> Result<Change, Refusal> {
     let view = survey.view;
     let key = key(survey.view, group, entry);
-    if view.level < LEVEL {
-        return Err(Refused(format!("the cluster has level {}, and needs {LEVEL}", view.level)));
+    if !Feature::Containment.is_on(view.level) {
+        let needed = Feature::Containment.level();
+        return Err(Refused(format!("the cluster has level {}, and needs {needed}", view.level)));
     }
     if group == GroupId::SYSTEM {
         return Err(Refused("the system group cannot record a skip of its own entry".into()));

@@ -11,6 +11,7 @@ use quorate_cli::nodes::Nodes;
 use quorate_cli::request::{self, RequestError};
 use quorate_cli::target::{Survey, Target, service_variable};
 use quorate_cli::waiting::announce_if_slow;
+use quorate_contracts::Feature;
 use quorate_jobs::api::{AttemptStatus, JobSpec, JobState, JobStatus};
 use quorate_jobs::{AttemptId, JobId};
 use serde::de::DeserializeOwned;
@@ -24,8 +25,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const POLL_MS: u64 = 250;
-/// The cluster level from which all workers read job definitions of version 2.
-const OPTIONS_LEVEL: u64 = 3;
 /// How long a cluster that has just started may take to agree on its level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -80,7 +79,8 @@ impl Coordinator {
                 return true;
             };
             let status: Value = serde_json::from_str(&status).unwrap_or_default();
-            let has_level = |key| status[key].as_u64() >= Some(OPTIONS_LEVEL);
+            let has_level =
+                |key| status[key].as_u64().is_some_and(|it| Feature::Workers.is_on(it as u32));
             if has_level("cluster_level")
                 || !has_level("build_level")
                 || started.elapsed() > LEVEL_TIMEOUT

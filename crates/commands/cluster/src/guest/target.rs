@@ -8,6 +8,7 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::nodes::{Nodes, denial, is_led};
 use quorate_cli::request;
 use quorate_cli::waiting::{LoginWatch, announce_if_slow};
+use quorate_contracts::Feature;
 use quorate_server::ServicesStatus;
 use quorate_server::health::GuestSurvey;
 use serde_json::Value;
@@ -20,9 +21,6 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// group that manages guests.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// The level at which a cluster accepts a guest with options, and how long a new cluster may take to
-/// learn its level.
-const OPTIONS_LEVEL: u32 = 4;
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An HTTP method, and a path relative to the guest's URL.
@@ -91,7 +89,7 @@ impl Target {
         while began.elapsed() < LEVEL_TIMEOUT {
             let rows = self.nodes.ask::<ServicesStatus>(STATUS_TIMEOUT)?;
             let level = rows.iter().flat_map(|row| &row.status).map(|it| it.cluster_level).max();
-            if level.is_none_or(|level| level >= OPTIONS_LEVEL) {
+            if level.is_none_or(|level| Feature::UsersAndObjects.is_on(level)) {
                 return Ok(false);
             }
             std::thread::sleep(RETRY_INTERVAL);

@@ -7,10 +7,9 @@ use quorate_cli::admin::Address;
 use quorate_cli::data_dir::{as_owner_of, unwritable};
 use quorate_cli::failure::{Failure, Kind, print_result};
 use quorate_cli::target::Target;
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use quorate_management::level::HOLD_FILE;
 use quorate_management::roles::Level;
-use quorate_runtime::cluster::level::CONTROLLER;
 use quorate_runtime::disk::write_atomically;
 use quorate_server::{DataDir, NewNode};
 
@@ -20,7 +19,8 @@ const WHAT: &str = "hold the level";
 
 /// The admin port of a member that has a controller.
 fn controller(survey: &Survey) -> Option<Address> {
-    let members = survey.cluster.nodes.iter().filter(|node| node.build_level >= CONTROLLER);
+    let members =
+        survey.cluster.nodes.iter().filter(|node| Feature::Controller.is_on(node.build_level));
     members.filter_map(|node| survey.admin_of(node.id)).next()
 }
 
@@ -34,8 +34,9 @@ pub(super) fn set(survey: &Survey) -> Result<bool, Failure> {
 
 /// The only member raises the level as soon as it has the new build, so it gets the hold as a file.
 pub(super) fn before_restart(survey: &Survey, id: NodeId) -> Result<(), Failure> {
-    let is_last =
-        |node: &quorate_server::NodeStatus| node.id == id || node.build_level >= CONTROLLER;
+    let is_last = |node: &quorate_server::NodeStatus| {
+        node.id == id || Feature::Controller.is_on(node.build_level)
+    };
     if !survey.cluster.members.contains_key(&id) || !survey.cluster.nodes.iter().all(is_last) {
         return Ok(());
     }

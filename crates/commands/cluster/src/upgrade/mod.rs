@@ -20,9 +20,8 @@ use quorate_cli::nodes::Nodes;
 use quorate_cli::request::{UNCHANGED, send};
 use quorate_cli::target;
 use quorate_cli::units;
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use quorate_management::roles::Operation;
-use quorate_runtime::cluster::level::CONTROLLER;
 use quorate_server::{ServicesStatus, host_of};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -91,7 +90,7 @@ impl Upgrade {
             return Ok(Done::Yes);
         }
         let is_held = self.hold && hold::set(&survey)?;
-        if survey.nodes().all(|node| node.cluster_level >= CONTROLLER) {
+        if survey.nodes().all(|node| Feature::Controller.is_on(node.cluster_level)) {
             self.by_controller(&survey)?;
         } else {
             self.by_hand(&survey, is_held)?;

@@ -8,7 +8,7 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_cli::request;
 use quorate_cli::target::{Survey, Target};
 use quorate_cli::user_folder::Ports;
-use quorate_runtime::cluster::level::FIFTH_RELEASE;
+use quorate_contracts::Feature;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -40,7 +40,8 @@ impl Connection {
         for (name, address) in down.flat_map(|member| &member.clients) {
             ports.clients.entry(name.clone()).or_default().push(address.clone());
         }
-        let confirms_rotations = survey.nodes().all(|node| node.build_level >= FIFTH_RELEASE);
+        let confirms_rotations =
+            survey.nodes().all(|node| Feature::FifthRelease.is_on(node.build_level));
         Ok(Self { target, via: survey.via, ports, confirms_rotations })
     }
 

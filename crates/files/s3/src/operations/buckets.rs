@@ -1,6 +1,7 @@
 //! Buckets and their settings.
 
 use bytes::Bytes;
+use quorate_contracts::Feature;
 use quorate_namespace::Done;
 use quorate_namespace::objects::{
     Bucket, LockSettings, ObjectAnswer, ObjectChange, ObjectQuery, Settings, Terms,
@@ -126,7 +127,7 @@ impl<E: Exchange> Call<'_, E> {
         tags: Option<Bytes>,
         has_locks: bool,
     ) -> ObjectChange {
-        let has_safeguards = self.has_safeguards();
+        let has_safeguards = self.has(Feature::Safeguards);
         let opens_objects = self.exchange.settings().bucket_acl_opens_objects || !has_safeguards;
         let all = [
             (acl::SETTING, access.map(|access| BucketAcl { access, opens_objects }.to_setting())),
@@ -169,10 +170,10 @@ impl<E: Exchange> Call<'_, E> {
     pub(super) async fn put_lifecycle(&mut self) -> Result<Response> {
         let body = self.body(SMALL_BODY_BYTES).await?;
         let minimum = self.request.header(MINIMUM_SIZE_HEADER).unwrap_or(MINIMUM_SIZE);
-        let value = Some(rules::check(&body, minimum, self.has_versions())?.into());
+        let value = Some(rules::check(&body, minimum, self.has(Feature::Versions))?.into());
         self.bucket().await?;
         ensure!(
-            minimum == MINIMUM_SIZE || self.has_safeguards(),
+            minimum == MINIMUM_SIZE || self.has(Feature::Safeguards),
             ServiceUnavailable,
             "{minimum} needs all members to run this release; finish the upgrade"
         );

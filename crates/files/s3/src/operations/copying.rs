@@ -4,6 +4,7 @@
 //! A copy does not inherit its source's ACL. But where a bucket's ACL opens its objects, it must not
 //! open the copy of a private one.
 
+use quorate_contracts::Feature;
 use quorate_namespace::objects::{
     Algorithm, Attributes, Content, Digest, Etag, ObjectChange, Opened, Span, Target, Terms,
     VersionId,
@@ -151,7 +152,7 @@ impl<E: Exchange> Call<'_, E> {
             return Ok(());
         }
         ensure!(
-            self.has_safeguards(),
+            self.has(Feature::Safeguards),
             InvalidRequest,
             "The source is private, and the bucket is public; begin the upload with x-amz-acl"
         );

@@ -1,6 +1,7 @@
 //! A bucket's versioning and object lock, and the locks of single versions.
 
 use bytes::Bytes;
+use quorate_contracts::Feature;
 use quorate_namespace::objects::{Lock, LockSettings, ObjectChange, Span, Terms, Versioning};
 
 use crate::access::{AccessRequest, Action};
@@ -76,7 +77,7 @@ impl<E: Exchange> Call<'_, E> {
         let Some(old) = old else { return self.change(mark).await };
         self.change(ObjectChange::SetVersioning { is_enabled: false }).await?;
         let should_end = old.since_ms.is_none() || self.request.bucket == HOMES;
-        if should_end && self.exchange.has_fifth_release() {
+        if should_end && self.has(Feature::FifthRelease) {
             self.change(mark).await?;
             self.change(ObjectChange::EndVersioning).await?;
         }

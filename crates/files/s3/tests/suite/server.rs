@@ -2,10 +2,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_contracts::Feature;
 use quorate_namespace::{
     Answer, Caller, Change, ChunkId, Command, Done, Edit, Extent, Namespace, Outcome, Query,
 };
@@ -47,8 +47,6 @@ impl Server {
             scheme: "http",
             replication: 1.into(),
             bucket_acl_opens_objects: false,
-            has_safeguards: Rc::new(|| true),
-            has_versions: Rc::new(|| true),
             policies: PolicyCache::default(),
             signing_keys: Default::default(),
         };
@@ -79,8 +77,6 @@ impl Server {
 
     pub(crate) fn set_level(&mut self, level: u32) {
         self.level = level;
-        self.settings.has_safeguards = Rc::new(move || level >= 5);
-        self.settings.has_versions = Rc::new(move || level >= 12);
     }
 
     /// Sends `KEY METHOD TARGET|HEADER: VALUE|...||BODY`. The key `-` signs nothing. Returns the
@@ -167,8 +163,8 @@ impl ObjectStore for Server {
         self.is_time_agreed
     }
 
-    fn has_fifth_release(&self) -> bool {
-        self.level >= 14
+    fn has(&self, feature: Feature) -> bool {
+        feature.is_on(self.level)
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {

@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate_contracts::Feature;
 use quorate_files::webhdfs::{Response, Settings};
 use quorate_files::{Error, Health};
 use quorate_namespace::{Answer, Change, Command, Edit, ErrorKind, Outcome, Query, QueryKind};
-use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS, WORKERS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_date_ms, unix_ms};
 
@@ -128,31 +129,31 @@ impl Api {
     }
 
     pub(super) async fn edit(&self, mut edit: Edit) -> HandlerResult<Outcome> {
-        if matches!(edit.change, Change::Xattr { .. }) && !self.reaches(WORKERS).await {
+        if matches!(edit.change, Change::Xattr { .. }) && !self.reaches(Feature::Workers).await {
             let why =
                 "extended attributes need all members to run this release; finish the upgrade";
             return Err(Response::refused(why));
         }
         if let Change::Clone { destination } = &edit.change
-            && self.level.get() >= SAFEGUARDS
+            && self.level.has(Feature::Safeguards)
         {
             edit.change = Change::Copy { destination: destination.clone() };
         }
         self.apply(edit).await.map_err(|error| self.refusal(error))
     }
 
-    pub(super) fn has_level(&self, level: u32) -> bool {
-        self.level.get() >= level
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.level.has(feature)
     }
 
-    /// Whether the cluster has a level, or gets it soon.
-    pub(super) async fn reaches(&self, level: u32) -> bool {
-        let wait = || Box::pin(tokio::time::timeout(LEVEL_TIME_MAX, self.level.reached(level)));
-        self.level.get() >= level || wait().await.is_ok()
+    /// Whether the cluster has a feature, or gets it soon.
+    pub(super) async fn reaches(&self, feature: Feature) -> bool {
+        let wait = || Box::pin(tokio::time::timeout(LEVEL_TIME_MAX, self.level.reached(feature)));
+        self.has(feature) || wait().await.is_ok()
     }
 
     pub(super) async fn apply(&self, edit: Edit) -> Result<Outcome, Error> {
-        if edit.change.handles_extents() && self.level.get() >= WORKERS {
+        if edit.change.handles_extents() && self.level.has(Feature::Workers) {
             return Box::pin(self.edit_in_steps(edit)).await;
         }
         self.data_path.change(Edit { unix_ms: file_date_ms(edit.unix_ms), ..edit }.into()).await

@@ -6,11 +6,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use quorate_admin::{BodyReader, error_response};
-use quorate_contracts::WireReader;
+use quorate_contracts::{Feature, WireReader};
 use quorate_files::{Error, PIECE_BYTES_MAX};
 use quorate_namespace::objects::ObjectChange;
 use quorate_namespace::{Change, Edit, Extent};
-use quorate_runtime::cluster::level::{USERS_AND_OBJECTS, VERSIONS};
 
 use super::api::Api;
 use crate::file_system::BackupCall;
@@ -54,7 +53,7 @@ pub(super) async fn answer(api: &Api, call: BackupCall) -> Response {
 }
 
 async fn execute(api: &Api, call: BackupCall) -> Result<Bytes, Refusal> {
-    if !api.reaches(USERS_AND_OBJECTS).await {
+    if !api.reaches(Feature::UsersAndObjects).await {
         return Err(unavailable("not all members run this release; finish the upgrade"));
     }
     match call {
@@ -108,7 +107,7 @@ async fn write(api: &Api, body: &mut Input) -> Result<(), Refusal> {
 async fn check_restores(api: &Api, change: &Change) -> Result<(), Refusal> {
     match change {
         Change::Import { inode, .. }
-            if inode.has_versions_or_policy() && !api.reaches(VERSIONS).await =>
+            if inode.has_versions_or_policy() && !api.reaches(Feature::Versions).await =>
         {
             let cause =
                 "versions and policies need all members to run this release; finish the upgrade";

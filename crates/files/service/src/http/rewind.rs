@@ -1,17 +1,17 @@
 //! Plans one page of a rewind, and applies it.
 
 use futures_util::future::join_all;
+use quorate_contracts::Feature;
 use quorate_files::webhdfs::Response;
 use quorate_namespace::objects::{ObjectAnswer, RewindStep};
 use quorate_namespace::{Answer, Change, Edit, Query};
-use quorate_runtime::cluster::level::VERSIONS;
 use quorate_runtime::os::unix_ms;
 
 use super::api::{Api, HandlerResult};
 
 /// A page that fails halfway can be repeated, because the next plan leaves out what is done.
 pub(super) async fn rewind(api: &Api, plan: Query, is_dry_run: bool) -> HandlerResult<Response> {
-    if !api.reaches(VERSIONS).await {
+    if !api.reaches(Feature::Versions).await {
         return Err(Response::refused(
             "a rewind needs all members to run this release; finish the upgrade",
         ));

@@ -1,7 +1,7 @@
 //! The operations on tokens.
 
+use quorate_contracts::Feature;
 use quorate_controller::joining::Invitation;
-use quorate_runtime::cluster::level::SAFEGUARDS;
 use quorate_runtime::cluster::records::{RecordError, Records, Section};
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ pub fn describe_authority(records: &Records, token: Option<&str>) -> Option<Valu
 impl Enrolment {
     /// Creates a token for the user with the number `inviter`. Only this answer holds its text.
     pub async fn invite(&self, terms: Terms, inviter: Option<u32>) -> Result<Value, EnrolError> {
-        let inviter = inviter.filter(|_| self.roles.node.level.get() >= SAFEGUARDS);
+        let inviter = inviter.filter(|_| self.roles.node.level.has(Feature::Safeguards));
         let (_, authority) = self.authority()?;
         let now_s = unix_s();
         let addresses = self.admin_addresses().into_iter().take(ADDRESSES_MAX).collect();

@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::WireFormat;
+use quorate_contracts::{Feature, WireFormat};
 use quorate_node::rpc::Outcome;
-use quorate_runtime::cluster::level::{ClusterLevel, USERS_AND_OBJECTS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::cluster::records::RecordError::{Refused, Unknown};
 use quorate_runtime::cluster::records::{QUEUE_MAX, Reply, Request, Requests};
@@ -51,7 +51,7 @@ impl RecordsDriver {
     }
 
     async fn serve(&self, request: Request) -> Reply {
-        let reached = tokio::time::timeout(CATCH_UP, self.level.reached(USERS_AND_OBJECTS));
+        let reached = tokio::time::timeout(CATCH_UP, self.level.reached(Feature::UsersAndObjects));
         let cause = "not every voter and learner has been seen with a build that supports this";
         reached.await.map_err(|_| Refused(cause.into()))?;
         let records = self.client.members.records();

@@ -3,11 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, WireFormat};
+use quorate_contracts::{Feature, NodeId, WireFormat};
 use quorate_controller::levels::{self, Level};
 use quorate_controller::{Controller, Decision, Policy, RosterReport, RunId, Step, View, restarts};
 use quorate_roster::{Edit, Promotion, RoleChange};
-use quorate_runtime::cluster::level::{USERS_AND_OBJECTS, WORKERS};
 use quorate_runtime::config::ReplaceDeadVoters;
 use quorate_runtime::groups::Progress;
 use quorate_runtime::members::Move;
@@ -35,7 +34,7 @@ pub(super) fn delay_in_file(settings: &Settings) -> Option<Duration> {
 
 impl Roles {
     pub(super) async fn run(self: Rc<Self>) {
-        self.node.level.reached(WORKERS).await;
+        self.node.level.reached(Feature::Workers).await;
         let mut controller = Controller::new(BUILD_LEVEL);
         let mut pause = ROUND_MIN;
         spawn_local(self.clone().warn_if_alone());
@@ -149,7 +148,7 @@ impl Roles {
 
     /// Turns a hold in the data directory into the cluster's, which outlasts this node.
     async fn pass_on_hold(&self) -> Option<()> {
-        (self.holds_level.get() && self.node.level.get() >= USERS_AND_OBJECTS).then_some(())?;
+        (self.holds_level.get() && self.node.level.has(Feature::UsersAndObjects)).then_some(())?;
         self.node.membership.has_converged().await?.1.then_some(())?;
         let known = self.knowledge();
         // An unchanged record is written too, because this node's copy may be out of date.

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, wire_format};
+use quorate_contracts::{Feature, NodeId, wire_format};
 use quorate_controller::joining::dismissal;
 use quorate_controller::levels::{self, Level};
 use quorate_controller::operation::{Demotion, demote};
 use quorate_controller::restarts::{self, Restart};
 use quorate_controller::{Refusal, View};
 use quorate_roster::{NotChanged, Role, TableEdit};
-use quorate_runtime::cluster::level::{CONTAINMENT, CONTROLLER, USERS_AND_OBJECTS, WORKERS};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -58,12 +57,14 @@ impl Operation {
     pub const TIMEOUT: Duration = Duration::from_secs(25);
 
     /// The level that the cluster needs for it.
-    fn level(&self) -> u32 {
+    fn feature(&self) -> Feature {
         match self {
-            Self::Progress(_) | Self::Drain(..) | Self::Remove { .. } | Self::Demote(_) => WORKERS,
-            Self::HoldLevel | Self::FinishUpgrade => USERS_AND_OBJECTS,
-            Self::Restart(_) | Self::RestartProgress | Self::CancelRestart => CONTROLLER,
-            Self::Skip(_) => CONTAINMENT,
+            Self::Progress(_) | Self::Drain(..) | Self::Remove { .. } | Self::Demote(_) => {
+                Feature::Workers
+            }
+            Self::HoldLevel | Self::FinishUpgrade => Feature::UsersAndObjects,
+            Self::Restart(_) | Self::RestartProgress | Self::CancelRestart => Feature::Controller,
+            Self::Skip(_) => Feature::Containment,
         }
     }
 }
@@ -148,7 +149,7 @@ impl Roles {
     }
 
     pub(super) async fn perform(&self, operation: Operation) -> Outcome {
-        if self.node.level.get() < operation.level() {
+        if !self.node.level.has(operation.feature()) {
             let cause = "not every voter and learner has been seen with a build that supports this";
             return Err(Refused(cause.into()));
         }
@@ -217,7 +218,7 @@ impl Roles {
         self.placement().role(node).ok_or(NotFound)?;
         let Demotion { wish, change } = demote(self.survey_members().await.survey(), node)?;
         // Older builds have no records, and no operation that could be under way.
-        if self.node.level.get() < USERS_AND_OBJECTS {
+        if !self.node.level.has(Feature::UsersAndObjects) {
             self.propose(change).await.map_err(OperationError::from)?;
         } else {
             self.propose(wish).await?;

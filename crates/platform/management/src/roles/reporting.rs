@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::{ClusterId, GroupId, LogIndex, NodeId, WireFormat};
+use quorate_contracts::{ClusterId, Feature, GroupId, LogIndex, NodeId, WireFormat};
 use quorate_controller::{Impairment, ReplicaReport, Report, RosterReport, Survey, View};
 use quorate_node::rpc::Failure;
 use quorate_roster::{Placement, Records};
 use quorate_runtime::catalog::{Backup, Descriptor};
-use quorate_runtime::cluster::level::{CONTAINMENT, FIRST, WORKERS};
+use quorate_runtime::cluster::level::FIRST;
 use quorate_runtime::cluster::views;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::status::{GroupStatus, NodeStatus, ServiceStatuses};
@@ -65,7 +65,7 @@ impl Roles {
     pub(crate) async fn survey_members(&self) -> LocalState {
         self.wait_for_connections().await;
         let roster = self.placement().roster;
-        if self.node.level.get() >= WORKERS {
+        if self.node.level.has(Feature::Workers) {
             return self.survey(roster.members.into_keys().collect()).await;
         }
         // The oldest builds send no report, so each member that is heard counts as well.
@@ -98,7 +98,7 @@ impl Roles {
         nodes.retain(|node| heard.contains(node) || !members.contains_key(node));
         // The level says nothing about the builds of workers.
         let has_full_report =
-            |node: &NodeId| members.contains_key(node) && self.node.level.get() >= CONTAINMENT;
+            |node: &NodeId| members.contains_key(node) && self.node.level.has(Feature::Containment);
         let (full, short): (Vec<_>, Vec<_>) = nodes.into_iter().partition(has_full_report);
         let short = self.call(short, MemberRequest::Roles(Request::Report.to_bytes()), TIMEOUT);
         let (full, results, own) =

@@ -10,7 +10,6 @@ use std::time::Duration;
 use quorate_contracts::{EntryId, GroupId, LogIndex, NodeId, Term, wire_format};
 use quorate_controller::{Refusal, skips};
 use quorate_raft::Skip;
-use quorate_runtime::cluster::level::CONTAINMENT;
 use quorate_runtime::groups::Incoming;
 use quorate_runtime::status::GroupStatus;
 use quorate_runtime::threads::tasks::spawn_blocking;
@@ -24,8 +23,6 @@ use crate::skip_file::StoredSkips;
 
 const RETRY: Duration = Duration::from_secs(1);
 const DECISION_TIMEOUT: Duration = Duration::from_secs(15);
-
-const _: () = assert!(skips::LEVEL == CONTAINMENT);
 
 /// An operator's request to skip an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]

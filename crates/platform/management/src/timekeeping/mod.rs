@@ -1,5 +1,5 @@
 //! Drives a node's [`Timekeeper`], and gives its time to the whole process (`os::unix_ms`). Until
-//! the cluster has the level `SAFEGUARDS`, the node asks nobody and uses its own wall clock.
+//! the cluster has the level `Feature::Safeguards`, the node asks nobody and uses its own wall clock.
 
 mod stored;
 
@@ -10,10 +10,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{GroupId, Malformed, NodeId, Time, WireFormat};
+use quorate_contracts::{Feature, GroupId, Malformed, NodeId, Time, WireFormat};
 use quorate_node::Event;
 use quorate_node::clock::{Clocks, Message, NotConfirmed, Reading, TOLERANCE, Timekeeper};
-use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::disk::DataDir;
 use quorate_runtime::groups::{Administered, Inbox, Incoming, Shared};
 use quorate_runtime::members::{KnownMembers, Link, LinkEvent, Links};
@@ -74,7 +74,7 @@ impl ClusterClock {
     }
 
     fn is_on(&self) -> bool {
-        self.level.get() >= SAFEGUARDS
+        self.level.has(Feature::Safeguards)
     }
 
     /// Gives the time to the process. Returns whether it has stepped.
@@ -151,7 +151,7 @@ impl Timekeeping {
         let level = clock.level.clone();
         let inbox = inbox.clone();
         spawn_essential("start of cluster time", async move {
-            level.reached(SAFEGUARDS).await;
+            level.reached(Feature::Safeguards).await;
             inbox.push(Incoming::Requests(CLOCK));
         });
         Ok(Self { clock, known, link, arrivals, due: None, is_wall_wrong: false })

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_contracts::{Incarnation, LogIndex, NodeId, WireFormat};
+use quorate_contracts::{Feature, Incarnation, LogIndex, NodeId, WireFormat};
 use quorate_roster::{Placement, Registration, TableEdit};
-use quorate_runtime::cluster::level::{ClusterLevel, USERS_AND_OBJECTS, WORKERS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::members::{Connection, KnownMembers, Links};
 use quorate_runtime::net::Channel;
@@ -70,7 +70,7 @@ impl Admission {
 
     /// Serves a worker's link until it ends.
     pub(crate) async fn serve(self: Rc<Self>, worker: NodeId, channel: Channel) {
-        _ = tokio::time::timeout(LEVEL_TIMEOUT, self.level.reached(WORKERS)).await;
+        _ = tokio::time::timeout(LEVEL_TIMEOUT, self.level.reached(Feature::Workers)).await;
         let connection = Connection::new(worker, channel);
         self.links.run(&connection, &|body| self.receive(&connection, &body)).await;
         let is_other = |worker: &Worker| !Rc::ptr_eq(&worker.connection, &connection);
@@ -80,7 +80,7 @@ impl Admission {
 
     fn receive(self: &Rc<Self>, connection: &Rc<Connection>, body: &Bytes) {
         match Control::from_bytes(body) {
-            _ if self.level.get() < WORKERS => refuse(
+            _ if !self.level.has(Feature::Workers) => refuse(
                 connection,
                 "not every voter and learner has been seen with a build that supports workers",
             ),
@@ -137,7 +137,9 @@ impl Admission {
 
     fn send_records(&self, worker: &mut Worker) {
         let records = self.known.records();
-        if records.version() > worker.records && worker.registration.level() >= USERS_AND_OBJECTS {
+        if records.version() > worker.records
+            && Feature::UsersAndObjects.is_on(worker.registration.level())
+        {
             worker.connection.send(&Control::Records(records.since(worker.records)));
             worker.records = records.version();
         }

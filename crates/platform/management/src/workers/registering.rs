@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{GroupId, NodeId};
+use quorate_contracts::{Feature, GroupId, NodeId};
 use quorate_roster::{GroupRow, Placement, Registration, RosterVersion, TableEdit};
-use quorate_runtime::cluster::level::{ClusterLevel, WORKERS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::membership::MembershipHandle;
 use quorate_runtime::members::PlacementWatch;
 use quorate_runtime::threads::tasks::spawn_essential;
@@ -43,7 +43,7 @@ pub(crate) async fn keep_registered(
     has_joined: bool,
     membership: MembershipHandle,
 ) {
-    level.reached(WORKERS).await;
+    level.reached(Feature::Workers).await;
     // A node that has joined gets a roster from the log. One that has lost its data directory never
     // does, and must not replace the row by which the others notice that.
     _ = placement.wait_for(|it| !has_joined || it.roster.version > RosterVersion(0)).await;

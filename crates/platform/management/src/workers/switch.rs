@@ -8,9 +8,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_contracts::{NodeId, WireFormat};
+use quorate_contracts::{Feature, NodeId, WireFormat};
 use quorate_roster::{Placement, Roster};
-use quorate_runtime::cluster::level::{ClusterLevel, WORKERS};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::members::{Connection, Connector, KnownMembers, Links};
 use tokio::task::JoinSet;
 
@@ -47,7 +47,7 @@ impl Switch {
     }
 
     async fn released(&self) -> Roster {
-        self.level.reached(WORKERS).await;
+        self.level.reached(Feature::Workers).await;
         loop {
             tokio::time::sleep(ASK_EVERY).await;
             let mut asked = JoinSet::new();

@@ -14,13 +14,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::Chain;
 use super::supervisor::Supervisor;
-use crate::cluster::level::FIFTH_RELEASE;
 use crate::members::{Connector, Lane};
 use crate::net::Channel;
 use crate::service::StartContext;
@@ -84,7 +83,7 @@ impl Supervisor {
     }
 
     fn has_heartbeats(&self) -> bool {
-        self.state.borrow().level >= FIFTH_RELEASE
+        Feature::FifthRelease.is_on(self.state.borrow().level)
     }
 
     fn is_out_of_view(&self) -> bool {

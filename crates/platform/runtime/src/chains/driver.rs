@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_chain::{Config, Driver, DriverConfig, End, Message};
-use quorate_contracts::{Incarnation, NodeId, Time, WireFormat};
+use quorate_contracts::{Feature, Incarnation, NodeId, Time, WireFormat};
 use quorate_storage::StorageOptions;
 use quorate_views::LeaseTerms;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, setrlimit};
@@ -28,7 +28,6 @@ use super::protocol::{NodeMessage, Report, Start};
 use super::upkeep::Upkeep;
 use super::watchdog::Watchdog;
 use super::{ChainAdapter, ChainName, Directory, Marker, Operation};
-use crate::cluster::level::{BOUNDED_WORK, SAFEGUARDS};
 use crate::disk::SECTOR_BYTES;
 use crate::members::{Inbound, Lane, MemberEvent, MemberEvents, Members, Traffic, listen_on_lane};
 use crate::net::child::{Link, into_channel};
@@ -405,10 +404,10 @@ impl<F: ChainAdapter> ReplicaProcess<F> {
     fn reach_level(&mut self, level: u32) {
         self.level = level;
         self.driver.env_mut().adapter.reach_level(level);
-        if level >= SAFEGUARDS {
+        if Feature::Safeguards.is_on(level) {
             self.driver.set_sector_bytes(SECTOR_BYTES);
         }
-        if level >= BOUNDED_WORK {
+        if Feature::BoundedWork.is_on(level) {
             self.driver.upgrade();
         }
     }

@@ -352,7 +352,7 @@ impl Chain {
         spawn_essential("chain level", async move {
             loop {
                 let known = chain.supervisor.state.borrow().level;
-                level.reached(known + 1).await;
+                level.risen_above(known).await;
                 chain.for_each(|supervisor| supervisor.set_level(level.get()));
                 chain.supervisor.tasks.push(Task::Refresh);
             }

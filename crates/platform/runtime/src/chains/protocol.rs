@@ -152,7 +152,7 @@ impl Report {
 }
 
 /// What a node tells the others about its replica, on the control connection or on a link. Members
-/// understand the first two from the level `BOUNDED_WORK` on, and the others from `WORKERS` on.
+/// understand the first two from `Feature::BoundedWork` on, and the others from `Feature::Workers` on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MemberNotice {
     /// The replica is working on something slow.

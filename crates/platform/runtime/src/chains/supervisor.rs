@@ -16,7 +16,7 @@ pub(super) use quorate_chain::Supervisor as Lifecycle;
 use quorate_chain::{
     Assignment, Deletion, Exit, Needs, Placer, PlacerConfig, SupervisorAction, Verdict,
 };
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use quorate_node::clock::{Reading, Source};
 use quorate_views::{Epoch, View, ViewServerRequest, ViewUpdate};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
@@ -31,7 +31,6 @@ use super::protocol::{MemberNotice, NodeMessage, Report, Start};
 use super::{
     ChainLimits, ChainName, ChainObserver, ChainRoute, Directory, ProcessStatus, RowStatus,
 };
-use crate::cluster::level::WORKERS;
 use crate::cluster::views::ViewService;
 use crate::members::LinkEvent;
 use crate::net::Port;
@@ -221,7 +220,7 @@ impl Supervisor {
 
     pub(super) fn set_level(&self, level: u32) {
         self.state.borrow_mut().level = level;
-        if level >= WORKERS {
+        if Feature::Workers.is_on(level) {
             self.placer.borrow_mut().enable_table();
         }
         self.send(&NodeMessage::Level(level));

@@ -4,10 +4,9 @@ use quorate_chain::{
     CHAINS_MAX, Cluster, Durability, Instance, Instances, LENGTH_DEFAULT, LENGTH_MAX, NoRoom,
     SHARDS_MAX, Shard,
 };
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use quorate_redis::{POLICIES, Slots};
 use quorate_roster::MalformedRecord;
-use quorate_runtime::cluster::level::INSTANCES;
 use quorate_runtime::cluster::users::check_name;
 use serde::{Deserialize, Serialize};
 
@@ -162,7 +161,7 @@ impl Options {
         let is_old = |node: &NodeId| {
             let row = cluster.placement.table.nodes.get(node);
             cluster.reachable.contains(node)
-                && row.is_some_and(|it| it.registration.level() < INSTANCES)
+                && row.is_some_and(|it| !Feature::Instances.is_on(it.registration.level()))
         };
         if let Some(old) = cluster.nodes().find(is_old) {
             return Err(format!("{old} runs a build without instances; upgrade it first"));

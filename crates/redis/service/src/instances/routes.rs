@@ -23,10 +23,10 @@ use quorate_admin::{
     AdminHandle, Need, Rule, error_response, json_response, refuse_backup_unless, send_backup,
 };
 use quorate_chain::{Instance, Instances};
-use quorate_contracts::hex;
+use quorate_contracts::{Feature, hex};
 use quorate_redis::DEFAULT_INSTANCE;
 use quorate_runtime::chains::InstanceChains;
-use quorate_runtime::cluster::level::{ClusterLevel, INSTANCES};
+use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::cluster::records::{MalformedRecord, RecordError};
 use quorate_runtime::cluster::users::BACKUP;
 use quorate_runtime::os::random_u64;
@@ -212,15 +212,16 @@ impl Manager {
             return Err(refused(format!("Sentinel clients know the instance `default` as {name}")));
         }
         let has_started = async {
-            self.level.reached(INSTANCES).await;
+            self.level.reached(Feature::Instances).await;
             while !self.chains.room().is_final {
                 sleep(START_POLL).await;
             }
         };
         _ = timeout(START_TIMEOUT, has_started).await;
-        if self.level.get() < INSTANCES {
+        if !self.level.has(Feature::Instances) {
             return Err(refused(format!(
-                "instances need level {INSTANCES}, and the cluster has level {}; finish its upgrade first",
+                "instances need level {}, and the cluster has level {}; finish its upgrade first",
+                Feature::Instances.level(),
                 self.level.get()
             )));
         }

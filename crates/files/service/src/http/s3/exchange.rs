@@ -7,10 +7,10 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_contracts::Feature;
 use quorate_files::PIECE_BYTES_MAX;
 use quorate_files::webhdfs::Response;
 use quorate_namespace::{Answer, Done, Edit, Outcome, Query};
-use quorate_runtime::cluster::level::{FIFTH_RELEASE, USERS_AND_OBJECTS};
 use quorate_runtime::net::Reserved;
 use quorate_runtime::os::{file_expiry_ms, unix_ms};
 use quorate_s3::{
@@ -65,7 +65,7 @@ impl<'a> Names<'a> {
     async fn check_available(&self) -> Result<()> {
         self.api.check_outage().map_err(unavailable)?;
         let message = || "S3 needs all members to run this release; finish the upgrade".into();
-        let is_reached = self.api.reaches(USERS_AND_OBJECTS).await;
+        let is_reached = self.api.reaches(Feature::UsersAndObjects).await;
         is_reached
             .then_some(())
             .ok_or_else(|| Error { code: Code::ServiceUnavailable, message: message() })
@@ -81,8 +81,8 @@ impl ObjectStore for Names<'_> {
         file_expiry_ms().is_some()
     }
 
-    fn has_fifth_release(&self) -> bool {
-        self.api.has_level(FIFTH_RELEASE)
+    fn has(&self, feature: Feature) -> bool {
+        self.api.has(feature)
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {
@@ -208,8 +208,8 @@ impl ObjectStore for Connected<'_> {
         self.names.is_time_agreed()
     }
 
-    fn has_fifth_release(&self) -> bool {
-        self.names.has_fifth_release()
+    fn has(&self, feature: Feature) -> bool {
+        self.names.has(feature)
     }
 
     fn query(&self, query: Query) -> impl Future<Output = Result<Answer>> {

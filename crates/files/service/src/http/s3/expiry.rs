@@ -4,9 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_contracts::NodeId;
+use quorate_contracts::{Feature, NodeId};
 use quorate_namespace::{Answer, Done, Edit, Query};
-use quorate_runtime::cluster::level::USERS_AND_OBJECTS;
 use quorate_runtime::os::file_expiry_ms;
 use quorate_s3::{Code, Error, ObjectStore, Result};
 
@@ -45,7 +44,8 @@ async fn repeat(
         tokio::time::sleep(next_pause).await;
         let is_leader = api.data_path.shared.activity().leader == Some(node);
         api.data_path.shared.activity().expiry_fails &= is_leader;
-        if !(is_leader && file_expiry_ms().is_some() && api.reaches(USERS_AND_OBJECTS).await) {
+        if !(is_leader && file_expiry_ms().is_some() && api.reaches(Feature::UsersAndObjects).await)
+        {
             continue;
         }
         next_pause = pause;
@@ -68,8 +68,8 @@ impl ObjectStore for Expiring<'_> {
         self.0.is_time_agreed()
     }
 
-    fn has_fifth_release(&self) -> bool {
-        self.0.has_fifth_release()
+    fn has(&self, feature: Feature) -> bool {
+        self.0.has(feature)
     }
 
     async fn query(&self, query: Query) -> Result<Answer> {

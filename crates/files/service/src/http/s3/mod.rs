@@ -28,9 +28,9 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 pub(crate) use keys::{GRANT, Keyring, READ_GRANT, WRITE_GRANT};
 pub(crate) use passing::DashboardUser;
+use quorate_contracts::Feature;
 use quorate_files::webhdfs::Response;
 use quorate_namespace::Edit;
-use quorate_runtime::cluster::level::{ClusterLevel, SAFEGUARDS, VERSIONS};
 use quorate_s3::{Body, Download, PolicyCache, Served, Settings, SigningKeys};
 use small_objects::{Key, SmallObjects};
 
@@ -49,14 +49,10 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) fn new(api: &Api, config: &Config, keys: Keyring, level: ClusterLevel) -> Rc<Self> {
+    pub(crate) fn new(api: &Api, config: &Config, keys: Keyring) -> Rc<Self> {
         let region = config.s3.region.clone();
         let domains = [&config.s3.domains[..], &["localhost".into()]].concat();
         let scheme = if config.tls.is_some() { "https" } else { "http" };
-        let has_level = |wanted| {
-            let level = level.clone();
-            Rc::new(move || level.get() >= wanted)
-        };
         Rc::new(Self {
             settings: Settings {
                 region,
@@ -64,8 +60,6 @@ impl Gateway {
                 scheme,
                 replication: u16::from(config.replication).into(),
                 bucket_acl_opens_objects: config.s3.bucket_acl_opens_objects,
-                has_safeguards: has_level(SAFEGUARDS),
-                has_versions: has_level(VERSIONS),
                 policies: PolicyCache::default(),
                 signing_keys: SigningKeys::default(),
             },
@@ -135,7 +129,7 @@ impl Gateway {
 
 /// Refuses an edit from WebHDFS that would make closed objects public.
 pub(super) async fn check_move(api: &Rc<Api>, edit: &Edit) -> HandlerResult<()> {
-    if !api.has_level(VERSIONS) {
+    if !api.has(Feature::Versions) {
         return Ok(());
     }
     quorate_s3::check_move(&Names::new(api), edit).await.map_err(|error| match error.is_outage() {

@@ -170,7 +170,7 @@ impl MembershipHandle {
     }
 
     /// Changes the placement table. Call this only on a member, and only once the cluster has the
-    /// level `level::WORKERS`.
+    /// `Feature::Workers`.
     pub async fn edit_table(&self, edit: TableEdit) -> Result<(), NotChanged> {
         self.commit(Change { from: None, edit: Edit::Table(edit) }).await
     }
@@ -183,7 +183,7 @@ impl MembershipHandle {
         Ok(())
     }
 
-    /// Changes records. Call this only on a member, at the level `level::USERS_AND_OBJECTS`.
+    /// Changes records. Call this only on a member, at `Feature::UsersAndObjects`.
     pub async fn edit_records(&self, edits: Vec<RecordEdit>) -> Result<(), NotChanged> {
         self.propose(Change { from: None, edit: Edit::Records(edits) }).await.map(drop)
     }
