@@ -39,6 +39,8 @@
 //!
 //! Chroots, read-only servers, SASL and persistent watches are not supported. A write with an unknown outcome is never
 //! retried.
+//!
+//! Out of scope: retries that could apply a write twice.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a client has sockets")]
 
 mod call;

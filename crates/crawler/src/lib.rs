@@ -11,6 +11,8 @@
 //! | `robots` | `robots.txt` (RFC 9309) |
 //! | `fetch` | one HTTP request |
 //! | `content` | decodes and parses pages and sitemaps |
+//!
+//! Out of scope: a coordinator, JavaScript.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a crawler has sockets")]
 
 mod backoff;

@@ -19,7 +19,7 @@ mod supervision;
 #[path = "tidy/workspace.rs"]
 mod workspace;
 
-use architecture::{Architecture, entry_of};
+use architecture::Architecture;
 use source::Source;
 use workspace::Workspace;
 
@@ -80,21 +80,19 @@ fn report(complaints: &[String]) {
 }
 
 #[test]
-fn every_crate_has_a_row_with_its_folder_and_its_scope() {
+fn every_crate_has_a_row_with_its_folder_and_its_reason() {
     let workspace = Workspace::load();
     let page = Architecture::load();
     let mut complaints = Vec::new();
     for (name, krate) in &workspace.crates {
-        let listed = page.folders.get(entry_of(name));
-        if !listed.is_some_and(|folder| krate.folder().starts_with(folder)) {
+        if !page.folders.contains(&(name.clone(), krate.folder().display().to_string())) {
             complaints.push(format!(
-                "ARCHITECTURE.md: write a row | `{name}` | `{}` | what it is | what one would look for there in vain |",
+                "ARCHITECTURE.md: write a row | `{name}` | `{}` | what it is | why it is no module of another crate |",
                 krate.folder().display()
             ));
         }
     }
-    let is_crate = |entry: &str| workspace.crates.keys().any(|name| entry_of(name) == entry);
-    let gone = page.folders.keys().filter(|entry| !is_crate(entry));
+    let gone = page.folders.iter().map(|it| &it.0).filter(|it| !workspace.crates.contains_key(*it));
     complaints.extend(
         gone.map(|name| format!("ARCHITECTURE.md: there is no crate `{name}`: remove its row")),
     );
@@ -115,6 +113,29 @@ fn dependencies_follow_the_layers_of_the_architecture_diagram() {
                 "`{name}` uses `{used}`, which is neither in a row below it nor at the end of an arrow in \
                  ARCHITECTURE.md's picture: move the shared words to `contracts`, or draw the arrow and say why"
             ));
+        }
+    }
+    report(&complaints);
+}
+
+#[test]
+fn no_crate_lies_in_another_and_no_folder_depends_on_one_above_it() {
+    let crates = Workspace::load().crates;
+    let page = Architecture::load();
+    let place = |name: &String| {
+        let top = crates[name].folder().iter().next().and_then(|it| it.to_str());
+        page.folders.iter().position(|(_, folder)| folder.split('/').next() == top)
+    };
+    let mut complaints = Vec::new();
+    for (name, krate) in &crates {
+        for used in krate.uses.iter().filter(|used| place(used) < place(name)) {
+            complaints.push(format!(
+                "`{name}` uses `{used}`, whose folder is above its own in ARCHITECTURE.md's table"
+            ));
+        }
+        if crates.iter().any(|(other, it)| other != name && krate.folder().starts_with(it.folder()))
+        {
+            complaints.push(format!("`{name}` lies inside another crate: move it beside that one"));
         }
     }
     report(&complaints);

@@ -1,5 +1,7 @@
 //! Puts a node together: the runtime, the admin port and the list of services. This is the only
 //! crate that names all services, so it also reads their configuration and status.
+//!
+//! Out of scope: running anything.
 
 mod config;
 mod config_file;

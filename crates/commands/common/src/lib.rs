@@ -1,4 +1,6 @@
 //! What the commands share: failures and exit codes, the terminal, addresses and the admin client.
+//!
+//! Out of scope: any service's status.
 
 pub mod admin;
 pub mod child;

@@ -15,8 +15,10 @@
 //! | [`methods`] | maps gRPC method names to requests and replies |
 //! | [`Limits`], [`Buffers`] | limits on the store and on one request; the memory of clients' messages |
 //! | [`Refusal`] | all errors, with etcd's codes and messages |
+//! | [`http2`] | HTTP/2 for servers and clients |
+//! | [`clerk`] | a client's retries |
 //!
-//! HTTP, sockets, password hashing and Raft are implemented in other crates.
+//! Sockets, password hashing and Raft are implemented in other crates.
 
 mod buffers;
 pub mod check;

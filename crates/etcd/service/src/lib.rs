@@ -39,6 +39,8 @@
 //! | `counters`, `connections`, `methods` | statistics by method and by connection; the method table |
 //!
 //! `quorate_etcd` implements the semantics of the calls.
+//!
+//! Out of scope: the meaning of calls.
 
 mod adapter;
 mod admission;

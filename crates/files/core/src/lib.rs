@@ -5,6 +5,7 @@
 //! [`DataNode`] runs on every node. It acts as the chunkserver, and handles uploads and downloads
 //! for the node's clients. A [`DataDriver`] connects it to the network, the disks and the master.
 //! A worker has no master, so its driver asks the masters on the voters (`remote`).
+//! [`webhdfs`] has the REST API's requests and replies.
 //!
 //! Safety rests on four rules, none of which needs a clock:
 //!
@@ -20,6 +21,8 @@
 //! The code asserts these rules before it writes, commits or deletes data, also in release builds.
 //! Only a bug can fail an assertion. Bad messages, damaged files and I/O errors are handled as
 //! ordinary failures.
+//!
+//! Out of scope: paths and permissions, real files.
 
 mod config;
 mod connections;

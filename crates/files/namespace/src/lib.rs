@@ -23,6 +23,8 @@
 //! | directory entries, file contents, chunks | `versions.rs`, `contents.rs`, `coalescing.rs`, `chunks.rs` |
 //! | sorted tables of packed rows | `schema.rs`, `store.rs`, `hot_rows.rs`, `codec.rs` |
 //! | snapshots and checkpoints | `snapshot.rs` |
+//!
+//! Out of scope: file contents, chunk locations.
 
 mod access;
 mod acl;

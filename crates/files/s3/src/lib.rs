@@ -23,6 +23,9 @@
 //! | `lifecycle`, `pausing` | the expiry of objects, and its pause after a restore |
 //! | `health` | MinIO's health checks |
 //! | `response`, `error`, `xml`, `dates` | formats |
+//!
+//! Out of scope: HTTP framing; the order of keys, the conditions of writes and object lock, which
+//! `namespace` decides.
 
 mod access;
 mod acl;

@@ -23,6 +23,8 @@
 //! | `backup` | the routes for backups and restores |
 //! | `scratch` | a command's copy of a namespace, in a temporary file |
 //! | `status`, `dashboard/` | status, metrics and the dashboard's page |
+//!
+//! Out of scope: placement, repair.
 
 mod adapter;
 mod backup;

@@ -13,6 +13,8 @@
 //! | `control` | messages between a node and a guest's processes |
 //! | `role` | the role that a replica reports |
 //! | `codec` | the encoding of all these, and of the replicas' protocol |
+//!
+//! Out of scope: replication (see `guest/replication`).
 
 mod codec;
 mod control;

@@ -15,6 +15,8 @@
 //! | `modules` | stores modules and images, and copies them between nodes |
 //! | `exports`, `backups` | get an image from the primary; save and restore a whole guest |
 //! | `source` | reads large data in pieces |
+//!
+//! Out of scope: the guests' data.
 
 mod adapter;
 mod api;

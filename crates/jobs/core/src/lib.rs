@@ -29,6 +29,8 @@
 //! | `remote/` | the protocol between voters and nodes without Raft state |
 //! | `pending_calls`, `status` | clients' requests |
 //! | `server`, `driver` | the service that combines them, and its inputs and outputs |
+//!
+//! Out of scope: records, sorting, files.
 
 mod agenda;
 pub mod api;

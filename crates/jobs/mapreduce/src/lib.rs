@@ -17,6 +17,8 @@
 //! | [`storage`] | the file operations that all of them need |
 //!
 //! The `jobs` crate handles scheduling and the transfer of map output.
+//!
+//! Out of scope: scheduling, the transfer of map output.
 
 mod commit;
 pub mod compression;

@@ -14,6 +14,8 @@
 //! | `oom_group` | whether the kernel would kill the node together with a task |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page with jobs and their timelines |
+//!
+//! Out of scope: scheduling.
 
 mod adapter;
 mod budget;

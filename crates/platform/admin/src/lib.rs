@@ -25,6 +25,8 @@
 //! Handlers run their work on the control thread. While the node is shutting down, they respond
 //! with status 503. `connections` accepts connections, `access` authorizes requests by `rules` or by
 //! the Unix user that `owner` finds, and `audit` records them. `bodies` reads their bodies.
+//!
+//! Out of scope: the services' own pages and routes.
 
 mod access;
 mod audit;

@@ -3,6 +3,8 @@
 //! A sync waits for the disk's queue. That queue grows when the kernel writes back a gigabyte of
 //! dirty pages at once, and when it discards the blocks of a large deleted file. The functions here
 //! split both kinds of work into small steps.
+//!
+//! Out of scope: a limit on the rate.
 
 use std::fs::File;
 use std::fs::TryLockError::WouldBlock;

@@ -2,6 +2,8 @@
 //!
 //! It needs no runtime, so it works on any thread. Large reads and writes go straight between the
 //! socket and the caller's buffer. Callers add TLS, pooling, retries and redirects as they need.
+//!
+//! Out of scope: TLS, pooling, retries.
 
 #[cfg(test)]
 mod tests;

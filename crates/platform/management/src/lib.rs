@@ -18,6 +18,7 @@
 //! | `calls` | calls between members |
 //! | `malformed` | finds the records that do not decode, and protects them |
 //! | `authority` | the cluster's certificate authority |
+//! | `health` | pure functions from the nodes' status to named findings |
 
 pub mod addresses;
 pub mod authority;

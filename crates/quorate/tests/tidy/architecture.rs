@@ -3,17 +3,17 @@
 //! ```text
 //!  runtime    admin -> runtime    client                  rows from top to bottom; arrows hold within a row
 //!
-//!  | `raft` | `replication/raft` | what it is | out of scope |
+//!  | `raft` | `replication/raft` | what it is | why apart |
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::Workspace;
 
 pub(crate) struct Architecture {
     rows: Vec<Row>,
-    /// Each crate's folder under `crates/`, according to the tables.
-    pub(crate) folders: BTreeMap<String, String>,
+    /// Each crate's name and its folder under `crates/`, in the order of the table.
+    pub(crate) folders: Vec<(String, String)>,
 }
 
 #[derive(Default)]
@@ -30,27 +30,19 @@ impl Architecture {
     }
 
     pub(crate) fn row_of(&self, name: &str) -> Option<usize> {
-        self.rows.iter().position(|row| row.names.contains(entry_of(name)))
+        self.rows.iter().position(|row| row.names.contains(name))
     }
 
     /// Whether the diagram allows the crate `name` to depend on `used`.
     pub(crate) fn may_use(&self, name: &str, used: &str) -> bool {
         match (self.row_of(name), self.row_of(used)) {
             (Some(from), Some(to)) if from == to => {
-                entry_of(name) == COMMANDS
-                    || self.rows[from].arrows.contains(&(name.to_owned(), used.to_owned()))
+                self.rows[from].arrows.contains(&(name.to_owned(), used.to_owned()))
             }
             (Some(from), Some(to)) => from < to,
             _ => false,
         }
     }
-}
-
-const COMMANDS: &str = "cli-*";
-
-/// The name under which the page lists a crate. The libraries of commands share one entry.
-pub(crate) fn entry_of(name: &str) -> &str {
-    if name.starts_with("cli-") { COMMANDS } else { name }
 }
 
 /// Parses the diagram, which is the code block under "The crates". Each line has a row's title, followed
@@ -81,12 +73,12 @@ fn row(line: &str) -> Row {
 
 /// Parses the tables of crates. Their rows have four cells, and begin with a name and a folder in
 /// backticks.
-fn folders(text: &str) -> BTreeMap<String, String> {
+fn folders(text: &str) -> Vec<(String, String)> {
     let rows = text.lines().filter(|line| line.starts_with("| `"));
     rows.filter_map(|line| {
         let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let [name, folder, what, out_of_scope] = cells[..] else { return None };
-        let is_complete = !what.is_empty() && !out_of_scope.is_empty();
+        let [name, folder, what, why_apart] = cells[..] else { return None };
+        let is_complete = !what.is_empty() && !why_apart.is_empty();
         is_complete.then(|| (name.trim_matches('`').into(), folder.trim_matches('`').into()))
     })
     .collect()

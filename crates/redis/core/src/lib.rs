@@ -23,6 +23,8 @@
 //!
 //! Data types and their commands are in `quorate_keyspace`. Replication and sockets are also
 //! outside this crate.
+//!
+//! Out of scope: data types, replication.
 
 mod allowance;
 mod entry;

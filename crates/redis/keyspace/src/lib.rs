@@ -16,6 +16,8 @@
 //! handler, which reads through `view.rs` and writes through `context.rs`. `store/` holds the keys
 //! and `types/` the values. `undo.rs` takes back a script's changes, and `bounds.rs` limits replies
 //! and memory. `upkeep.rs` frees and moves values in the background, through `heap.rs`.
+//!
+//! Out of scope: connections, `MULTI` queues, the log.
 
 mod acl;
 mod args;

@@ -18,6 +18,8 @@
 //! | `scopes` | the patterns of a user's grants |
 //! | `status` | status and metrics |
 //! | `dashboard/` | the page that shows the chain |
+//!
+//! Out of scope: commands.
 
 mod acceptor;
 mod adapter;

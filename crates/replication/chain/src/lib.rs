@@ -52,6 +52,8 @@
 //! multicast.
 //!
 //! This crate does not handle sockets, files, the clock or the assignment of keys to chains.
+//!
+//! Out of scope: deduplication of retries, key placement.
 
 mod busy;
 mod config;

@@ -32,6 +32,8 @@
 //! | `backups/` | which voter takes a scheduled backup, and when |
 //! | `stored` | nothing: it reads and writes records |
 //! | `schema` | whether a record is malformed |
+//!
+//! Out of scope: signing, sockets, the services' data.
 
 pub mod addresses;
 pub mod backups;

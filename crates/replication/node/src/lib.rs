@@ -1,4 +1,4 @@
-//! Drives a node's groups. The `server` crate runs this code with real sockets, files and clocks,
+//! Drives a node's groups. The `runtime` crate runs this code with real sockets, files and clocks,
 //! and the `sim` crate runs it with simulated ones.
 //!
 //! | file | what it does |
@@ -13,6 +13,8 @@
 //! | `detector` | decides when a silent member is suspected |
 //! | `membership_tracker` | applies changes in the member list to the groups |
 //! | `group_bootstrap` | adds groups to an existing cluster |
+//! | `clock` | cluster time: the time that a majority of the voters' clocks have reached |
+//! | `rpc` | at-most-once calls between members, which bypass the log |
 //!
 //! ```text
 //!   messages, requests, storage events ──▶ Node ─▶ Group ─▶ Gated<Replica> ─▶ Environment: log, members
@@ -23,6 +25,8 @@
 //! Invariant: outputs that depend on a write are released in order, after the write is durable (`contracts::Gate`).
 //!
 //! The caller provides sockets, files and the clock, defines each service's requests, and chooses the order of inputs.
+//!
+//! Out of scope: I/O, protocol logic.
 
 pub mod clock;
 mod deadlines;

@@ -4,7 +4,7 @@
 //! [`Raft`] represents a single server in a Raft group. [`Replica`] combines it with a state
 //! machine and a client-facing service. Both implement `contracts::Process`, and neither accesses
 //! the disk, the network, a clock or an external source of randomness. The production driver
-//! (`server`) and the simulator (`sim`) therefore run the same code.
+//! (`runtime`) and the simulator (`sim`) therefore run the same code.
 //!
 //! | paper | here |
 //! | --- | --- |
@@ -28,6 +28,7 @@
 //! | not in the paper: surviving a panic of the state machine | `containment`, `parking`, `skips` |
 //! | not in the paper: entries that take several steps to apply | `long_entry` |
 //! | not in the paper: behaviour on a full disk | `disk_full` |
+//! | not in the paper: replicas compare their states; chains use this too | `digests` |
 //!
 //! **Durability is encoded in the types.** Every disk write is tagged with an increasing number,
 //! called its mark. An acknowledgement or vote names the mark that it depends on, and is sent only

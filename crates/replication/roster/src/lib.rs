@@ -23,9 +23,12 @@
 //! | `roles` | the entries that promote workers and demote members |
 //! | `registrar` | the service that proposes changes and reports new rosters |
 //! | `plan` | a group leader's next step towards the roster |
+//! | `users` | the records of users, with their grants and credentials |
 //!
 //! This crate contains no networking or Raft code. It treats the details that services publish
 //! about a member as opaque text.
+//!
+//! Out of scope: the member lists of clients' protocols.
 
 mod change;
 mod list;

@@ -1,6 +1,8 @@
 //! Durable storage for a node's Raft groups. It consists of one shared write-ahead log and each
 //! group's snapshots.
 //!
+//! A state that outgrows the memory keeps its tables in [`pages`].
+//!
 //! ```text
 //!   persist ─▶ queue ─flush─▶ one batch ─▶ Disk: one write + one fdatasync ─▶ Persisted for all
 //!                      ▲                                                        │
@@ -19,6 +21,8 @@
 //!
 //! This crate uses no files, threads or clocks directly. The `raft` crate is responsible for
 //! repairing damaged data with copies from other members.
+//!
+//! Out of scope: real files.
 
 mod batch;
 mod content;

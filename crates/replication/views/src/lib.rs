@@ -47,6 +47,8 @@
 //!
 //! This crate does not decide which nodes belong to a view. Each system that uses views proposes
 //! its own changes. For example, the rules for chains are in the `chain` crate.
+//!
+//! Out of scope: the choice of members.
 
 mod change;
 mod holder;

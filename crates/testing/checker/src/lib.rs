@@ -23,6 +23,8 @@
 //!
 //! This crate depends on no other Quorate crate and can check any system. It uses no clock or threads; callers supply
 //! timeouts through [`Limits`].
+//!
+//! Out of scope: clocks, workloads, file I/O.
 
 pub mod check;
 mod core;

@@ -10,6 +10,8 @@
 //! | `generator` | what the harness needs to know about a state machine |
 //! | `harness` | applies the commands to two replicas, and compares them |
 //! | `zookeeper`, `etcd/`, `files/`, `jobs`, `guests`, `system`, `views` | the generators |
+//!
+//! Out of scope: malformed input, services, faults.
 
 mod choices;
 mod etcd;

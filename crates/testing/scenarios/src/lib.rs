@@ -32,6 +32,8 @@
 //!
 //! If the checker cannot decide a history, the run does not pass. It produces a [`Report`] of kind
 //! [`FailureKind::Undecided`], unless another check finds a violation.
+//!
+//! Out of scope: code that serves clients.
 
 pub mod all_services;
 pub mod chain;

@@ -7,6 +7,8 @@
 //! `contracts::Process`. After each step, [`Safety`] checks Raft's five properties (Figure 3).
 //!
 //! Workloads, models and fault schedules are in `scenarios`.
+//!
+//! Out of scope: workloads, fault schedules.
 
 mod clock;
 mod cluster;

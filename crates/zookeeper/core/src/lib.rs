@@ -11,6 +11,8 @@
 //! | [`import`] | ZooKeeper's own files, read into a tree |
 //!
 //! Local sessions and SASL authentication with Kerberos are not implemented.
+//!
+//! Out of scope: sockets, timers, Raft.
 
 mod codec;
 pub mod command;

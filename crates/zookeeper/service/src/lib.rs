@@ -15,6 +15,8 @@
 //! | `dashboard` | the dashboard's page and the client list |
 //!
 //! `quorate_zk` implements the semantics of the requests.
+//!
+//! Out of scope: the meaning of requests.
 
 mod adapter;
 mod admin;

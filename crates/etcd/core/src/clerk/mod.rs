@@ -13,6 +13,8 @@
 //! ```
 //!
 //! Connections, gRPC and watches are handled by the driver.
+//!
+//! Out of scope: connections, watches.
 
 mod in_flight;
 

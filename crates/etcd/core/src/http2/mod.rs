@@ -5,7 +5,7 @@
 //! peer.
 //!
 //! With a general-purpose library, HTTP/2 accounted for three quarters of the cost of an etcd call,
-//! mostly in header maps, per-stream tasks and buffers (`docs/performance`). This crate is
+//! mostly in header maps, per-stream tasks and buffers (`docs/performance`). This module is
 //! optimized for small calls. Each header block is stored in a single buffer, a response is written
 //! immediately if flow control allows, and a stream needs only a map entry.
 //!
@@ -21,6 +21,8 @@
 //!
 //! Server push, `CONNECT` and `Upgrade` from HTTP/1.1 are not supported. Priorities, which the RFC deprecates, are
 //! parsed and ignored. `:authority` is not validated, because Go's etcd clients put a whole URL there.
+//!
+//! Out of scope: gRPC, server push, priorities.
 
 mod block_cache;
 mod connection;

@@ -2,6 +2,8 @@
 //!
 //! [`Request`] turns a method and a target into an [`Operation`] for the server to run. The operation says how to turn
 //! its result into a [`Response`]. Replies and errors follow HDFS 3.4; docs/using/files.md lists the differences.
+//!
+//! Out of scope: HTTP framing, authentication.
 
 mod access;
 mod checksum;

@@ -12,6 +12,8 @@
 //! | `time` | clocks, certificates and the age of backups |
 //!
 //! The rules of single services are in `quorate_server::health`, with the tests of all rules.
+//!
+//! Out of scope: the rules of single services, which are in `server`; gathering the status.
 
 mod finding;
 mod hosts;

@@ -24,6 +24,8 @@
 //!
 //! Cluster time can be corrected backwards. Order comes from the logs, and leases and timeouts use
 //! the monotonic clock.
+//!
+//! Out of scope: order, leases and timeouts, which use logs and the monotonic clock.
 
 mod majority;
 mod message;

@@ -15,7 +15,7 @@
 //! the callee always refuses the call. A call that has only ever been sent with incarnation 0 is
 //! therefore guaranteed not to have run.
 //!
-//! This crate does not provide exactly-once delivery (RPC-4), which requires a deduplication table
+//! This module does not provide exactly-once delivery (RPC-4), which requires a deduplication table
 //! in replicated state. It also uses no sockets or clocks, and does not interpret the content of
 //! calls.
 

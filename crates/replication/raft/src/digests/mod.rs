@@ -20,6 +20,8 @@
 //!   majority of the newest verdict therefore stays in service.
 //!
 //! The caller stops a contradicted replica and replaces its state.
+//!
+//! Out of scope: computing digests, rebuilding a replica.
 
 mod comparison;
 mod message;

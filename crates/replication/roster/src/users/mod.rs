@@ -1,5 +1,5 @@
 //! The users of a cluster. A user is a name with grants, and with credentials that prove the name to
-//! every service. This crate knows no service: each one declares its grant, and interprets its scopes.
+//! every service. This module knows no service: each one declares its grant, and interprets its scopes.
 //!
 //! | file | what it holds |
 //! | --- | --- |

@@ -19,6 +19,8 @@
 //! | `pool`, `cache`, `volume` | what all stores in a directory share |
 //! | `checkpoint` | saving and opening |
 //! | `upkeep` | cleaning of sparse segments, and the scrub |
+//!
+//! Out of scope: the meaning of rows, a log of its own, real files.
 
 mod cache;
 mod checkpoint;
