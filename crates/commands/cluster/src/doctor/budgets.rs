@@ -62,7 +62,7 @@ fn describe(plan: &Plan, nodes_per_host: u64) -> Findings {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level;
+    use super::super::Severity;
     use super::*;
 
     #[test]
@@ -71,8 +71,8 @@ mod tests {
         config.budget.memory_bytes = Some(512 << 20);
         config.budget.shares.entry("etcd".into()).or_default().memory_bytes = Some(500 << 20);
         let found = describe(&config.plan(None), 1).all;
-        assert!(found[0].what.contains("512 M of memory (from `memory_bytes`"), "{found:?}");
-        assert!(found[1].what.contains("etcd 500 M") && !found[1].what.contains("redis"));
-        assert_eq!(found.last().unwrap().level, Level::Warn);
+        assert!(found[0].cause.contains("512 M of memory (from `memory_bytes`"), "{found:?}");
+        assert!(found[1].cause.contains("etcd 500 M") && !found[1].cause.contains("redis"));
+        assert_eq!(found.last().unwrap().severity, Severity::Warning);
     }
 }

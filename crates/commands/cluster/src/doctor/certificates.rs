@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_server::{CertificateUse, ServeConfig};
 
-use super::{Findings, Level};
+use super::{Findings, Severity};
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// Warn if a certificate expires within this many days.
@@ -16,7 +16,7 @@ pub(super) fn examine(config: &ServeConfig) -> Findings {
     for used in config.certificates() {
         look_at(&mut found, &used, SystemTime::now());
     }
-    if found.all.iter().all(|finding| finding.level != Level::Bad) {
+    if found.all.iter().all(|finding| finding.severity != Severity::Error) {
         ports(&mut found, config);
     }
     found

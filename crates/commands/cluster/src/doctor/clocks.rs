@@ -102,7 +102,7 @@ mod tests {
 
     use quorate_contracts::NodeId;
 
-    use super::super::{Level, would_be};
+    use super::super::{Severity, would_be};
     use super::*;
 
     /// A member that requires TLS or a token is not reported as down.
@@ -116,7 +116,7 @@ mod tests {
         std::thread::spawn(move || port.incoming().for_each(drop));
         let found = examine(&config).all;
         assert!(
-            found.iter().any(|one| one.what.ends_with("require authentication or TLS")),
+            found.iter().any(|one| one.cause.ends_with("require authentication or TLS")),
             "{found:?}"
         );
     }
@@ -130,22 +130,25 @@ mod tests {
         };
         let found = strangers("5f3a", &[node(2, "5f3a"), node(3, "7b"), node(4, "")]).all;
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].level == Level::Bad && found[0].what.starts_with("node 3"), "{found:?}");
+        assert!(
+            found[0].severity == Severity::Error && found[0].cause.starts_with("node 3"),
+            "{found:?}"
+        );
     }
 
     #[test]
     fn round_trip_time_does_not_count_as_clock_skew() {
         for (theirs, level) in [
-            (1_000, Level::Ok),
-            (1_800, Level::Ok),
-            (2_400, Level::Ok),
-            (2_600, Level::Warn),
-            (400, Level::Warn),
+            (1_000, Severity::Advice),
+            (1_800, Severity::Advice),
+            (2_400, Severity::Advice),
+            (2_600, Severity::Warning),
+            (400, Severity::Warning),
         ] {
             let node = NodeStatus { id: NodeId(2), unix_ms: theirs, ..NodeStatus::default() };
             let mut found = Findings::about("clocks");
             compare(&mut found, &node, 1_000, 2_000);
-            assert_eq!(found.all[0].level, level, "{theirs}: {:?}", found.all);
+            assert_eq!(found.all[0].severity, level, "{theirs}: {:?}", found.all);
         }
     }
 }

@@ -178,7 +178,7 @@ mod tests {
     fn messages(config: &ServeConfig) -> Vec<String> {
         let mut found = Findings::about("configuration");
         exposure(&mut found, config);
-        found.all.into_iter().map(|finding| finding.what).collect()
+        found.all.into_iter().map(|finding| finding.cause).collect()
     }
 
     /// Files with the wrong owner are reported. Running `sudo quorate format` in the service user's

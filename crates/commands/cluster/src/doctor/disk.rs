@@ -171,23 +171,23 @@ fn speed(found: &mut Findings, config: &ServeConfig, times: &[Duration]) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level;
+    use super::super::Severity;
     use super::*;
 
     #[test]
     fn a_disk_is_rated_by_its_tail_latency() {
         let config = ServeConfig::default();
         for (half_us, worst_us, level) in [
-            (300, 2_000, Level::Ok),
-            (300, 11_000, Level::Warn),
-            (300, 600_000, Level::Bad),
-            (2, 20, Level::Warn),
+            (300, 2_000, Severity::Advice),
+            (300, 11_000, Severity::Warning),
+            (300, 600_000, Severity::Error),
+            (2, 20, Severity::Warning),
         ] {
             let mut times = vec![Duration::from_micros(half_us); 98];
             times.extend([Duration::from_micros(worst_us); 2]);
             let mut found = Findings::about("disk");
             speed(&mut found, &config, &times);
-            assert_eq!(found.all[0].level, level, "{:?}", found.all);
+            assert_eq!(found.all[0].severity, level, "{:?}", found.all);
         }
     }
 

@@ -66,7 +66,7 @@ fn open_files(found: &mut Findings, files: u64, whose: &str, connections_max: u6
 
 #[cfg(test)]
 mod tests {
-    use super::super::Level;
+    use super::super::Severity;
     use super::*;
 
     const LIMITS: &str = "Limit                     Soft Limit           Hard Limit           Units\n\
@@ -82,15 +82,15 @@ mod tests {
     #[test]
     fn the_open_file_limit_is_rated_against_the_client_limit() {
         for (files, clients, level) in [
-            (1_024, 0, Level::Bad),
-            (10_000, 0, Level::Warn),
-            (10_000, 5_000, Level::Ok),
-            (10_000, 20_000, Level::Bad),
-            (524_288, 0, Level::Ok),
+            (1_024, 0, Severity::Error),
+            (10_000, 0, Severity::Warning),
+            (10_000, 5_000, Severity::Advice),
+            (10_000, 20_000, Severity::Error),
+            (524_288, 0, Severity::Advice),
         ] {
             let mut found = Findings::about("limits");
             open_files(&mut found, files, "x", clients);
-            assert_eq!(found.all[0].level, level, "{files} files, {clients} clients");
+            assert_eq!(found.all[0].severity, level, "{files} files, {clients} clients");
         }
     }
 }

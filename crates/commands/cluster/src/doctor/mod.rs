@@ -37,7 +37,8 @@ use quorate_cli::failure::{Done, Failure, Kind, print};
 use quorate_cli::process::is_alive;
 use quorate_cli::target::resolve;
 use quorate_server::ServeConfig;
-use serde::Serialize;
+use quorate_server::health::{self, Severity};
+use serde_json::{Value, json};
 
 use crate::local_config::local_config;
 use crate::serve::{read_config, read_zoo_cfg};
@@ -70,27 +71,8 @@ pub struct Doctor {
 /// The advice for files that the current user cannot access.
 const AS_THE_NODE: &str = "run this as the node's user (`sudo -u quorate quorate doctor ...`); if you did, make that user the owner of the directory";
 
-/// The severity of a finding.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Level {
-    /// No problem.
-    Ok,
-    /// The setup works, but needs attention.
-    Warn,
-    /// The setup will not work.
-    Bad,
-}
-
-/// The result of one check.
-#[derive(Clone, Debug, Serialize)]
-struct Finding {
-    level: Level,
-    topic: &'static str,
-    what: String,
-    #[serde(rename = "mend", skip_serializing_if = "Option::is_none")]
-    remedy: Option<String>,
-}
+/// The result of one check, under the name of its topic. One that has passed is `Severity::Advice`.
+type Finding = health::Finding<&'static str>;
 
 /// The findings about one topic.
 #[derive(Debug)]
@@ -105,19 +87,19 @@ impl Findings {
     }
 
     fn ok(&mut self, what: impl Into<String>) {
-        self.add(Level::Ok, what.into(), None);
+        self.add(Severity::Advice, what.into(), String::new());
     }
 
     fn warn(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
-        self.add(Level::Warn, what.into(), Some(remedy.into()));
+        self.add(Severity::Warning, what.into(), remedy.into());
     }
 
     fn bad(&mut self, what: impl Into<String>, remedy: impl Into<String>) {
-        self.add(Level::Bad, what.into(), Some(remedy.into()));
+        self.add(Severity::Error, what.into(), remedy.into());
     }
 
-    fn add(&mut self, level: Level, what: String, remedy: Option<String>) {
-        self.all.push(Finding { level, topic: self.topic, what, remedy });
+    fn add(&mut self, severity: Severity, cause: String, next: String) {
+        self.all.push(Finding { name: self.topic, severity, cause, next, services: [].into() });
     }
 }
 
@@ -129,8 +111,9 @@ impl Doctor {
         let mut managed = configs.iter().filter(|it| it.managed);
         _ = managed.any(|config| resolve(config.data_dir.parent()).is_ok());
         let findings: Vec<Finding> = configs.iter().flat_map(examine).collect();
-        let healthy = findings.iter().all(|finding| finding.level != Level::Bad);
-        let value = serde_json::json!({ "healthy": healthy, "findings": findings });
+        let healthy = findings.iter().all(|finding| finding.severity != Severity::Error);
+        let listed: Vec<Value> = findings.iter().map(as_json).collect();
+        let value = json!({ "healthy": healthy, "findings": listed });
         print(self.json, &value, &in_words(&findings));
         Ok(if healthy { Done::Yes } else { Done::No })
     }
@@ -194,21 +177,35 @@ fn running(config: &ServeConfig) -> Option<u32> {
     is_it.then_some(pid)
 }
 
+fn mark(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Advice => "ok",
+        Severity::Warning => "WARN",
+        Severity::Error => "BAD",
+    }
+}
+
+fn as_json(finding: &Finding) -> Value {
+    let level = mark(finding.severity).to_lowercase();
+    let fields = [
+        ("level", &*level),
+        ("topic", finding.name),
+        ("what", &finding.cause),
+        ("mend", &finding.next),
+    ];
+    fields.into_iter().filter(|(_, text)| !text.is_empty()).collect()
+}
+
 fn in_words(findings: &[Finding]) -> String {
     let mut text = String::new();
-    for Finding { level, topic, what, remedy } in findings {
-        let mark = match level {
-            Level::Ok => "ok",
-            Level::Warn => "WARN",
-            Level::Bad => "BAD",
-        };
-        text += &format!("{mark:<5}{topic:<14}{what}\n");
-        if let Some(remedy) = remedy {
-            text += &format!("{:19}fix: {remedy}\n", "");
+    for Finding { name, severity, cause, next, .. } in findings {
+        text += &format!("{:<5}{name:<14}{cause}\n", mark(*severity));
+        if !next.is_empty() {
+            text += &format!("{:19}fix: {next}\n", "");
         }
     }
-    let count = |level| findings.iter().filter(|finding| finding.level == level).count();
-    text + &format!("errors: {}, warnings: {}", count(Level::Bad), count(Level::Warn))
+    let count = |level| findings.iter().filter(|finding| finding.severity == level).count();
+    text + &format!("errors: {}, warnings: {}", count(Severity::Error), count(Severity::Warning))
 }
 
 #[cfg(test)]
@@ -228,8 +225,8 @@ mod tests {
         assert_eq!(text, expected);
     }
 
-    fn level_of(findings: &Findings, word: &str) -> Option<Level> {
-        findings.all.iter().find(|finding| finding.what.contains(word)).map(|found| found.level)
+    fn severity_of(findings: &Findings, word: &str) -> Option<Severity> {
+        findings.all.iter().find(|finding| finding.cause.contains(word)).map(|found| found.severity)
     }
 
     /// Each configuration mistake is reported with a specific message.
@@ -238,16 +235,22 @@ mod tests {
         let directory = std::env::temp_dir().join("quorate-doctor-nowhere");
         let config = would_be(&directory).unwrap().remove(0);
         let found = configuration::examine(&config);
-        assert_eq!(level_of(&found, "does not exist yet"), Some(Level::Ok), "{found:?}");
+        assert_eq!(severity_of(&found, "does not exist yet"), Some(Severity::Advice), "{found:?}");
         let mut twice = config.clone();
         twice.members[1].id = NodeId(1);
-        assert_eq!(level_of(&configuration::examine(&twice), "twice"), Some(Level::Bad));
+        assert_eq!(severity_of(&configuration::examine(&twice), "twice"), Some(Severity::Error));
         let mut two = config.clone();
         two.members.pop();
-        assert_eq!(level_of(&configuration::examine(&two), "2 voting members"), Some(Level::Warn));
+        assert_eq!(
+            severity_of(&configuration::examine(&two), "2 voting members"),
+            Some(Severity::Warning)
+        );
         let mut open = config;
         open.members[0].member = "0.0.0.0:7400".to_string();
-        assert_eq!(level_of(&configuration::examine(&open), "beyond loopback"), Some(Level::Bad));
+        assert_eq!(
+            severity_of(&configuration::examine(&open), "beyond loopback"),
+            Some(Severity::Error)
+        );
     }
 
     #[test]
@@ -257,9 +260,9 @@ mod tests {
         config.members.push(own);
         config.node = NodeId(4);
         let found = configuration::examine(&config);
-        assert_eq!(level_of(&found, "node 4 is a worker"), Some(Level::Ok), "{found:?}");
-        assert_eq!(level_of(&found, "for a majority"), None, "{found:?}");
-        assert_eq!(level_of(&ports::examine(&config), "ZooKeeper"), None);
+        assert_eq!(severity_of(&found, "node 4 is a worker"), Some(Severity::Advice), "{found:?}");
+        assert_eq!(severity_of(&found, "for a majority"), None, "{found:?}");
+        assert_eq!(severity_of(&ports::examine(&config), "ZooKeeper"), None);
     }
 
     #[test]
@@ -271,7 +274,7 @@ mod tests {
             .insert("zookeeper".into(), taken.local_addr().unwrap().to_string());
         let address = taken.local_addr().unwrap().to_string();
         let found = ports::examine(&config);
-        assert_eq!(level_of(&found, &address), Some(Level::Bad), "{found:?}");
+        assert_eq!(severity_of(&found, &address), Some(Severity::Error), "{found:?}");
     }
 
     #[test]
@@ -284,7 +287,7 @@ mod tests {
             ca: file("ca.pem"),
         });
         let found = certificates::examine(&config);
-        assert_eq!(level_of(&found, "member.pem"), Some(Level::Bad), "{found:?}");
+        assert_eq!(severity_of(&found, "member.pem"), Some(Severity::Error), "{found:?}");
     }
 
     /// A missing CA is reported for a port that requires client certificates, because `serve` would
@@ -303,6 +306,6 @@ mod tests {
             client_certificate: Default::default(),
         });
         let found = certificates::examine(&config);
-        assert_eq!(level_of(&found, "`ca` is missing"), Some(Level::Bad), "{found:?}");
+        assert_eq!(severity_of(&found, "`ca` is missing"), Some(Severity::Error), "{found:?}");
     }
 }

@@ -106,12 +106,12 @@ impl Serialize for Name {
     }
 }
 
-/// Something that an operator should know.
+/// Something that an operator should know. `quorate doctor` names its findings by their topic.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Finding {
+pub struct Finding<N = Name> {
     /// Its kind.
-    pub name: Name,
-    /// That kind's severity.
+    pub name: N,
+    /// How urgent it is.
     pub severity: Severity,
     /// What is wrong, and where. It may quote users' text.
     pub cause: String,
