@@ -15,7 +15,7 @@ from tests.harness.http import Http
 from tests.harness.network import Host
 
 BUCKET = "backups"
-MINIO = tools.Script("tests/s3/setup-clients")
+MINIO = tools.Script("tests/s3/setup-clients", base=("micromamba",))
 
 
 @dataclass

@@ -8,7 +8,8 @@ import time
 
 import pytest
 
-from tests.harness import MIB, Cluster, ManualCluster, faults, processes, run, step, tools, wait_until
+from tests.harness import MIB, Cluster, ManualCluster, expect_error, faults, processes, run, step, tools, wait_until
+from tests.redis.chains import KILLED, replica_pid, wait_for_chain
 
 from .repository import Repository, delete, finish, flipped, left_out, put_random
 
@@ -204,10 +205,12 @@ def test_a_backup_leaves_a_silent_replica_and_a_silent_node(cluster, admin, repo
     cluster.wait_until_healthy()
     backup = f"{repository.backup} --admin {cluster[1].address('admin')}"
     with step("a frozen Redis process"):
-        _, replica = cluster[1].pids()
+        replica = replica_pid(cluster[1])
         os.kill(replica, signal.SIGSTOP)
         finish(repository.but(address=cluster.dir / "first").start(backup, "timeout 300"))
+        expect_error(KILLED)
         processes.kill(replica)
+        wait_for_chain(cluster)
     with step("a frozen node"):
         process = repository.start(f"{backup} --limit-rate 4M")
         wait_until("a large piece", lambda: repository.has_a_piece_above(3 * MIB))

@@ -138,9 +138,10 @@ def test_damage_is_named_and_the_next_backup_repairs_it(admin, repository, targe
     assert len(repository.verify()["whole"]) == 2
 
 
-def test_a_listing_of_several_pages_is_read_to_its_end(repository, target, prefix, scaled):
+def test_a_listing_of_several_pages_is_read_to_its_end(repository, target, prefix):
+    """A page has 1,000 keys."""
     only = repository.back_up()["id"]
-    for number in range(scaled(1_010)):
+    for number in range(1_010):
         target.put(f"{prefix}/backups/-{number}", b"")
     assert repository.ids() == [only]
 

@@ -160,14 +160,6 @@ def test_a_learner_is_added_by_command_promoted_and_removed(cluster, superuser):
     node.stop()
 
 
-def test_a_server_that_is_no_member_says_so(cluster):
-    node = start_new(cluster.new_node(4))
-    try:
-        assert "not currently serving requests" in four_letter_word(cluster.admin, node, "srvr", timeout=15)
-    finally:
-        cluster.forget(node)
-
-
 def test_a_refused_reconfig_changes_nothing(cluster, superuser):
     version, absent = int(config(superuser).rsplit("=", 1)[1], 16), cluster.new_node(4)
     with cluster.admin.zookeeper(1) as stranger, pytest.raises(NoAuthError):

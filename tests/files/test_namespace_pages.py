@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from tests.harness import MIB, PATIENCE_S, QUORATE, Cluster, Refused, digests, expect_error, faults, run, step, tools, wait_until
+from tests.upgrade.builds import old_cluster
 
 from .chunks import wait_for_replicas
 from .namespace import OBJECT_LOAD, Notes, object_load, page_files, size_of, wait_until_caught_up
@@ -160,7 +161,7 @@ def test_an_old_namespace_and_its_backup_move_into_page_files(scaled, tmp_path):
         return (node.groups()["files"]["snapshot"] or 0) > index
 
     objects = scaled(50_000)
-    with Cluster(binary=BEFORE_PAGES.path, config=SMALL_LOGS, healthy=False) as cluster:
+    with old_cluster(BEFORE_PAGES, config=SMALL_LOGS) as cluster:
         wait_for_replicas(cluster)
         notes = Notes(cluster)
         cluster.admin.s3().create_bucket(Bucket="objects")

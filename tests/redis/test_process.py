@@ -124,7 +124,8 @@ def test_a_stopping_node_hardly_pauses_writes(cluster, scaled):
 
 
 def test_the_process_ends_with_its_node(cluster):
-    """SIGINT and SIGTERM go to both processes, as from a terminal or a service manager."""
+    """SIGINT and SIGTERM go to both processes, as from a terminal or a service manager. The child may end before the node has seen its own signal."""
+    expect_error("restarting it.*it was asked to stop")
     node = cluster[1]
     for to_child, to_node in ((signal.SIGSTOP, signal.SIGKILL), (signal.SIGINT, signal.SIGINT), (signal.SIGTERM, signal.SIGTERM)):
         pid = replica_pid(node)

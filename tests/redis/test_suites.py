@@ -46,6 +46,7 @@ def port_of(node):
 
 @pytest.mark.parametrize(("node", "units"), [
     pytest.param(2, ["keyspace", "pubsub"], id="some units"),
+    pytest.param(2, ["type/incr", "protocol", "functions"], marks=pytest.mark.long, id="further units"),
     pytest.param(1, None, marks=pytest.mark.long, id="all"),
     pytest.param("gateway", None, marks=pytest.mark.long, id="at a gateway"),
 ])

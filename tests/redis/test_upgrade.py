@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import QUORATE, Cluster, eventually, faults, step, tools, wait_until
+from tests.harness import QUORATE, eventually, faults, step, tools, wait_until
+from tests.upgrade.builds import old_cluster
 from tests.workloads import RedisLoad
 
 from .chains import connect, instances, retry, start_chain, wait_for_chain
@@ -15,10 +16,6 @@ OLD = tools.Release("3a7083f")
 WRITES, READS = dataset("old_")
 
 pytestmark = [pytest.mark.long, pytest.mark.needs(OLD)]
-
-
-def old_cluster(workers):
-    return Cluster(workers=workers, binary=OLD.path, compare_digests=False)
 
 
 def check_records(load):
@@ -38,7 +35,7 @@ def relays(node):
 
 
 def test_old_and_new_nodes_share_a_chain_and_relay_only_for_old_ones():
-    with old_cluster(0) as cluster, RedisLoad(cluster, pause_s=0.3) as load:
+    with old_cluster(OLD, compare_digests=False) as cluster, RedisLoad(cluster, pause_s=0.3) as load:
         check_records(load)
         for node in cluster:
             with faults.killed(node):
@@ -48,7 +45,8 @@ def test_old_and_new_nodes_share_a_chain_and_relay_only_for_old_ones():
 
 
 def test_instances_are_created_beside_the_old_data_once_all_nodes_are_new():
-    with old_cluster(1) as cluster, RedisLoad(cluster, nodes=cluster, pause_s=0.3) as load:
+    with old_cluster(OLD, workers=1, compare_digests=False) as cluster, RedisLoad(cluster, nodes=cluster, pause_s=0.3) as load:
+        cluster.wait_until_healthy()
         send(start_chain(cluster)[0], WRITES)
         replies = send(cluster[1], READS)
 

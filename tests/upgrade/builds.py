@@ -1,8 +1,11 @@
 """The earlier builds from which the tests upgrade."""
 
+import contextlib
 import os
+from collections.abc import Iterator
+from typing import Any
 
-from tests.harness import ROOT, run, tools
+from tests.harness import ROOT, Cluster, run, tools
 
 # It has every service, but neither `init` nor placement: each node is a Redis replica.
 BEFORE_INIT = tools.Release("3aa506fbe6e76c6ef186bf79c169dbf0657bca8c", "guest")
@@ -12,6 +15,16 @@ _FIRST_STABLE_FORMATS = "d2b7d379db5d2c9006ec33dc9012d372cf85f46a"
 _newest_tag = run("git", "describe", "--tags", "--abbrev=0", cwd=ROOT, code=None).stdout.strip()
 # The commit in QUORATE_TEST_UPGRADE_FROM, or else the newest tag, or else the first commit with stable formats.
 PREVIOUS = tools.Release(os.environ.get("QUORATE_TEST_UPGRADE_FROM") or _newest_tag or _FIRST_STABLE_FORMATS)
+
+
+@contextlib.contextmanager
+def old_cluster(build: tools.Release, workers: int = 0, **options: Any) -> Iterator[Cluster]:
+    """Three voters of a build that lacks `user renew`. The administrator's folder names only n1."""
+    with Cluster(0, binary=build.path, **options) as cluster:
+        cluster.init()
+        for role in ["voter"] * 2 + ["worker"] * workers:
+            cluster.join(role)
+        yield cluster
 
 
 def lease_early_s(build: tools.Release) -> float:

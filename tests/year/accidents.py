@@ -156,6 +156,8 @@ def lose_majority(cluster: PackagedCluster, shop: Shop, page: Runbook) -> None:
     assert "no_majority" in cluster.quorate("status", code=1)
     page.type(heading, survivor)
     stopped = time.monotonic()
+    # The page starts the survivor while the worker still has the old cluster's id.
+    expect_error("rejected by a member.*belong to different clusters")
     printed = page.type(heading, survivor, values={"2,3": ",".join(str(node.id) for node in lost)})
     page.type(heading, cluster[4], values={"CLUSTER_ID": re.findall(r"--join ([0-9a-f]+)", printed)[0]})
     eventually(cluster.statuses)

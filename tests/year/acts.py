@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import QUORATE, eventually, step, wait_until
+from tests.harness import QUORATE, eventually, expect_error, step, wait_until
 from tests.manual.hosts import CONFIG, PackagedCluster, token_in
 from tests.manual.private import resolve
 
@@ -114,6 +114,7 @@ def add_name(cluster: PackagedCluster, shop: Shop) -> None:
 def drain_worker(cluster: PackagedCluster, _: Shop) -> None:
     worker = cluster.workers[-1]
     cluster.quorate(f"node drain {worker.id}")
+    expect_error("rejected by a member.*this node was removed")
     cluster.quorate(f"node remove {worker.id}")
     cluster.lose(worker)
 

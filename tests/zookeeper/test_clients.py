@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import PATIENCE_S, TLS, Cluster, LocalCluster, faults, run, step, tools, wait_until
+from tests.harness import PATIENCE_S, TLS, LocalCluster, faults, run, step, tools, wait_until
 from tests.harness.network import is_free
 
 from .outside import CLIENTS, KAZOO_CONFIG, hook, installed, leader_hooks
