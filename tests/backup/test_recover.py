@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import time
 
-from tests.harness import Cluster, faults, run, step, wait_until
+from tests.harness import Cluster, expect_error, faults, run, step, wait_until
 from tests.workloads import EtcdLoad, Loads, ZooKeeperLoad
 
 SMALL_LOG = {"segment_bytes": 1 << 20, "snapshot_log_bytes": 300_000}
@@ -82,6 +82,7 @@ def test_the_survivor_keeps_every_write_and_session_and_grows_again():
                 assert client.exists(client.create("/after")).czxid > zxid
                 wait_until("the new configuration", lambda: re.findall(rb"server\.(\d+)=", client.get("/zookeeper/config")[0]) == [b"3"])
             with step("a lost member that comes back is refused"):
+                expect_error("rejected by a member")
                 start = len(returning.log.read())
                 returning.start()
                 wait_until("the refusal", lambda: re.search("different clusters|was removed from the cluster", returning.log.read()[start:]))

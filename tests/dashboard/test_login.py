@@ -27,7 +27,7 @@ def by_hand():
         yield cluster
 
 
-@pytest.fixture(params=["shared", "by_hand"])
+@pytest.fixture(scope="module", params=["shared", "by_hand"])
 def site(request):
     return request.getfixturevalue(request.param)
 

@@ -21,7 +21,7 @@ VERDICTS = [
     ("a skip without a name is red", "step s sh -c 'exit 77'", False),
     ("a skip does not excuse a failure", "step s sh -c 'echo \"SKIP  case [needs tool]\"; exit 1'", False),
     ("a failure in the background is red", "quiet_step s false & step t true", False),
-    ("a step that loses its runner is red", "(runner=$BASHPID; step s kill -9 $runner); step t true", False),
+    ("a step that loses its runner is red", "(runner=$BASHPID; quiet_step s kill -9 $runner); step t true", False),
 ]
 
 
