@@ -9,6 +9,8 @@ from .node import Node
 from .waiting import eventually
 
 INTERVAL_KEY, INTERVAL_MS = "digest_interval_ms", 500
+# A replica rests 20 times as long as its last digest took, which is minutes for a large state.
+PATIENCE_S = 1800
 
 
 def replicas(nodes: list[Node]) -> dict[str, list[tuple[Node, Any]]]:
@@ -36,4 +38,4 @@ def wait_for_comparison(nodes: list[Node]) -> None:
                 compared = it["digests"]["compared"] or 0
                 assert compared >= goals.get(name, 0), f"{node} has compared {name} only up to {compared}, not {goals[name]}"
 
-    eventually(check)
+    eventually(check, seconds=PATIENCE_S)

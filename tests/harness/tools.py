@@ -1,6 +1,6 @@
 """What tests need besides Python. tests/run installs it first, because the tests cannot reach the network.
 
-    @pytest.mark.needs(tools.ETCDCTL, tools.Script("tests/etcd/setup go", base=("go",)))
+    @pytest.mark.needs(tools.ETCDCTL, tools.CHROMIUM)
 """
 
 import glob

@@ -102,7 +102,7 @@ class User:
     def spawn(self, line: str, **options: Any) -> subprocess.Popen[str]:
         """Starts one command. By default, both of its outputs go to one pipe."""
         command, place = self._command(f"exec {line}")
-        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        pipes: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         return subprocess.Popen(command, text=True, **pipes | place | options)
 
     def quorate(self, arguments: str, **options: Any) -> str:

@@ -104,7 +104,8 @@ class Operator:
 
     def join(self, role: str, flags: str = "") -> int:
         """Repeats the command until the host is in, but tries the flags only once. Returns the exit code of that attempt."""
-        node, codes = self.cluster.new_node(), []
+        node = self.cluster.new_node()
+        codes: list[int] = []
 
         def attempt() -> None:
             if self._has_given_up:
