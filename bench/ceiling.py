@@ -42,7 +42,7 @@ def measure(cluster: Nodes, generator: str, load: str, seconds: int) -> float:
     """Microseconds per operation, including the load's setup."""
     name, port = ("kv", "etcd") if load.startswith("kv") else ("coordination", "zookeeper")
     leader = cluster.leader(name)
-    # The first client starts the thread.
+    # In an older build, the first client starts the thread.
     cluster.admin.socket(port, leader).close()
     time.sleep(0.5)
     thread = group_thread(leader.pid, port)

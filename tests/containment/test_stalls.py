@@ -73,12 +73,19 @@ def write_once(load, node):
         load.store(connection, next(load.numbers))
 
 
-def test_only_the_services_in_use_have_threads(cluster):
-    assert not any(group_threads(node.pid) for node in cluster)
-    cluster.quorate("kv put first use")
-    wait_until("etcd's threads", lambda: all(group_threads(node.pid).keys() == {"etcd"} for node in cluster))
-    use_every_service(cluster)
-    wait_until("all threads", lambda: all(group_threads(node.pid).keys() == GROUPS.keys() for node in cluster))
+def test_each_group_has_a_thread_which_sleeps_while_unused(cluster):
+    assert all(group_threads(node.pid).keys() == GROUPS.keys() for node in cluster)
+    pid = cluster[1].pid
+
+    def cpu_s():
+        return sum(int(Path(f"/proc/{pid}/task/{it}/schedstat").read_text().split()[0]) for it in group_threads(pid).values()) / 1e9
+
+    def are_asleep():
+        before = cpu_s()
+        time.sleep(2)
+        return cpu_s() - before < 0.02
+
+    wait_until("threads that take less than 1% of a core", are_asleep)
 
 
 def test_nothing_stalls_for_comparison(shared, used, scaled):

@@ -19,7 +19,7 @@ def ann():
         yield ann
 
 
-def test_an_unused_service_has_neither_a_group_nor_a_thread():
+def test_an_unused_service_lists_no_group_and_starts_no_worker():
     with Cluster(1) as cluster:
         assert add_ann(cluster).request("GET", "/jobs").json() == []
         assert "jobs" not in cluster[1].groups()

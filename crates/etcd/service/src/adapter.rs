@@ -17,7 +17,7 @@ use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::catalog::query::{LISTED_MAX, PendingQuery, Query};
 use quorate_runtime::cluster::users::Refusals;
-use quorate_runtime::groups::{Arrival, GroupQueue, GroupWaker, Incoming, Inspect, Movable};
+use quorate_runtime::groups::{GroupQueue, GroupWaker, Incoming, Inspect};
 use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
 use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::{Remote, ask_all};
@@ -28,13 +28,13 @@ use super::api::Control;
 use super::budget::Meters;
 use super::connections::CallerView;
 use super::jwt::Signed;
-use super::listening::Waiting;
+use super::listening::Handlers;
 use super::message::{Caller, GroupMessage, Listener, NodeMessage, Packed, StreamResponse};
 use super::status::Status;
 use super::users::note_refusal;
 use super::{dashboard, outage, passwords};
 
-/// What the adapter has of the node. All of it can move to the group's thread.
+/// What the adapter has of the node.
 pub(super) struct Parts {
     pub(super) group_waker: GroupWaker,
     pub(super) from_node: GroupQueue<NodeMessage>,
@@ -49,8 +49,6 @@ pub(super) struct Parts {
 /// The front end of the key/value group.
 pub(super) struct EtcdAdapter {
     parts: Parts,
-    /// The port, until the group has its thread.
-    waiting: Option<Waiting>,
     queue: RequestQueue<GroupMessage>,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
@@ -75,12 +73,15 @@ pub(super) struct EtcdAdapter {
 }
 
 impl EtcdAdapter {
-    pub(crate) fn new(parts: Parts, waiting: Option<Waiting>) -> Self {
+    /// Must be called on the group's thread.
+    pub(crate) fn start(parts: Parts, handlers: Handlers) -> Self {
+        let queue = parts.group_waker.local_queue();
+        let serving = Rc::<Notify>::default();
+        handlers.listen(&queue, serving.clone());
         Self {
-            queue: parts.group_waker.local_queue(),
             parts,
-            waiting,
-            serving: Rc::default(),
+            queue,
+            serving,
             is_open: false,
             calls: FxHashMap::default(),
             next_call: CallId(1),
@@ -170,44 +171,13 @@ impl EtcdAdapter {
     /// Collects the client lists from all threads, then resubmits the dashboard query with the
     /// combined list attached.
     fn collect_clients(&self, mut pending: PendingQuery) {
-        let has_handlers = self.waiting.is_none();
         drop(self.parts.control.ask(move |control| async move {
-            let apis = if has_handlers { &control.apis[..] } else { &[] };
-            let threads: Vec<_> = ask_all(apis, |api| ready(api.connected.view(LISTED_MAX))).await;
+            let threads: Vec<_> =
+                ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
             let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();
             pending.query = Query::own(clients);
             control.inbox.push(Incoming::Query(GroupId::KEY_VALUE, pending));
         }));
-    }
-}
-
-impl Movable<Server> for EtcdAdapter {
-    /// Each leader logs that its clock for leases begins.
-    const LOGS_WHILE_UNUSED: bool = true;
-
-    fn is_used(&self, replica: &Replica<Server>) -> bool {
-        let store = replica.machine();
-        store.revision().0 > 1 || store.leases().len() > 0
-    }
-
-    fn depart(self) -> Arrival<Self> {
-        let Self { parts, waiting, is_open, next_call, answers, draining, outage, .. } = self;
-        // Without a thread there are no connections, so only the node's tasks have made calls.
-        let of_task = |(call, (asked, caller))| match caller {
-            Caller::Task(task) => Some((call, asked, task)),
-            Caller::DirectReply(_) | Caller::Relay(..) => None,
-        };
-        let calls: Vec<_> = self.calls.into_iter().filter_map(of_task).collect();
-        Box::new(move || {
-            let calls =
-                calls.into_iter().map(|(call, asked, task)| (call, (asked, Caller::Task(task))));
-            let calls = calls.collect();
-            let new = Self::new(parts, None);
-            let adapter = Self { is_open, calls, next_call, answers, draining, outage, ..new };
-            waiting.into_iter().for_each(|it| it.listen(&adapter.queue, adapter.serving.clone()));
-            adapter.accept_if_ready();
-            adapter
-        })
     }
 }
 
@@ -218,7 +188,8 @@ impl ClientAdapter<Server> for EtcdAdapter {
             let limits = replica.service().limits();
             // The default quota is the limit on memory, although the history is on disk.
             let history = (limits.quota_bytes == limits.data_memory_bytes).then(|| store.bytes());
-            self.is_used(replica).then(|| store.memory_bytes().max(history.unwrap_or(0)))
+            let is_used = store.revision().0 > 1 || store.leases().len() > 0;
+            is_used.then(|| store.memory_bytes().max(history.unwrap_or(0)))
         });
     }
 

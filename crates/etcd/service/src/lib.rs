@@ -28,7 +28,7 @@
 //! | `admission` | finds the user of the cluster who makes a call |
 //! | `config`, `passwords`, `jwt` | the `[etcd]` table; password hashing; self-contained tokens |
 //! | `archive` | old versions of keys in temporary files |
-//! | `listening` | starts the handlers and the port when the group gets its thread |
+//! | `listening` | starts the handlers and the port, on the group's thread |
 //! | `outage` | tells clients why the replica does not serve |
 //! | `relay`, `message` | messages between connections and the front, also across threads |
 //! | `direct_reply`, `watcher` | fast paths: replies and watch events written directly to a connection |

@@ -8,7 +8,6 @@ use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::threads::{Jobs, Remote};
 use tokio::sync::{Notify, oneshot};
-use tokio::task::AbortHandle;
 
 use super::api::{Api, NodeInfo, Shared};
 use super::group_handle::GroupHandle;
@@ -16,8 +15,8 @@ use super::listen;
 use super::message::GroupMessage;
 use super::relay::Relay;
 
-/// The port of a group that has no thread yet.
-pub(super) struct Waiting {
+/// What the request handlers start with.
+pub(super) struct Handlers {
     /// A member without a port still replicates the data.
     pub(super) port: Option<Port>,
     pub(super) info: NodeInfo,
@@ -27,16 +26,13 @@ pub(super) struct Waiting {
     pub(super) has_connection_threads: bool,
     pub(super) names_users: bool,
     pub(super) lobby: Option<Lobby>,
-    /// The task that asks for a thread when the first client comes.
-    pub(super) watcher: AbortHandle,
     /// Completes when the node stops accepting clients.
     pub(super) closed: oneshot::Receiver<()>,
 }
 
-impl Waiting {
+impl Handlers {
     /// Starts the handlers, and accepts clients once `serving` is notified.
     pub(super) fn listen(self, adapter: &RequestQueue<GroupMessage>, serving: Rc<Notify>) {
-        self.watcher.abort();
         let mut apis = Vec::new();
         for (api, jobs) in self.apis {
             let info = self.info.clone();

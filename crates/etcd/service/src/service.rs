@@ -25,7 +25,7 @@ use quorate_runtime::cluster::users::Lobby;
 use quorate_runtime::config::address::reachable;
 use quorate_runtime::config::{ConfigError, MemberAddress};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::groups::{GroupQueue, GroupWaker, first_request};
+use quorate_runtime::groups::{GroupQueue, first_request};
 use quorate_runtime::net::Port;
 use quorate_runtime::os::random_u64;
 use quorate_runtime::service::{
@@ -38,7 +38,6 @@ use quorate_runtime::threads::{Remote, ask_all, connection_threads};
 use quorate_runtime::tls::ClientTls;
 use serde_json::Value;
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
 
 use super::adapter::{EtcdAdapter, Parts};
 use super::api::{Api, ApiLimits, Control, NodeInfo, Shared};
@@ -46,7 +45,7 @@ use super::archive::FileArchive;
 use super::budget::{Budget, Memory, Meters};
 use super::group_handle::GroupHandle;
 use super::jwt::Signed;
-use super::listening::Waiting;
+use super::listening::Handlers;
 use super::message::{GroupMessage, NodeMessage};
 use super::{config, dashboard, listen};
 use crate::{Config, Status};
@@ -169,7 +168,7 @@ fn start(
     let membership = node.membership.clone();
     let control = Remote::new(Rc::new(Control { inbox, membership, apis: apis.clone() }));
     let parts = Parts {
-        group_waker: group_waker.clone(),
+        group_waker,
         from_node: queue.clone(),
         signed,
         control: control.clone(),
@@ -177,9 +176,8 @@ fn start(
         meters,
         refusals: node.users.refusals().clone(),
     };
-    let watcher = group_waker.start_thread_for_client(&port);
     let (open, closed) = oneshot::channel();
-    let waiting = Waiting {
+    let handlers = Handlers {
         port,
         info: NodeInfo::new(node, config, budget, control),
         shared,
@@ -188,13 +186,13 @@ fn start(
         names_users: config.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_needed()),
         // A token must not travel without TLS.
         lobby: config.needs_tls().then(|| Lobby::new(budget.connections_max)),
-        watcher: watcher.clone(),
         closed,
     };
     spawn_essential("etcd's level", follow_level(node.level.clone(), queue.clone()));
-    let store = Store::with_archive(Arc::new(FileArchive::start(node.data_dir.log())?));
-    let adapter = EtcdAdapter::new(parts, Some(waiting));
-    node.groups.host_service(GroupId::KEY_VALUE, Some("kv"), store, server, adapter, |_| {})?;
+    let archive = Arc::new(FileArchive::start(node.data_dir.log())?);
+    let create =
+        move || (Store::with_archive(archive), server, EtcdAdapter::start(parts, handlers));
+    node.groups.host_service(GroupId::KEY_VALUE, Some("kv"), |_| {}, create)?;
 
     let for_calls = queue.clone();
     let group_handle = GroupHandle::new(RequestQueue::with_handler(move |calls| {
@@ -202,16 +200,7 @@ fn start(
     }));
     let budgets = node.budgets.clone();
     let open = Cell::new(Some(open));
-    Ok(Box::new(RunningEtcd {
-        group_waker,
-        apis,
-        group_handle,
-        watcher,
-        open,
-        queue,
-        budgets,
-        requests_memory,
-    }))
+    Ok(Box::new(RunningEtcd { apis, group_handle, open, queue, budgets, requests_memory }))
 }
 
 async fn follow_level(level: ClusterLevel, requests: GroupQueue<NodeMessage>) {
@@ -243,11 +232,8 @@ fn server_config(
 
 /// The running service.
 struct RunningEtcd {
-    group_waker: GroupWaker,
-    /// They answer only once the group has its thread.
     apis: Vec<Remote<Api>>,
     group_handle: GroupHandle,
-    watcher: AbortHandle,
     /// Dropping this closes the port.
     open: Cell<Option<oneshot::Sender<()>>>,
     queue: GroupQueue<NodeMessage>,
@@ -258,10 +244,7 @@ struct RunningEtcd {
 impl RunningEtcd {
     /// Runs a step of the shutdown on each thread that serves connections.
     async fn ask_apis<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<Api>) -> F) {
-        if self.group_waker.has_thread() {
-            _ = tokio::time::timeout(SHUTDOWN_STEP_MAX, ask_all::<_, _, ()>(&self.apis, task))
-                .await;
-        }
+        _ = tokio::time::timeout(SHUTDOWN_STEP_MAX, ask_all::<_, _, ()>(&self.apis, task)).await;
     }
 }
 
@@ -284,7 +267,6 @@ impl Running for RunningEtcd {
     }
 
     fn close(&self) {
-        self.watcher.abort();
         self.open.take();
     }
 

@@ -13,7 +13,7 @@ use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::catalog::query::{PendingQuery, Query};
 use quorate_runtime::cluster::level::ClusterLevel;
-use quorate_runtime::groups::{Arrival, GroupLink, Inspect, Movable};
+use quorate_runtime::groups::{GroupLink, Inspect};
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::os::file_expiry_ms;
 use quorate_runtime::service::StartContext;
@@ -160,16 +160,6 @@ impl ClientAdapter<Master> for MasterAdapter {
 
     fn is_busy(&self, _: &Replica<Master>) -> bool {
         self.shared.activity().connections > 0
-    }
-}
-
-impl Movable<Master> for MasterAdapter {
-    fn is_used(&self, replica: &Replica<Master>) -> bool {
-        replica.machine().is_used() || self.shared.is_started()
-    }
-
-    fn depart(self) -> Arrival<Self> {
-        Box::new(|| self)
     }
 }
 

@@ -95,7 +95,6 @@ pub(super) fn open_link(
         while let Some(message) = from_data_thread.recv().await {
             match message {
                 ToControl::Started => {
-                    group_waker.start_thread();
                     link.peers().into_iter().for_each(|it| _ = link.send(it, &FromVoter::START));
                 }
                 ToControl::Closed => group_waker.wake(),

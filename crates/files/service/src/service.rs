@@ -213,8 +213,9 @@ fn start(
             namespace.clone(),
         );
         let master = Master::new(node.node(), config.core(&budget.limits), first_request()?);
-        let state = State::with_pool(namespace.pool.clone());
-        node.groups.host_service(GROUP, Some("files"), state, master, adapter, |_| {})?;
+        let pool = namespace.pool.clone();
+        let create = move || (State::with_pool(pool), master, adapter);
+        node.groups.host_service(GROUP, Some("files"), |_| {}, create)?;
         Some(namespace)
     } else {
         if DataDir::is_worker_at(node.data_dir.path()) == Some(true) {

@@ -7,7 +7,7 @@ use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
 use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::catalog::query::PendingQuery;
-use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
+use quorate_runtime::groups::{GroupLink, GroupQueue, Inspect};
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use tokio::sync::mpsc;
@@ -61,7 +61,7 @@ impl GuestsAdapter {
 
 impl ClientAdapter<Registrar> for GuestsAdapter {
     fn observe(&self, replica: &Replica<Registrar>) {
-        self.demand.observe(replica, || self.is_used(replica).then_some(0));
+        self.demand.observe(replica, || is_used(replica).then_some(0));
     }
 
     fn requests(&mut self, requests: &mut Vec<Request>) {
@@ -112,19 +112,13 @@ impl ClientAdapter<Registrar> for GuestsAdapter {
     }
 }
 
-impl Movable<Registrar> for GuestsAdapter {
-    fn is_used(&self, replica: &Replica<Registrar>) -> bool {
-        !replica.machine().records().is_empty()
-    }
-
-    fn depart(self) -> Arrival<Self> {
-        Box::new(|| self)
-    }
+fn is_used(replica: &Replica<Registrar>) -> bool {
+    !replica.machine().records().is_empty()
 }
 
 impl Inspect<Registrar> for GuestsAdapter {
     fn report(&self, replica: &Replica<Registrar>, status: &mut NodeStatus) {
-        if self.is_used(replica) {
+        if is_used(replica) {
             status.groups.push(GroupStatus::new("guests", &replica.status()));
         }
     }

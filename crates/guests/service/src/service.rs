@@ -157,17 +157,10 @@ fn host(
     let (control, events) = mpsc::unbounded_channel();
     spawn_essential("guests calls", calls::serve(local_guests.clone(), events));
     node.groups.report_locally(move |status| status.services.set(local_guests.status()));
-    let registry = Registry::default();
     let registrar = Registrar::new(node.node());
     let adapter = GuestsAdapter::new(queue, link, control, node.budgets.demand(DESCRIPTOR.name));
-    Ok(node.groups.host_service(
-        GROUP,
-        None,
-        registry,
-        registrar,
-        adapter,
-        shorten_election_timeout,
-    )?)
+    let create = move || (Registry::default(), registrar, adapter);
+    Ok(node.groups.host_service(GROUP, None, shorten_election_timeout, create)?)
 }
 
 /// Keeps the registrar informed of the nodes.

@@ -11,7 +11,7 @@ use quorate_raft::{Outage, Replica};
 use quorate_runtime::budget::{DemandGauge, Meter};
 use quorate_runtime::catalog::query::{PendingQuery, Query};
 use quorate_runtime::cluster::users::UserWatch;
-use quorate_runtime::groups::{Arrival, GroupLink, GroupQueue, Inspect, Movable};
+use quorate_runtime::groups::{GroupLink, GroupQueue, Inspect};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use serde_json::json;
 use tokio::sync::{Mutex, Notify, oneshot};
@@ -98,7 +98,7 @@ impl JobsAdapter {
 
 impl ClientAdapter<Server> for JobsAdapter {
     fn observe(&self, replica: &Replica<Server>) {
-        self.demand.observe(replica, || self.is_used(replica).then_some(0));
+        self.demand.observe(replica, || (replica.machine().submitted() > 0).then_some(0));
     }
 
     fn requests(&mut self, requests: &mut Vec<Request>) {
@@ -144,16 +144,6 @@ impl ClientAdapter<Server> for JobsAdapter {
             Request::Call(..) | Request::Event(_, Event::Progress(_)) => None,
             request => Some(request),
         }
-    }
-}
-
-impl Movable<Server> for JobsAdapter {
-    fn is_used(&self, replica: &Replica<Server>) -> bool {
-        replica.machine().submitted() > 0
-    }
-
-    fn depart(self) -> Arrival<Self> {
-        Box::new(|| self)
     }
 }
 

@@ -171,7 +171,7 @@ fn host(
         };
         keep_running("jobs revocations", move || revocations.clone().enforce());
     }
-    node.groups.host_service(GROUP, None, Jobs::default(), server, adapter, |_| {})?;
+    node.groups.host_service(GROUP, None, |_| {}, move || (Jobs::default(), server, adapter))?;
     Ok(worker)
 }
 

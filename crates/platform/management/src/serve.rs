@@ -324,7 +324,7 @@ fn start(
     let events = Queue::new(waker.clone());
     let completions = Mailbox::new(waker.clone());
     let buffers = opened.budgets.buffers();
-    let group_events = Mailbox::new(waker.clone());
+    let batches = Mailbox::new(waker.clone());
     let log = (!config.is_worker())
         .then(|| open_log(config, buffers, data_dir, &roster, completions.clone()));
     let (storage, recovered) = log.transpose()?.unzip();
@@ -380,7 +380,7 @@ fn start(
             buffers,
             data_dir,
             recovered.unwrap_or_default(),
-            group_events.clone(),
+            batches.clone(),
         )?,
         placement: known.watch(),
         budgets: &opened.budgets,
@@ -505,9 +505,9 @@ fn start(
         clock,
     });
 
+    let shared = Shared::new(storage, members, known, groups.uptime);
     let node = Node::new(groups.into_hosted(), MembershipTracker::new(own, roster));
-    let inputs = Inputs { inbox, events, completions, group_events };
-    let shared = Shared::new(storage, members, known);
+    let inputs = Inputs { inbox, events, completions, batches };
     Ok((Host::new(own, catalog, opened.budgets, node, shared, peers, inputs), services, switch))
 }
 

@@ -77,27 +77,6 @@ impl<S: RaftService, F, P> Group<S, F, P> {
         &mut self.probe
     }
 
-    /// Exchanges the client adapter, for example to move the group to another thread.
-    pub fn map_front<G>(self, map: impl FnOnce(F) -> G) -> Group<S, G, P> {
-        let Self { id, replica, front, probe, requests, is_open, outage, .. } = self;
-        let is_handing_over = self.is_handing_over;
-        let is_draining = self.is_draining;
-        let front = map(front);
-        let shutdown_steps = self.shutdown_steps;
-        Group {
-            id,
-            replica,
-            front,
-            probe,
-            requests,
-            is_open,
-            outage,
-            is_handing_over,
-            is_draining,
-            shutdown_steps,
-        }
-    }
-
     /// Lets the client adapter read the replica. If that panics, the replica fails.
     pub fn inspect<T, E: Environment>(
         &mut self,
@@ -157,6 +136,7 @@ impl<S: RaftService, F, P> Group<S, F, P> {
         let mut new = Summary {
             members: GroupMembers::default(),
             term: raft.term(),
+            waiting: self.awaits_bootstrap().then(|| raft.announcements().clone()),
             is_settled: raft.has_settled_membership(),
             is_caught_up: self.is_caught_up(),
             is_led: raft.leader().is_some(),
@@ -182,6 +162,10 @@ impl<S: RaftService, F, P> Group<S, F, P> {
         };
         let is_parked = matches!(self.outage, Some(Outage::Parked(_)));
         if is_parked { has_all_entries() } else { self.replica().is_up_to_date() }
+    }
+
+    fn awaits_bootstrap(&self) -> bool {
+        !self.id.begins_with_cluster() && !self.replica().raft().has_begun()
     }
 
     fn has_unfinished_work(&self) -> bool
@@ -388,6 +372,8 @@ where
             Event::ChangeMembers(members) => {
                 Input::Requested(ReplicaRequest::ChangeMembers(members))
             }
+            // The group may have begun while this was on its way to the group's thread.
+            Event::Announce(_) if !self.awaits_bootstrap() => return,
             Event::Announce(to) => Input::Requested(ReplicaRequest::Announce(to)),
             Event::Bootstrap(members) => Input::Requested(ReplicaRequest::Bootstrap(members)),
             Event::CompareDigests(every) => Input::Requested(ReplicaRequest::CompareDigests(every)),
@@ -424,7 +410,7 @@ where
     }
 
     fn convergence(&self, wanted: &Roster) -> Convergence {
-        if Hosted::<E>::is_waiting(self) {
+        if self.awaits_bootstrap() {
             return Convergence::Complete;
         }
         // Count a membership only once it is committed, because until then it can be rolled back.
@@ -434,15 +420,15 @@ where
 
     fn has_converged(&self, wanted: &Roster) -> bool {
         let settled = || Hosted::<E>::convergence(self, wanted) > Convergence::Unsettled;
-        Hosted::<E>::is_waiting(self) || (self.is_caught_up() && settled())
+        self.awaits_bootstrap() || (self.is_caught_up() && settled())
     }
 
     fn is_waiting(&self) -> bool {
-        !self.id.begins_with_cluster() && !self.replica().raft().has_begun()
+        self.awaits_bootstrap()
     }
 
     fn is_known_by(&self, now: Time, others: &[NodeId]) -> bool {
-        others.iter().all(|other| self.replica().raft().is_announced(now, *other))
+        self.replica().raft().announcements().include(now, others)
     }
 
     fn leads_all_of(&self, roster: &Roster) -> Option<Membership> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, NodeId, Term, Time, When};
-use quorate_raft::{Condition, ReplicaMessage};
+use quorate_raft::{Announcements, Condition, ReplicaMessage};
 use quorate_roster::{Convergence, GroupMembers, Roster, convergence};
 
 use crate::{Environment, Event, Hosted};
@@ -56,6 +56,8 @@ pub trait DeliveryQueue {
 pub struct Summary {
     pub(crate) members: GroupMembers,
     pub(crate) term: Term,
+    /// The other members' announcements, while the group waits for its bootstrap.
+    pub(crate) waiting: Option<Announcements>,
     pub(crate) is_settled: bool,
     pub(crate) is_caught_up: bool,
     pub(crate) is_led: bool,
@@ -85,25 +87,26 @@ pub struct Proxy<P> {
     backlog_bytes: usize,
     /// Whether every member understands a [`Condition`].
     may_report: bool,
+    /// Whether [`Event::Bootstrap`] has been posted. From then on, changes of the members must wait
+    /// for the group, even if its summary is older.
+    is_bootstrapped: bool,
     shutdown_steps: u32,
 }
 
 impl<P: DeliveryQueue> Proxy<P> {
-    /// Takes the place of a group on `node`. `may_report` says whether the group has been given
-    /// [`Event::ReportFailures`].
-    pub fn new(id: GroupId, node: NodeId, summary: Summary, may_report: bool, post: P) -> Self {
-        let shutdown_steps = summary.shutdown_steps;
-        let watch = None;
+    /// Stands for a new group on `node`.
+    pub fn new(id: GroupId, node: NodeId, summary: Summary, post: P) -> Self {
         Self {
             id,
             node,
             post,
             posted: 0,
             summary,
-            watch,
+            watch: None,
             backlog_bytes: 0,
-            may_report,
-            shutdown_steps,
+            may_report: false,
+            is_bootstrapped: false,
+            shutdown_steps: 0,
         }
     }
 
@@ -180,8 +183,9 @@ impl<P: DeliveryQueue, E: Environment> Hosted<E> for Proxy<P> {
     fn step(&mut self, now: Time, event: Event, environment: &mut E) {
         match event {
             Event::Wake => return self.check(now, environment),
-            Event::Second { .. } if self.stalled_since().is_some() => return,
+            Event::Second { .. } | Event::Announce(_) if self.stalled_since().is_some() => return,
             Event::HandOver | Event::Drain => self.shutdown_steps += 1,
+            Event::Bootstrap(_) => self.is_bootstrapped = true,
             Event::ReportFailures => self.may_report = true,
             _ => {}
         }
@@ -206,14 +210,27 @@ impl<P: DeliveryQueue, E: Environment> Hosted<E> for Proxy<P> {
     }
 
     fn convergence(&self, wanted: &Roster) -> Convergence {
-        let Summary { members, is_settled, .. } = &self.summary;
-        if *is_settled { convergence(members, wanted) } else { Convergence::Unsettled }
+        match &self.summary {
+            _ if Hosted::<E>::is_waiting(self) => Convergence::Complete,
+            Summary { members, waiting: None, is_settled: true, .. } => {
+                convergence(members, wanted)
+            }
+            _ => Convergence::Unsettled,
+        }
     }
 
     fn has_converged(&self, wanted: &Roster) -> bool {
-        self.summary.is_caught_up
+        (self.summary.is_caught_up || Hosted::<E>::is_waiting(self))
             && self.stalled_since().is_none()
             && Hosted::<E>::convergence(self, wanted) > Convergence::Unsettled
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.summary.waiting.is_some() && !self.is_bootstrapped
+    }
+
+    fn is_known_by(&self, now: Time, others: &[NodeId]) -> bool {
+        self.summary.waiting.as_ref().is_some_and(|announced| announced.include(now, others))
     }
 
     fn is_led(&self) -> bool {

@@ -12,6 +12,7 @@
 //! After a restart, a server sees the entry again. Until then, the server follows a leader and
 //! votes as usual, because it can do both without knowing the membership.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{LogIndex, NodeId, Time, When};
@@ -22,16 +23,26 @@ use crate::{Body, Membership};
 /// How long an announcement stays valid.
 const ANNOUNCED_FOR: Duration = Duration::from_secs(5);
 
+/// When each member last announced that it hosts a group and waits for its bootstrap.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Announcements(BTreeMap<NodeId, Time>);
+
+impl Announcements {
+    /// Whether all these members have made a recent announcement.
+    pub fn include(&self, now: Time, members: &[NodeId]) -> bool {
+        members.iter().all(|member| self.0.get(member).is_some_and(|at| now < *at + ANNOUNCED_FOR))
+    }
+}
+
 impl Raft {
     /// Whether local state shows that the group has been bootstrapped.
     pub fn has_begun(&self) -> bool {
         !self.has_no_members() || self.log.last().index > LogIndex::ZERO || self.term().0 > 0
     }
 
-    /// Whether `node` recently announced that it hosts the group and is waiting for the group to be
-    /// bootstrapped.
-    pub fn is_announced(&self, now: Time, node: NodeId) -> bool {
-        self.announced.get(&node).is_some_and(|at| now < *at + ANNOUNCED_FOR)
+    /// The announcements that have arrived before the bootstrap.
+    pub fn announcements(&self) -> &Announcements {
+        &self.announced
     }
 
     fn has_no_members(&self) -> bool {
@@ -46,7 +57,7 @@ impl Raft {
 
     pub(crate) fn handle_announcement(&mut self, now: Time, from: NodeId) {
         if !self.has_begun() {
-            self.announced.insert(from, now);
+            self.announced.0.insert(from, now);
         }
     }
 
@@ -55,7 +66,7 @@ impl Raft {
     pub(crate) fn bootstrap(&mut self, now: Time, first: Membership) {
         let had_none = self.has_no_members();
         if self.memberships.begin_with(first) && had_none {
-            self.announced.clear();
+            self.announced.0.clear();
             self.start(now);
         }
     }

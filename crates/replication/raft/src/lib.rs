@@ -94,6 +94,7 @@ mod snapshot_create;
 mod snapshot_send;
 mod transfer;
 mod wire;
+pub use bootstrap::Announcements;
 pub use change::{ChangeOutcome, Members};
 pub use config::{Config, Lease, Limits, Timing};
 pub use containment::{Failures, Outage, panic_message};

@@ -13,6 +13,7 @@ use quorate_contracts::{
     WireFormat, WriteMark,
 };
 
+use crate::bootstrap::Announcements;
 use crate::candidate::Candidate;
 use crate::durability::Durability;
 use crate::follower::Incoming;
@@ -114,7 +115,7 @@ pub struct Raft {
     pub(crate) sleeping: bool,
     /// When each of the other servers last announced that it is waiting for this group to be
     /// bootstrapped.
-    pub(crate) announced: BTreeMap<NodeId, Time>,
+    pub(crate) announced: Announcements,
     /// The disk space available for the log.
     pub(crate) room: DiskSpace,
     /// Pending reads from local clients.
@@ -278,7 +279,7 @@ impl Raft {
             compaction_requested: LogIndex::ZERO,
             compaction_urgent: LogIndex::ZERO,
             sleeping: false,
-            announced: BTreeMap::new(),
+            announced: Announcements::default(),
             room: DiskSpace::Enough,
             answers: Vec::new(),
             failed: false,

@@ -225,11 +225,6 @@ impl<S: RaftService> Replica<S> {
         self.serving && !self.raft.is_quarantined() && self.recovery.is_none()
     }
 
-    /// Whether the replica can be moved to another thread at this moment.
-    pub fn can_move(&self) -> bool {
-        !self.digests.is_computing()
-    }
-
     /// The replica's current status.
     pub fn status(&self) -> Status {
         Status {

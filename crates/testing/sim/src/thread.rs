@@ -43,14 +43,15 @@ pub(crate) struct Threaded<S: RaftService> {
 
 impl<S: RaftService> Threaded<S> {
     pub(crate) fn new(group: Simulated<S>) -> Self {
+        let mut summary = Summary::default();
+        group.summarize(&mut summary);
         let proxy = Proxy::new(
             Hosted::<SimEnvironment>::id(&group),
             group.replica().raft().node(),
-            Summary::default(),
-            false,
+            summary.clone(),
             Letters::default(),
         );
-        let (summary, requests, has_letters, stalled_until) = Default::default();
+        let (requests, has_letters, stalled_until) = Default::default();
         Self { group, proxy, summary, requests, has_letters, stalled_until }
     }
 
@@ -59,9 +60,8 @@ impl<S: RaftService> Threaded<S> {
         self.run(now, env);
     }
 
-    /// As in production, a group gets its thread only once it has begun.
     fn hosted(&self) -> &dyn Hosted<SimEnvironment> {
-        if self.is_waiting() { &self.group } else { &self.proxy }
+        &self.proxy
     }
 
     /// One round of the group's thread.
@@ -100,10 +100,6 @@ impl<S: RaftService> Hosted<SimEnvironment> for Threaded<S> {
     }
 
     fn step(&mut self, now: Time, event: Event, env: &mut SimEnvironment) {
-        // Only a waiting group announces itself, and in production it has no queue to delay that.
-        if matches!(event, Event::Announce(_)) {
-            return self.group.step(now, event, env);
-        }
         let is_wake = matches!(event, Event::Wake);
         self.has_letters |= !is_wake;
         self.proxy.step(now, event, env);
@@ -141,7 +137,7 @@ impl<S: RaftService> Hosted<SimEnvironment> for Threaded<S> {
     }
 
     fn is_waiting(&self) -> bool {
-        Hosted::<SimEnvironment>::is_waiting(&self.group)
+        self.hosted().is_waiting()
     }
 
     fn is_known_by(&self, now: Time, others: &[NodeId]) -> bool {

@@ -14,7 +14,7 @@ use quorate_runtime::budget::DemandGauge;
 use quorate_runtime::catalog::query::PendingQuery;
 use quorate_runtime::cluster::membership::{Goal, MembershipHandle};
 use quorate_runtime::disk::DiskGauge;
-use quorate_runtime::groups::{Arrival, GroupQueue, GroupWaker, Inspect, Movable};
+use quorate_runtime::groups::{GroupQueue, GroupWaker, Inspect};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
 use quorate_runtime::threads::Remote;
 use quorate_runtime::threads::event_loop::RequestQueue;
@@ -25,7 +25,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::budget::Meters;
 use super::clients::{GroupMessage, thread_of};
-use super::listening::Waiting;
+use super::listening::Ports;
 use super::relay::Replies;
 use super::sockets::Sockets;
 use super::status::Status;
@@ -59,7 +59,7 @@ const QUESTIONS_FROM: u64 = 1 << 63;
 /// The znodes of an unused tree: the root, and `/zookeeper` with its two children.
 const BUILT_IN_ZNODES: usize = 4;
 
-/// What the adapter has of the node. All of it can move to the group's thread.
+/// What the adapter has of the node.
 pub(super) struct Parts {
     pub(super) group_waker: GroupWaker,
     pub(super) from_node: GroupQueue<NodeMessage>,
@@ -75,8 +75,6 @@ pub(super) struct Parts {
 /// The front end of the coordination group.
 pub(super) struct ZooKeeperAdapter {
     parts: Parts,
-    /// The ports, until the group has its thread.
-    waiting: Option<Waiting>,
     queue: RequestQueue<GroupMessage>,
     /// Notified when the node can accept clients.
     serving: Rc<Notify>,
@@ -90,19 +88,24 @@ pub(super) struct ZooKeeperAdapter {
 }
 
 impl ZooKeeperAdapter {
-    pub(crate) fn new(parts: Parts, waiting: Option<Waiting>) -> Self {
-        Self {
-            queue: parts.group_waker.local_queue(),
+    /// Must be called on the group's thread.
+    pub(crate) fn start(parts: Parts, ports: Ports) -> Self {
+        let queue = parts.group_waker.local_queue();
+        let serving = Rc::<Notify>::default();
+        let relays = ports.listen(&queue, serving.clone());
+        let adapter = Self {
             parts,
-            waiting,
-            serving: Rc::default(),
+            queue,
+            serving,
             is_open: false,
             outage: None,
             sockets: Sockets::default(),
-            threads: Vec::new(),
+            threads: relays.iter().map(Replies::new).collect(),
             listeners: BTreeMap::new(),
             next_question: QUESTIONS_FROM,
-        }
+        };
+        adapter.accept_if_ready();
+        adapter
     }
 
     /// Accepts connections once they can be served, or be told why not.
@@ -178,28 +181,6 @@ impl ZooKeeperAdapter {
             let outcome = changed.map(|roster| roster.version.0 as i64).map_err(error_code);
             queue.push(NodeMessage::Request(ClientRequest::Reconfigured { id, outcome }));
         }));
-    }
-}
-
-impl Movable<Server> for ZooKeeperAdapter {
-    /// It publishes the members in `/zookeeper/config`.
-    const LOGS_WHILE_UNUSED: bool = true;
-
-    fn is_used(&self, replica: &Replica<Server>) -> bool {
-        let tree = replica.machine();
-        tree.sessions().len() > 0 || tree.znodes() > BUILT_IN_ZNODES
-    }
-
-    fn depart(self) -> Arrival<Self> {
-        let Self { parts, waiting, is_open, outage, listeners, next_question, .. } = self;
-        Box::new(move || {
-            let mut adapter =
-                Self { is_open, outage, listeners, next_question, ..Self::new(parts, None) };
-            let relays = waiting.map(|it| it.listen(&adapter.queue, adapter.serving.clone()));
-            adapter.threads = relays.iter().flatten().map(Replies::new).collect();
-            adapter.accept_if_ready();
-            adapter
-        })
     }
 }
 
@@ -285,8 +266,11 @@ impl ClientAdapter<Server> for ZooKeeperAdapter {
     }
 
     fn observe(&self, replica: &Replica<Server>) {
-        let data_bytes = || self.is_used(replica).then(|| replica.machine().occupied_bytes());
-        self.parts.demand.observe(replica, data_bytes);
+        self.parts.demand.observe(replica, || {
+            let tree = replica.machine();
+            let is_used = tree.sessions().len() > 0 || tree.znodes() > BUILT_IN_ZNODES;
+            is_used.then(|| tree.occupied_bytes())
+        });
     }
 
     fn facts(&self, replica: &Replica<Server>, uptime: Duration) -> Option<ClientRequest> {

@@ -9,39 +9,36 @@ use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::tasks::spawn_essential;
 use quorate_runtime::threads::{Jobs, Remote};
 use tokio::sync::Notify;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::JoinHandle;
 
 use super::clients::{ClientLimits, Dispatcher, GroupMessage};
 use super::relay::Relay;
 
-/// The ports of a group that has no thread yet.
-pub(super) struct Waiting {
+/// The bound ports, and what their connections need.
+pub(super) struct Ports {
     /// Each port comes with whether it has TLS.
     pub(super) ports: Vec<(Port, bool)>,
     pub(super) limits: ClientLimits,
     pub(super) users: UserWatch,
     pub(super) lobby: Lobby,
     pub(super) connection_threads: usize,
-    /// The task that asks for a thread when the first client comes.
-    pub(super) watcher: AbortHandle,
     /// What the control thread asks of the [`Listening`].
     pub(super) jobs: Jobs<Listening>,
 }
 
-/// The ports of a group that has its thread.
+/// What a shutdown must stop.
 pub(super) struct Listening {
     pub(super) acceptor: JoinHandle<()>,
     pub(super) relays: Vec<Remote<Relay>>,
 }
 
-impl Waiting {
+impl Ports {
     /// Starts the connection threads, and accepts clients once `serving` is notified.
     pub(super) fn listen(
         self,
         adapter: &RequestQueue<GroupMessage>,
         serving: Rc<Notify>,
     ) -> Vec<Remote<Relay>> {
-        self.watcher.abort();
         let adapter = Remote::new(Rc::new(adapter.clone()));
         let (relays, mut queues): (Vec<_>, Vec<_>) =
             (0..self.connection_threads).map(|_| start_relay(adapter.clone())).unzip();

@@ -21,7 +21,7 @@ use quorate_runtime::catalog::{
 use quorate_runtime::cluster::users::{GrantKind, Lobby, Scope, User};
 use quorate_runtime::config::{ConfigError, MemberAddress, NodeConfig};
 use quorate_runtime::error::ServeError;
-use quorate_runtime::groups::{GroupQueue, GroupWaker};
+use quorate_runtime::groups::GroupQueue;
 use quorate_runtime::net::{Limit, Port, PortOptions};
 use quorate_runtime::service::{
     Figure, LocalFuture, NodeService, OpenContext, Running, Start, StartContext,
@@ -33,14 +33,13 @@ use quorate_zk::server::{ClientRequest, Server};
 use quorate_zk::tree::Tree;
 use serde_json::Value;
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::adapter::{NodeMessage, Parts, ZooKeeperAdapter, election_port};
 use super::budget::{Budget, Meters};
 use super::clients::ClientLimits;
 use super::dashboard::{self, DashboardClient};
-use super::listening::{Listening, Waiting};
+use super::listening::{Listening, Ports};
 use super::relay::Relay;
 use super::users::{GRANT, READ_GRANT};
 use super::{admin, config, metrics};
@@ -198,19 +197,17 @@ fn start(
     let (listening, jobs) = Remote::channel();
     let limits = ClientLimits::new(config, budget, node.budgets);
     let packet_bytes_max = limits.packet_bytes_max.clone();
-    let watcher = group_waker.start_thread_for_client(ports.iter().map(|(port, _)| port));
-    let waiting = Waiting {
+    let ports = Ports {
         ports,
         limits,
         users: node.users.clone(),
         // Each anonymous connection holds a session.
         lobby: Lobby::new(budget.connections.min(budget.limits.sessions / 4)),
         connection_threads: connection_threads(node.config.connection_threads),
-        watcher: watcher.clone(),
         jobs,
     };
     let parts = Parts {
-        group_waker: group_waker.clone(),
+        group_waker,
         from_node: queue.clone(),
         membership: Remote::new(Rc::new(node.membership.clone())),
         disk: node.disk.clone(),
@@ -219,20 +216,11 @@ fn start(
         accepts_early: config.read_only_mode,
     };
     let server = Server::new(config.server(node.config, node.catalog, budget)?);
-    let adapter = ZooKeeperAdapter::new(parts, Some(waiting));
-    node.groups.host_service(
-        GroupId::COORDINATION,
-        Some("coordination"),
-        Tree::new(),
-        server,
-        adapter,
-        |_| {},
-    )?;
+    let create = move || (Tree::new(), server, ZooKeeperAdapter::start(parts, ports));
+    node.groups.host_service(GroupId::COORDINATION, Some("coordination"), |_| {}, create)?;
     Ok(Box::new(RunningZooKeeper {
         dashboard_client: DashboardClient::new(queue.clone()),
-        group_waker,
         queue,
-        watcher,
         listening,
         node: node.config.clone(),
         budgets: node.budgets.clone(),
@@ -242,10 +230,7 @@ fn start(
 
 /// The running service.
 struct RunningZooKeeper {
-    group_waker: GroupWaker,
     queue: GroupQueue<NodeMessage>,
-    watcher: AbortHandle,
-    /// It answers only once the group has its thread.
     listening: Remote<Listening>,
     /// Applies edits from the dashboard.
     dashboard_client: DashboardClient,
@@ -257,12 +242,10 @@ struct RunningZooKeeper {
 impl RunningZooKeeper {
     /// Runs a task on each connection thread, after the group's thread has taken its earlier jobs.
     async fn ask_relays<F: Future<Output = ()> + 'static>(&self, task: fn(Rc<Relay>) -> F) {
-        if self.group_waker.has_thread() {
-            let asked = self
-                .listening
-                .ask(move |it| async move { ask_all::<_, _, ()>(&it.relays, task).await });
-            _ = timeout(FLUSH_TIMEOUT, asked).await;
-        }
+        let asked = self
+            .listening
+            .ask(move |it| async move { ask_all::<_, _, ()>(&it.relays, task).await });
+        _ = timeout(FLUSH_TIMEOUT, asked).await;
     }
 }
 
@@ -283,7 +266,6 @@ impl Running for RunningZooKeeper {
     }
 
     fn close(&self) {
-        self.watcher.abort();
         self.listening.run(|it| it.acceptor.abort());
     }
 

@@ -112,8 +112,8 @@ pub struct NodeConfig {
     /// 0, it does not wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shutdown_grace_ms: Option<u64>,
-    /// The number of threads for ZooKeeper's connections, and as many for etcd's, from the service's
-    /// first use. The default is half the cores, up to 8, or 0 with fewer than four cores. With 0,
+    /// The number of threads for ZooKeeper's connections, and as many for etcd's.
+    /// The default is half the cores, up to 8, or 0 with fewer than four cores. With 0,
     /// the thread of the service's group serves them, which is fastest for few clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection_threads: Option<u8>,

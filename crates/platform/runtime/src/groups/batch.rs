@@ -16,14 +16,6 @@ use quorate_raft::ReplicaMessage;
 use super::Shared;
 use crate::status::NodeStatus;
 
-/// An input of the control thread from another thread.
-pub enum GroupEvent {
-    /// Requests wait for a group that had no thread when they came.
-    Woken(GroupId),
-    /// A group's thread has finished a round.
-    Round(Box<Batch>),
-}
-
 enum Action {
     Persist(WriteMark, Record),
     ReadLog { from: LogIndex, to: LogIndex, bytes_max: usize },

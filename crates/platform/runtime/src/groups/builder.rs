@@ -4,26 +4,33 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use quorate_contracts::{ClusterId, EntryId, GroupId, RaftService, Recovered, RequestId, Term};
+use quorate_contracts::{
+    ClusterId, EntryId, GroupId, RaftService, Recovered, RequestId, Service, Term,
+};
 use quorate_node::Group;
 use quorate_raft::{Replica, Skips, Timing};
 use quorate_roster::{GroupRow, Replicas};
 
 use super::group::GroupMonitor;
-use super::moving::{LocalReport, Moving};
 use super::remote::{RemoteGroup, RemoteProxy};
+use super::thread;
+use super::thread_proxy::{LocalReport, ThreadProxy};
 use crate::budget::Buffers;
 use crate::config::{ConfigError, NodeConfig};
 use crate::disk::DataDir;
 use crate::error::ServeError;
-use crate::groups::{Administered, GroupEvent, GroupWaker, Inspect, Movable, SendService};
-use crate::os::random_u64;
+use crate::groups::{Administered, Batch, GroupWaker, Inspect};
+use crate::os::{Uptime, random_u64};
 use crate::status::NodeStatus;
 use crate::threads::event_loop::Mailbox;
 use crate::traces::{self, Exporter, Tracer};
 
 /// The recovered state of every group in a log.
 pub type AllRecovered = BTreeMap<GroupId, Recovered>;
+
+/// Builds a group from its state machine, its service and its adapter, on any thread.
+type Build<S, F> =
+    Box<dyn FnOnce(<S as Service>::Machine, S, F) -> Group<S, F, GroupMonitor> + Send>;
 
 /// Tracks the groups that were recovered from disk and those that have already been started.
 pub struct GroupBuilder<'c> {
@@ -34,9 +41,11 @@ pub struct GroupBuilder<'c> {
     /// The trace exporter, if tracing is on.
     exporter: Option<Exporter>,
     hosted: Vec<Box<dyn Administered>>,
-    group_events: Mailbox<GroupEvent>,
+    batches: Mailbox<Box<Batch>>,
     group_wakers: BTreeMap<GroupId, GroupWaker>,
     local_report: Option<LocalReport>,
+    /// The clock that all groups of the node share.
+    pub uptime: Uptime,
     /// The skips that this node has stored. A group must know them before it applies an entry.
     pub skips: BTreeMap<GroupId, Skips>,
     /// The service whose groups are being added.
@@ -52,7 +61,7 @@ impl<'c> GroupBuilder<'c> {
         buffers: Buffers,
         data_dir: &DataDir,
         recovered: AllRecovered,
-        group_events: Mailbox<GroupEvent>,
+        batches: Mailbox<Box<Batch>>,
     ) -> Result<Self, ServeError> {
         let exporter = match &config.tracing {
             Some(tracing) => {
@@ -73,9 +82,10 @@ impl<'c> GroupBuilder<'c> {
             recovered,
             exporter,
             hosted,
-            group_events,
+            batches,
             group_wakers,
             local_report: None,
+            uptime: Uptime::start(),
             skips,
             service,
             rows,
@@ -88,7 +98,7 @@ impl<'c> GroupBuilder<'c> {
         found.map(|found| (found.last, found.hard_state.term)).unwrap_or_default()
     }
 
-    /// Starts a group that stays on the control thread.
+    /// Starts a group on the control thread.
     pub fn host<S: RaftService + 'static>(
         &mut self,
         id: GroupId,
@@ -110,57 +120,53 @@ impl<'c> GroupBuilder<'c> {
         adapter: impl Inspect<S> + 'static,
         adjust: fn(&mut Timing),
     ) -> io::Result<()> {
-        let group = self.build(id, name, machine, service, adapter, adjust)?;
-        self.hosted.push(Box::new(group));
+        let build = self.prepare::<S, _>(id, name, adjust)?;
+        self.add(build(machine, service, adapter));
         Ok(())
     }
 
     /// The waker of a group that [`Self::host_service`] starts.
     pub fn group_waker(&mut self, id: GroupId) -> GroupWaker {
-        self.group_wakers
-            .entry(id)
-            .or_insert_with(|| GroupWaker::new(id, self.group_events.clone()))
-            .clone()
+        self.group_wakers.entry(id).or_default().clone()
     }
 
     /// Lets the next group of [`Self::host_service`] add to the status on the control thread, for the
-    /// part of its service that stays there.
+    /// part of its service that runs there.
     pub fn report_locally(&mut self, report: impl Fn(&mut NodeStatus) + 'static) {
         self.local_report = Some(Box::new(report));
     }
 
-    /// Starts a service's group, which moves to a thread of its own once it is used. If the group
-    /// has a name and tracing is enabled, its writes are traced under that name. `adjust` may
-    /// override the configured timeouts.
-    pub fn host_service<S: SendService>(
+    /// Starts a service's group on a thread of its own, where `create` makes its state machine, its
+    /// service and its adapter. If the group has a name and tracing is enabled, its writes are traced
+    /// under that name. `adjust` may override the configured timeouts.
+    pub fn host_service<S: RaftService + 'static, F: Inspect<S> + 'static>(
         &mut self,
         id: GroupId,
         name: Option<&'static str>,
-        machine: S::Machine,
-        service: S,
-        adapter: impl Movable<S>,
         adjust: fn(&mut Timing),
+        create: impl FnOnce() -> (S::Machine, S, F) + Send + 'static,
     ) -> io::Result<()> {
+        let build = self.prepare::<S, F>(id, name, adjust)?;
+        let create = move || {
+            let (machine, service, adapter) = create();
+            build(machine, service, adapter)
+        };
+        let thread_name = format!("{} group", self.service).leak();
         let group_waker = self.group_waker(id);
-        if self.recovered.get(&id).is_some_and(is_large) {
-            group_waker.start_thread();
-        }
-        let group = self.build(id, name, machine, service, adapter, adjust)?;
-        let mut moving = Moving::new(self.service, group_waker, Box::new(group));
-        moving.local_report = self.local_report.take();
-        self.hosted.push(Box::new(moving));
+        let (sender, summary, report) =
+            thread::spawn(thread_name, group_waker, self.batches.clone(), self.uptime, create)?;
+        let local_report = self.local_report.take();
+        self.add(ThreadProxy::new(id, self.config.node, summary, sender, report, local_report));
         Ok(())
     }
 
-    fn build<S: RaftService, F>(
+    /// Takes what the node has for a group.
+    fn prepare<S: RaftService + 'static, F: 'static>(
         &mut self,
         id: GroupId,
         name: Option<&'static str>,
-        machine: S::Machine,
-        service: S,
-        adapter: F,
         adjust: fn(&mut Timing),
-    ) -> io::Result<Group<S, F, GroupMonitor>> {
+    ) -> io::Result<Build<S, F>> {
         assert!(!self.config.is_worker(), "a worker holds no Raft state, but hosts group {id}");
         if id.0 < super::idle::FIRST_GROUP {
             let row = GroupRow { service: self.service.into(), shard: 0, replicas: Replicas::Raft };
@@ -170,11 +176,14 @@ impl<'c> GroupBuilder<'c> {
         let durable = recovered.mark;
         let mut raft = self.raft.clone().of_group(id);
         adjust(&mut raft.timing);
-        let replica = Replica::new(raft, recovered, machine, service, random_u64()?);
-        let replica = replica.with_skips(self.skips.remove(&id).unwrap_or_default());
+        let seed = random_u64()?;
+        let skips = self.skips.remove(&id).unwrap_or_default();
         let tracer = name.and_then(|name| self.tracer(name));
         let monitor = GroupMonitor::new(self.cluster_id, id, self.service, tracer);
-        Ok(Group::new(id, replica, durable, adapter, monitor))
+        Ok(Box::new(move |machine, service, adapter| {
+            let replica = Replica::new(raft, recovered, machine, service, seed).with_skips(skips);
+            Group::new(id, replica, durable, adapter, monitor)
+        }))
     }
 
     /// Adds what a worker runs in place of a group.
@@ -196,16 +205,6 @@ impl<'c> GroupBuilder<'c> {
     pub fn into_hosted(self) -> Vec<Box<dyn Administered>> {
         self.hosted
     }
-}
-
-/// Whether a group has more on disk than an unused one. It is then not loaded on the control thread.
-fn is_large(recovered: &Recovered) -> bool {
-    const UNUSED_BYTES_MAX: u64 = 16 << 10;
-    let snapshot_bytes = recovered.snapshot.as_ref().map_or(0, |(_, bytes)| *bytes);
-    let log_bytes: usize = recovered.tail.iter().map(|entry| entry.data.len()).sum();
-    let is_all_read =
-        recovered.last.index.distance_from(recovered.base.index) == recovered.tail.len() as u64;
-    snapshot_bytes + log_bytes as u64 > UNUSED_BYTES_MAX || !is_all_read
 }
 
 /// Picks a random first request id for a service, so that ids are not reused after a restart.

@@ -45,9 +45,9 @@ impl Shared {
         storage: Option<Storage<RealDisk>>,
         members: members::Members,
         known: members::KnownMembers,
+        uptime: Uptime,
     ) -> Self {
         let storage_events = Vec::new();
-        let uptime = Uptime::start();
         Self { storage, members, known, storage_events, uptime, has_time_stepped: false }
     }
 }

@@ -1,75 +1,32 @@
-//! Tells a group that requests wait for it, whichever thread it runs on at the moment.
+//! Tells a group that requests wait for it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
-use quorate_contracts::GroupId;
 use tokio::sync::Notify;
-use tokio::task::{AbortHandle, JoinSet};
 
-use super::batch::GroupEvent;
-use crate::net::Port;
-use crate::threads::event_loop::{Mailbox, RequestQueue};
+use crate::threads::event_loop::RequestQueue;
 use crate::threads::sync::lock;
-use crate::threads::tasks::spawn_essential;
 
 /// Makes a group call its adapter's `requests`. Any thread can use it.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct GroupWaker(Arc<State>);
 
+#[derive(Default)]
 struct State {
-    group: GroupId,
     is_woken: AtomicBool,
-    needs_thread: AtomicBool,
-    has_thread: AtomicBool,
-    /// Wakes the group's own thread.
+    /// Wakes the group's thread.
     waker: Arc<Notify>,
-    control: Mailbox<GroupEvent>,
 }
 
 impl GroupWaker {
-    pub(super) fn new(group: GroupId, control: Mailbox<GroupEvent>) -> Self {
-        let (is_woken, needs_thread, has_thread, waker) = Default::default();
-        Self(Arc::new(State { group, is_woken, needs_thread, has_thread, waker, control }))
-    }
-
     /// Signals that requests are waiting.
     pub fn wake(&self) {
-        match self.0.is_woken.swap(true, SeqCst) {
-            true => {}
-            false if self.has_thread() => self.0.waker.notify_one(),
-            false => self.0.control.push(GroupEvent::Woken(self.0.group)),
+        if !self.0.is_woken.swap(true, SeqCst) {
+            self.0.waker.notify_one();
         }
-    }
-
-    /// Moves the group to its own thread, although its state is unused.
-    pub fn start_thread(&self) {
-        self.0.needs_thread.store(true, SeqCst);
-        self.wake();
-    }
-
-    /// Starts a task that moves the group when a client connects to one of these ports. It keeps
-    /// them open until it is aborted.
-    pub fn start_thread_for_client<'a>(
-        &self,
-        ports: impl IntoIterator<Item = &'a Port>,
-    ) -> AbortHandle {
-        let mut clients = JoinSet::new();
-        ports.into_iter().for_each(|port| _ = clients.spawn_local(port.wait_for_client()));
-        let group_waker = self.clone();
-        let task = spawn_essential("the wait for a first client", async move {
-            if clients.join_next().await.is_some() {
-                group_waker.start_thread();
-            }
-        });
-        task.abort_handle()
-    }
-
-    /// Whether the group has left the control thread.
-    pub fn has_thread(&self) -> bool {
-        self.0.has_thread.load(SeqCst)
     }
 
     /// Creates a queue of requests that any thread can add to.
@@ -88,23 +45,8 @@ impl GroupWaker {
         self.0.is_woken.swap(false, SeqCst)
     }
 
-    pub(super) fn needs_thread(&self) -> bool {
-        self.0.needs_thread.load(SeqCst)
-    }
-
     pub(super) fn waker(&self) -> Arc<Notify> {
         self.0.waker.clone()
-    }
-
-    /// Directs later wake-ups to the group's thread, which begins by taking its requests.
-    pub(super) fn follow_group(&self) {
-        self.0.has_thread.store(true, SeqCst);
-        self.0.is_woken.store(true, SeqCst);
-        self.0.waker.notify_one();
-    }
-
-    pub(super) fn control(&self) -> Mailbox<GroupEvent> {
-        self.0.control.clone()
     }
 }
 

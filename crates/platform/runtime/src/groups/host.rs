@@ -24,7 +24,7 @@ use super::group::AdminCommand;
 use crate::budget::Budgets;
 use crate::catalog::Catalog;
 use crate::disk::{RealDisk, SECTOR_BYTES};
-use crate::groups::{Administered, GroupEvent, Inbox, Incoming, Peers, Shared};
+use crate::groups::{Administered, Batch, Inbox, Incoming, Peers, Shared};
 use crate::members::{MemberEvent, MemberEvents};
 use crate::os::{cpu_ms, resident_bytes, unix_ms, wall_ms};
 use crate::status::{ClientPort, DiskState, GroupStatus, NodeStatus, SettingsStatus};
@@ -44,7 +44,7 @@ pub struct Inputs {
     /// Finished disk operations.
     pub completions: Mailbox<Completion>,
     /// The outputs of the groups that have their own threads.
-    pub group_events: Mailbox<GroupEvent>,
+    pub batches: Mailbox<Box<Batch>>,
 }
 
 /// Runs a node's groups.
@@ -87,13 +87,13 @@ impl Driver for Host {
     }
 
     fn round(&mut self) -> Next<String> {
-        let Inputs { inbox, events, completions, group_events } = &self.inputs;
+        let Inputs { inbox, events, completions, batches } = &self.inputs;
         let arrived = inbox.take();
         let received = events.take();
         let completed = completions.take();
-        let group_events = group_events.take();
+        let batches = batches.take();
         self.now = self.shared.uptime.read();
-        let replies = group_events.into_iter().map(|event| self.handle_group_event(event)).sum();
+        let replies = batches.into_iter().map(|batch| self.execute(*batch)).sum();
         self.load_estimate.count(replies);
         if self.second_at <= self.now {
             self.second();
@@ -257,20 +257,13 @@ impl Host {
     }
 
     /// Takes the outputs of a group on another thread. Returns the number of its replies.
-    fn handle_group_event(&mut self, event: GroupEvent) -> usize {
-        match event {
-            GroupEvent::Woken(group) => self.step(group, Event::Requests),
-            GroupEvent::Round(batch) => {
-                let group = batch.group;
-                let replies = batch.replies;
-                let feedback = batch.execute(&mut self.shared);
-                if let Some(group) = self.node.group_mut(group) {
-                    group.handle_feedback(feedback, &self.shared);
-                }
-                return replies;
-            }
+    fn execute(&mut self, batch: Batch) -> usize {
+        let Batch { group, replies, .. } = batch;
+        let feedback = batch.execute(&mut self.shared);
+        if let Some(group) = self.node.group_mut(group) {
+            group.handle_feedback(feedback, &self.shared);
         }
-        0
+        replies
     }
 
     /// The groups other than the idle ones of a benchmark.

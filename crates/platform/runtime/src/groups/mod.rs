@@ -1,5 +1,5 @@
 //! Hosts a node's Raft groups. The control thread owns the log and the members' connections, and
-//! runs the system and views groups. A service's group moves to a thread of its own once it is used.
+//! runs the system and views groups. Each service's group has a thread of its own.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -7,7 +7,6 @@
 //! | `inbox` | commands for the groups |
 //! | `builder` | creates groups from their recovered state |
 //! | `group` | connects a group to the log, the network and monitoring |
-//! | `moving` | moves a group to its thread |
 //! | `thread`, `thread_proxy` | a group's thread, and the control thread's handle to it |
 //! | `group_waker`, `batch` | requests for a group from any thread; its outputs for the control thread |
 //! | `link` | a group's end of the links to workers |
@@ -26,13 +25,12 @@ pub mod idle;
 mod inbox;
 mod leader_history;
 mod link;
-mod moving;
 mod peers;
 mod remote;
 mod thread;
 mod thread_proxy;
 
-pub use batch::GroupEvent;
+pub use batch::Batch;
 pub use builder::AllRecovered;
 pub use builder::{GroupBuilder, first_request};
 pub use group::Administered;
@@ -43,7 +41,6 @@ pub use host::Host;
 pub use host::Inputs;
 pub use inbox::{Inbox, Incoming};
 pub use link::GroupLink;
-pub use moving::{Arrival, Movable, SendService};
 pub use peers::MembershipRequest;
 pub use peers::Peers;
 pub use peers::Progress;

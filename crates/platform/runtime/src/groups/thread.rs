@@ -1,19 +1,22 @@
 //! The thread of one group: its Raft, its state machine, its service and its clients' connections.
 
-use std::sync::Arc;
+use std::io;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use quorate_contracts::{NodeId, RaftService, Time, WriteMark};
 use quorate_node::{Delivery, DeliveryQueue, Event, Group, Hosted, Summary};
 
-use super::batch::{Batch, GroupEvent};
+use super::batch::Batch;
 use super::group::{AdminCommand, GroupMonitor, add_details, run_admin_command};
-use super::{GroupWaker, Inspect};
+use super::{Administered, GroupWaker, Inspect};
 use crate::os::{Uptime, unix_ms};
 use crate::status::NodeStatus;
-use crate::threads::event_loop::{Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX};
+use crate::threads::event_loop::{
+    Driver, EventLoop, LoadEstimate, Mailbox, Next, WAKES_MAX, spawn_thread,
+};
 use crate::traces::UnixNanos;
 
 /// The control thread wakes a group every second, so its own timer needs to reach no further.
@@ -70,14 +73,28 @@ impl Drop for Sender {
     }
 }
 
-/// The thread's end of the queue.
-pub(super) struct Receiver {
+struct GroupDriver<S: RaftService, F> {
+    group: Group<S, F, GroupMonitor>,
     thread_inputs: Mailbox<ThreadInput>,
     handled: Arc<AtomicU64>,
     group_waker: GroupWaker,
+    control: Mailbox<Box<Batch>>,
+    summary: Summary,
+    uptime: Uptime,
+    now: Time,
+    load_estimate: LoadEstimate,
+    is_stopping: bool,
 }
 
-pub(super) fn channel(group_waker: &GroupWaker) -> (Sender, Receiver) {
+/// Starts a thread that creates a group, and runs it until the [`Sender`] is dropped. Also returns the
+/// group's first summary and report.
+pub(super) fn spawn<S: RaftService + 'static, F: Inspect<S> + 'static>(
+    name: &'static str,
+    group_waker: GroupWaker,
+    control: Mailbox<Box<Batch>>,
+    uptime: Uptime,
+    create: impl FnOnce() -> Group<S, F, GroupMonitor> + Send + 'static,
+) -> io::Result<(Sender, Summary, NodeStatus)> {
     let thread_inputs = Mailbox::new(group_waker.waker());
     let handled = Arc::<AtomicU64>::default();
     let sender = Sender {
@@ -86,42 +103,30 @@ pub(super) fn channel(group_waker: &GroupWaker) -> (Sender, Receiver) {
         is_due: false,
         handled: handled.clone(),
     };
-    (sender, Receiver { thread_inputs, handled, group_waker: group_waker.clone() })
-}
-
-struct GroupDriver<S: RaftService, F> {
-    group: Group<S, F, GroupMonitor>,
-    receiver: Receiver,
-    control: Mailbox<GroupEvent>,
-    summary: Summary,
-    uptime: Uptime,
-    now: Time,
-    load_estimate: LoadEstimate,
-    is_stopping: bool,
-}
-
-/// Runs a group until the control thread drops its [`Sender`].
-pub(super) async fn run<S: RaftService, F: Inspect<S>>(
-    group: Group<S, F, GroupMonitor>,
-    receiver: Receiver,
-    mut uptime: Uptime,
-) {
-    let mut event_loop = EventLoop::new(receiver.group_waker.waker());
-    let control = receiver.group_waker.control();
-    let summary = Summary::default();
-    let load_estimate = LoadEstimate::default();
-    let now = uptime.read();
-    let mut driver = GroupDriver {
-        group,
-        receiver,
-        control,
-        summary,
-        uptime,
-        now,
-        load_estimate,
-        is_stopping: false,
-    };
-    event_loop.run(&mut driver).await;
+    let (describe, described) = mpsc::sync_channel(1);
+    let span = tracing::Span::current();
+    spawn_thread(name, async move || {
+        let _in_node = span.entered();
+        let mut driver = GroupDriver {
+            group: create(),
+            thread_inputs,
+            handled,
+            group_waker,
+            control,
+            summary: Summary::default(),
+            uptime,
+            now: Time::ZERO,
+            load_estimate: LoadEstimate::default(),
+            is_stopping: false,
+        };
+        _ = describe.send(driver.describe());
+        // The node's first round brings the time of day. No timer may start while it cannot send.
+        driver.thread_inputs.wait_for_first().await;
+        EventLoop::new(driver.group_waker.waker()).run(&mut driver).await;
+    })?;
+    let failed = |_| io::Error::other(format!("the {name} failed while it started"));
+    let (summary, report) = described.recv().map_err(failed)?;
+    Ok((sender, summary, report))
 }
 
 impl<S: RaftService, F: Inspect<S>> Driver for GroupDriver<S, F> {
@@ -141,8 +146,8 @@ impl<S: RaftService, F: Inspect<S>> Driver for GroupDriver<S, F> {
     }
 
     fn round(&mut self) -> Next<()> {
-        let thread_inputs = self.receiver.thread_inputs.take();
-        let is_woken = self.receiver.group_waker.take();
+        let thread_inputs = self.thread_inputs.take();
+        let is_woken = self.group_waker.take();
         let mut batch = Batch::new(Hosted::<Batch>::id(&self.group));
         self.now = self.uptime.read();
         for thread_input in thread_inputs {
@@ -175,6 +180,14 @@ impl<S: RaftService, F: Inspect<S>> Driver for GroupDriver<S, F> {
 }
 
 impl<S: RaftService, F: Inspect<S>> GroupDriver<S, F> {
+    fn describe(&mut self) -> (Summary, NodeStatus) {
+        let id = self.group.replica().raft().node();
+        let mut report = NodeStatus { id, ..NodeStatus::default() };
+        self.group.report(&mut report);
+        self.group.summarize(&mut self.summary);
+        (self.summary.clone(), report)
+    }
+
     fn due_at(&self) -> Option<Time> {
         Hosted::<Batch>::deadline(&self.group)
     }
@@ -192,7 +205,7 @@ impl<S: RaftService, F: Inspect<S>> GroupDriver<S, F> {
         if let Err(malformed) = self.group.deliver(self.now, delivery, batch) {
             batch.feedback.malformed = Some(malformed);
         }
-        self.receiver.handled.fetch_add(1, Relaxed);
+        self.handled.fetch_add(1, Relaxed);
     }
 
     fn report(&mut self, node: NodeId, batch: &mut Batch) -> Box<NodeStatus> {
@@ -212,7 +225,7 @@ impl<S: RaftService, F: Inspect<S>> GroupDriver<S, F> {
         }
         let is_urgent = batch.is_urgent();
         if !batch.is_empty() {
-            self.control.push(GroupEvent::Round(Box::new(batch)));
+            self.control.push(Box::new(batch));
         }
         if is_urgent {
             Hosted::<Batch>::flush(&mut self.group);

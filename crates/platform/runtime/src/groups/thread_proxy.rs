@@ -23,6 +23,9 @@ const STALL_MAX: Duration = Duration::from_secs(600);
 /// Nodes that stall at the same entry restart at different times.
 const STALL_STAGGER: Duration = Duration::from_secs(30);
 
+/// Adds the status of the part of a service that runs on the control thread.
+pub(super) type LocalReport = Box<dyn Fn(&mut NodeStatus)>;
+
 pub(super) struct ThreadProxy {
     proxy: Proxy<Sender>,
     node: NodeId,
@@ -30,6 +33,7 @@ pub(super) struct ThreadProxy {
     gate: Gate<(NodeId, Bytes)>,
     /// The group's part of the status, as of its last report.
     report: NodeStatus,
+    local_report: Option<LocalReport>,
     is_reporting: bool,
     /// The length of the current stall, as of the last check.
     stall: Option<Duration>,
@@ -43,16 +47,17 @@ impl ThreadProxy {
         id: GroupId,
         node: NodeId,
         summary: Summary,
-        may_report: bool,
         sender: Sender,
         report: NodeStatus,
+        local_report: Option<LocalReport>,
     ) -> Self {
-        let proxy = Proxy::new(id, node, summary, may_report, sender);
+        let proxy = Proxy::new(id, node, summary, sender);
         Self {
             proxy,
             node,
             gate: Gate::default(),
             report,
+            local_report,
             is_reporting: false,
             stall: None,
             commands_in_stall: 0,
@@ -144,6 +149,14 @@ impl Hosted<Shared> for ThreadProxy {
         self.proxy.follow(now, wanted, may_part, shared);
     }
 
+    fn is_waiting(&self) -> bool {
+        self.hosted().is_waiting()
+    }
+
+    fn is_known_by(&self, now: Time, others: &[NodeId]) -> bool {
+        self.hosted().is_known_by(now, others)
+    }
+
     fn is_busy(&self) -> bool {
         self.hosted().is_busy()
     }
@@ -157,6 +170,7 @@ impl Administered for ThreadProxy {
             group.stalled_ms = self.stall.map(|it| it.as_millis() as u64);
             group
         }));
+        self.local_report.iter().for_each(|report| report(status));
     }
 
     fn run_command(&mut self, _: Time, command: AdminCommand, _: &mut Shared) {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{EntryId, LogIndex, NodeId, PendingDigest, StateMachine, Time};
-use send_wrapper::SendWrapper;
 
 use crate::digests::schedule::Schedule;
 use crate::digests::{DigestMessage, Report};
@@ -67,8 +66,7 @@ enum LocalDigest {
     None,
     Computing {
         at: EntryId,
-        /// Chains' digests share data with their machines, so a digest stays on its thread.
-        pending: SendWrapper<PendingDigest>,
+        pending: PendingDigest,
         began: Option<Time>,
         slice_at: Time,
     },
@@ -129,11 +127,6 @@ impl Comparison {
         &self.findings
     }
 
-    /// Whether a digest is in progress. The comparison must not change threads meanwhile.
-    pub fn is_computing(&self) -> bool {
-        matches!(self.own, LocalDigest::Computing { .. })
-    }
-
     /// Whether a majority has had this replica's state, at `index` or later.
     pub fn is_confirmed(&self, index: LogIndex) -> bool {
         self.confirmed >= Some(index)
@@ -166,7 +159,7 @@ impl Comparison {
     pub fn executed<M: StateMachine>(&mut self, at: EntryId, machine: &M) {
         self.executed = at;
         if self.target.take_if(|index| *index <= at.index) == Some(at.index) {
-            let pending = SendWrapper::new(machine.begin_digest());
+            let pending = machine.begin_digest();
             self.own = LocalDigest::Computing { at, pending, began: None, slice_at: Time::ZERO };
         }
     }

@@ -75,6 +75,14 @@ impl<T> Mailbox<T> {
         self.waker.notify_one();
     }
 
+    /// Waits for an item, before the loop runs. The loop's first round is then due.
+    pub(crate) async fn wait_for_first(&self) {
+        while lock(&self.items).is_empty() {
+            self.waker.notified().await;
+        }
+        self.waker.notify_one();
+    }
+
     /// Takes all items, oldest first.
     pub fn take(&self) -> Vec<T> {
         std::mem::take(&mut *lock(&self.items))
