@@ -91,7 +91,7 @@ def test_the_files_thread_restarts_alone_and_loses_no_write():
                 load.wait_for_progress(rounds=3)
         if has_restarted_alone(node, "files"):
             assert node.metrics()["quorate_panics_total"] >= 4
-        wait_until("a backtrace with names", lambda: "quorate_runtime::supervision" in node.log.read())
+        wait_until("a backtrace with names", lambda: "quorate_runtime::threads::supervision" in node.log.read())
         wait_for_status(cluster, 0, "n1: `files` failed")
 
 

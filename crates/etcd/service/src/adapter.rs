@@ -15,14 +15,14 @@ use quorate_etcd::store::Store;
 use quorate_etcd::{Held, Refusal};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
-use quorate_runtime::catalog::query::{LISTED_MAX, PendingQuery, Query};
+use quorate_runtime::catalog::query::{Clients, LISTED_MAX, ListClients, PendingQuery, Query};
 use quorate_runtime::cluster::users::Refusals;
-use quorate_runtime::groups::{GroupQueue, GroupWaker, Incoming, Inspect};
+use quorate_runtime::groups::{GroupQueue, GroupWaker, Inspect};
 use quorate_runtime::status::{ClientsStatus, GroupStatus, NodeStatus};
 use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::{Remote, ask_all};
 use rustc_hash::FxHashMap;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::api::Control;
 use super::budget::Meters;
@@ -168,17 +168,23 @@ impl EtcdAdapter {
         self.parts.connections.load(Ordering::Relaxed)
     }
 
-    /// Collects the client lists from all threads, then resubmits the dashboard query with the
-    /// combined list attached.
-    fn collect_clients(&self, mut pending: PendingQuery) {
+    /// Collects the client lists from all threads, and lets the group describe them.
+    fn collect_clients(&self, caller: oneshot::Sender<Clients>) {
         drop(self.parts.control.ask(move |control| async move {
             let threads: Vec<_> =
                 ask_all(&control.apis, |api| ready(api.connected.view(LISTED_MAX))).await;
             let clients: Vec<CallerView> = threads.into_iter().flatten().take(LISTED_MAX).collect();
-            pending.query = Query::own(clients);
-            control.inbox.push(Incoming::Query(GroupId::KEY_VALUE, pending));
+            let described = control.inbox.query(GroupId::KEY_VALUE, DescribeClients(clients)).await;
+            _ = described.map(|clients| caller.send(clients));
         }));
     }
+}
+
+/// Asks for the dashboard's rows for these clients. Only the group knows their users.
+struct DescribeClients(Vec<CallerView>);
+
+impl Query for DescribeClients {
+    type Answer = Clients;
 }
 
 impl ClientAdapter<Server> for EtcdAdapter {
@@ -323,18 +329,13 @@ impl Inspect<Server> for EtcdAdapter {
         }
         let store = replica.machine();
         let service = replica.service();
-        let collected = match &mut pending.query {
-            Query::Clients => return self.collect_clients(pending),
-            Query::Own(own) => own.downcast_mut::<Vec<CallerView>>(),
-            Query::Watches(_) => None,
-        };
-        let shown = match collected {
-            Some(clients) => {
-                clients.iter_mut().for_each(|client| self.recognize(&mut client.context));
-                Some(dashboard::clients(clients, self.connections(), service))
-            }
-            None => dashboard::show(&pending.query, store, service),
-        };
-        pending.answer(shown);
+        if let Some((_, caller)) = pending.take::<ListClients>() {
+            return self.collect_clients(caller);
+        }
+        pending.answer(|DescribeClients(mut clients)| {
+            clients.iter_mut().for_each(|client| self.recognize(&mut client.context));
+            Some(dashboard::clients(&clients, self.connections(), service))
+        });
+        dashboard::answer(pending, store, service);
     }
 }

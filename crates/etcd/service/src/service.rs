@@ -292,7 +292,7 @@ impl Running for RunningEtcd {
         Box::pin(async { self.group_handle.call(&Context::default(), read).await.is_ok() })
     }
 
-    fn edit(&self, thing: &str, edit: &Value, author: &Author) -> Option<PendingEdit> {
-        (thing == "key").then(|| dashboard::edit(&self.group_handle, edit, author))
+    fn edit(&self, act: &str, edit: &Value, author: &Author) -> Option<PendingEdit> {
+        dashboard::ACTS.contains(&act).then(|| dashboard::edit(&self.group_handle, edit, author))
     }
 }

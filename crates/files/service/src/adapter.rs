@@ -11,13 +11,14 @@ use quorate_files::{Error, Master, Reply, Request, Ticket, ToVoter, TurnedAway, 
 use quorate_namespace::{Caller, QueryKind};
 use quorate_node::ClientAdapter;
 use quorate_raft::{Outage, Replica};
-use quorate_runtime::catalog::query::{PendingQuery, Query};
+use quorate_runtime::catalog::query::PendingQuery;
 use quorate_runtime::cluster::level::ClusterLevel;
 use quorate_runtime::groups::{GroupLink, Inspect};
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::os::file_expiry_ms;
 use quorate_runtime::service::StartContext;
 use quorate_runtime::status::{GroupStatus, NodeStatus};
+use tokio::sync::oneshot;
 
 use super::data_path::{Command, FromDataThread, Shared};
 use super::master_inputs;
@@ -36,7 +37,7 @@ pub(super) struct MasterAdapter {
     queue: Arc<MasterQueue>,
     unanswered: Unanswered,
     replies: Vec<Reply>,
-    catching_up: BTreeMap<Ticket, PendingQuery>,
+    catching_up: BTreeMap<Ticket, oneshot::Sender<bool>>,
     next_ticket: Ticket,
     link: GroupLink,
     level: ClusterLevel,
@@ -96,8 +97,8 @@ impl MasterAdapter {
         match reply {
             Reply::Worker(worker, message) => self.link.send(worker, &message),
             Reply::Answered(ticket, _) | Reply::Failed(ticket, _) if ticket >= FIRST_TICKET => {
-                if let Some(pending) = self.catching_up.remove(&ticket) {
-                    pending.answer(Some(matches!(reply, Reply::Answered(..)).into()));
+                if let Some(caller) = self.catching_up.remove(&ticket) {
+                    _ = caller.send(matches!(reply, Reply::Answered(..)));
                 }
             }
             reply => self.replies.push(reply),
@@ -195,28 +196,25 @@ impl Inspect<Master> for MasterAdapter {
         node.services.set(status);
     }
 
-    fn query(&mut self, replica: &Replica<Master>, pending: PendingQuery) {
-        let Query::Own(own) = &pending.query else { return };
-        if let Some(HandleRequest(sender)) = own.downcast_ref() {
-            if replica.outage().is_some() || replica.machine().is_used() {
-                _ = sender.try_send(self.file_system.clone());
-            }
-        } else if replica.outage().is_some() {
-            pending.answer(None);
-        } else if own.is::<IsUsed>() {
-            pending.answer(Some(replica.machine().is_used().into()));
-        } else if own.is::<CatchUp>() {
+    fn query(&mut self, replica: &Replica<Master>, mut pending: PendingQuery) {
+        let state = replica.machine();
+        let is_down = replica.outage().is_some();
+        pending
+            .answer(|HandleRequest| (is_down || state.is_used()).then(|| self.file_system.clone()));
+        if is_down {
+            return;
+        }
+        pending.answer(|IsUsed| Some(state.is_used()));
+        pending.answer(|Holdings(node)| replica.service().holdings(self.now.get(), state, node));
+        if let Some((_, caller)) = pending.take::<CatchUp>() {
             self.next_ticket += 1;
-            self.catching_up.insert(self.next_ticket, pending);
+            self.catching_up.insert(self.next_ticket, caller);
             let root = quorate_namespace::Query {
                 caller: Caller::default(),
                 path: "/".into(),
                 ask: QueryKind::Status,
             };
             self.queue.push(vec![Request::Query(self.next_ticket, root)]);
-        } else if let Some(&Holdings(node)) = own.downcast_ref() {
-            let count = replica.service().holdings(self.now.get(), replica.machine(), node);
-            pending.answer(count.map(Into::into));
         }
     }
 }

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use quorate_admin::{AdminHandle, Unavailable, error_response, refuse_backup_unless};
 use quorate_contracts::{Fixed, WireFormat};
 use quorate_namespace::{ChunkId, Command, Extent};
-use quorate_runtime::catalog::query::Query;
 use quorate_runtime::os::{file_date_ms, unix_ms};
 
 use crate::adapter::GROUP;
@@ -45,7 +44,7 @@ async fn lease(
     if let Err(behind) = admin.catch_up(crate::DESCRIPTOR.name).await? {
         return Ok(behind.into_response());
     }
-    if admin.query(GROUP, Query::own(IsUsed)).await?.ok_or(Unavailable)? == false {
+    if !admin.query(GROUP, IsUsed).await?.ok_or(Unavailable)? {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let until_ms = file_date_ms(unix_ms().cast_signed()) + LEASE_MS;

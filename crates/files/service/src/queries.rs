@@ -7,7 +7,6 @@ use quorate_contracts::NodeId;
 use quorate_runtime::catalog::query::Query;
 use quorate_runtime::groups::Inbox;
 use quorate_runtime::service::Departure;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::adapter::GROUP;
@@ -18,16 +17,32 @@ const HOLDINGS_TIMEOUT: Duration = Duration::from_millis(500);
 const GUARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The dashboard's request for a handle to the file system.
-pub(super) struct HandleRequest(pub(super) mpsc::Sender<FileSystem>);
+pub(super) struct HandleRequest;
+
+impl Query for HandleRequest {
+    type Answer = FileSystem;
+}
 
 /// Asks whether any command was ever applied.
 pub(super) struct IsUsed;
 
-/// Asks for an answer after a read barrier.
+impl Query for IsUsed {
+    type Answer = bool;
+}
+
+/// Asks for a read barrier, and whether it was passed.
 pub(super) struct CatchUp;
+
+impl Query for CatchUp {
+    type Answer = bool;
+}
 
 /// Asks how many replicas keep a node in the cluster.
 pub(super) struct Holdings(pub(super) NodeId);
+
+impl Query for Holdings {
+    type Answer = u64;
+}
 
 const UNDRAINED: &str =
     "the member holds the only replica of some chunks; run `quorate fs drain ID` first";
@@ -42,7 +57,7 @@ pub(super) async fn loss_by(
 ) -> Option<&'static str> {
     let leaving = departure.leaving.iter().copied().collect();
     let loses = async {
-        match inbox.query(GROUP, Query::own(IsUsed)).await?.as_bool()? {
+        match inbox.query(GROUP, IsUsed).await? {
             true => file_system.would_lose_data(leaving).await.ok(),
             false => Some(false),
         }
@@ -55,10 +70,10 @@ pub(super) async fn loss_by(
 
 /// The number of replicas that keep a node in the cluster, or `None` if that is not known yet.
 pub(super) async fn holdings(inbox: &Inbox, node: NodeId) -> Option<u64> {
-    timeout(HOLDINGS_TIMEOUT, inbox.query(GROUP, Query::own(Holdings(node)))).await.ok()??.as_u64()
+    timeout(HOLDINGS_TIMEOUT, inbox.query(GROUP, Holdings(node))).await.ok()?
 }
 
 /// Waits until this master has every acknowledged write, without starting the data thread.
 pub(super) async fn catch_up(inbox: &Inbox) -> bool {
-    inbox.query(GROUP, Query::own(CatchUp)).await.is_some_and(|answer| answer == true)
+    inbox.query(GROUP, CatchUp).await.unwrap_or(false)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_contracts::WireFormat;
 use quorate_files::FromVoter;
-use quorate_runtime::catalog::query::{PendingQuery, Query};
+use quorate_runtime::catalog::query::PendingQuery;
 use quorate_runtime::groups::RemoteGroup;
 use quorate_runtime::members::LinkEvent;
 use quorate_runtime::service::StartContext;
@@ -74,13 +74,8 @@ impl RemoteGroup for Worker {
         node.services.set(status);
     }
 
-    fn query(&mut self, pending: PendingQuery) {
-        if let Query::Own(own) = &pending.query
-            && let Some(HandleRequest(sender)) = own.downcast_ref()
-            && self.shared.is_started()
-        {
-            _ = sender.try_send(self.file_system.clone());
-        }
+    fn query(&mut self, mut pending: PendingQuery) {
+        pending.answer(|HandleRequest| self.shared.is_started().then(|| self.file_system.clone()));
     }
 
     fn is_busy(&self) -> bool {

@@ -27,8 +27,7 @@ use quorate_guests::{
     Action, CONTROL_BYTES_MAX, FILES_BYTES_MAX, Hash, MODULE_BYTES_MAX, Spec, check_name,
 };
 use quorate_runtime::budget::{Meter, Taken};
-use quorate_runtime::catalog::query::{PendingQuery, Query};
-use quorate_runtime::service::Departure;
+use quorate_runtime::catalog::query::Query;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
@@ -44,10 +43,6 @@ pub(super) enum Call {
     Names,
     Act(Action),
     Logs(usize),
-    /// Asks how many replicas are on a node. It names no guest.
-    Holdings(NodeId),
-    /// Asks whether a guest would lose its last replica. It names no guest.
-    IsLoss(Departure),
 }
 
 /// A request that moves a module or an image.
@@ -59,12 +54,11 @@ pub(super) enum Transfer {
     Restore(Body),
 }
 
-/// Takes the guest's name and the request out of a query.
-pub(super) fn take_call(pending: &mut PendingQuery) -> Option<(String, Call)> {
-    let Query::Own(call) = std::mem::replace(&mut pending.query, Query::Clients) else {
-        return None;
-    };
-    call.downcast().ok().map(|call| *call)
+/// A guest's name, and a request for it. The answer is the body of the response.
+pub(super) struct GuestCall(pub(super) String, pub(super) Call);
+
+impl Query for GuestCall {
+    type Answer = Value;
 }
 
 /// Builds an error response with the given HTTP status. Status 504 is the only error after which
@@ -100,8 +94,8 @@ pub(super) fn respond(answer: Value) -> Response {
     json_response(code.unwrap_or(StatusCode::OK), answer)
 }
 
-async fn ask(node: &AdminHandle, call: (String, Call)) -> Value {
-    match node.query(GROUP, Query::own(call)).await {
+async fn ask(node: &AdminHandle, (name, call): (String, Call)) -> Value {
+    match node.query(GROUP, GuestCall(name, call)).await {
         Ok(Some(answer)) => answer,
         Ok(None) => {
             refusal(501, "guests are off on this node; set `listen` in its `[guests]` table")

@@ -13,19 +13,34 @@ use bytes::Bytes;
 use quorate_contracts::{Feature, NodeId, RequestId};
 use quorate_guests::{Action, Export, Guests, Hash, Rejection, Request, Spec};
 use quorate_raft::Outage;
-use quorate_runtime::catalog::query::PendingQuery;
+use quorate_runtime::catalog::query::{PendingQuery, Query};
+use quorate_runtime::service::Departure;
 use quorate_runtime::threads::tasks::spawn_local;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
 use super::adapter::RegistryEvent;
-use super::api::{Call, Transfer, refusal, respond, take_call};
+use super::api::{Call, GuestCall, Transfer, refusal, respond};
 use super::local_guests::{Guest, LocalGuests};
 use super::source::Source;
 use super::supervisors::Supervisors;
 use super::{backups, exports, modules};
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Asks how many replicas are on a node.
+pub(super) struct Holdings(pub(super) NodeId);
+
+impl Query for Holdings {
+    type Answer = u64;
+}
+
+/// Asks whether a guest would lose its last replica.
+pub(super) struct IsLoss(pub(super) Departure);
+
+impl Query for IsLoss {
+    type Answer = bool;
+}
 
 /// What the calls in progress share.
 #[derive(Default)]
@@ -64,6 +79,12 @@ impl Shared {
             Some(outage) => refusal(504, &format!("the outcome is unknown: {outage}")),
             None => refusal(504, "no majority confirmed the change in time"),
         })
+    }
+
+    fn is_loss(&self, departure: &Departure) -> bool {
+        let guests = self.guests.borrow();
+        let mut records = guests.values().map(|it| &it.record).filter(|it| it.has_replicas());
+        records.any(|it| departure.takes_last_of(it.view.serving().map(|it| it.node)))
     }
 
     fn replicas_on(&self, node: NodeId) -> usize {
@@ -143,22 +164,36 @@ impl Member {
     }
 
     fn query(&self, mut pending: PendingQuery) {
-        let Some((name, call)) = take_call(&mut pending) else { return };
-        let is_local = matches!(call, Call::IsLoss(_))
-            || matches!(call, Call::Logs(_)) && self.local_guests.guest(&name).is_some();
-        if let Some(outage) = self.shared.outage.get().filter(|_| !is_local) {
-            return pending.answer(Some(refusal(503, &outage.to_string())));
+        if let Some((call, caller)) = pending.take::<GuestCall>() {
+            return self.call(call, caller);
         }
-        if !self.is_open && !matches!(call, Call::Holdings(_) | Call::IsLoss(_) | Call::Names) {
-            return pending.answer(
-                self.local_guests.config.listen.map(|_| rejected(&Rejection::Unavailable)),
-            );
+        let local_guests = self.local_guests.clone();
+        let shared = self.shared.clone();
+        spawn_local(async move {
+            if shared.outage.get().is_none() && shared.catch_up(&local_guests).await.is_ok() {
+                pending.answer(|Holdings(node)| Some(shared.replicas_on(node) as u64));
+            }
+            // Without a leader, the last known views must do.
+            pending.answer(|IsLoss(departure)| Some(shared.is_loss(&departure)));
+        });
+    }
+
+    fn call(&self, GuestCall(name, call): GuestCall, caller: oneshot::Sender<Value>) {
+        let is_local = matches!(call, Call::Logs(_)) && self.local_guests.guest(&name).is_some();
+        if let Some(outage) = self.shared.outage.get().filter(|_| !is_local) {
+            return drop(caller.send(refusal(503, &outage.to_string())));
+        }
+        if !self.is_open && !matches!(call, Call::Names) {
+            if self.local_guests.config.listen.is_some() {
+                _ = caller.send(rejected(&Rejection::Unavailable));
+            }
+            return;
         }
         let local_guests = self.local_guests.clone();
         let shared = self.shared.clone();
         spawn_local(async move {
             let (Ok(value) | Err(value)) = execute(&local_guests, &shared, &name, call).await;
-            pending.answer(Some(value));
+            _ = caller.send(value);
         });
     }
 }
@@ -177,19 +212,6 @@ async fn execute(
         Call::Logs(offset) => {
             let guest = local_guests.guest(name).ok_or(rejected(&Rejection::Unknown))?;
             return Ok(guest.logs(offset));
-        }
-        Call::Holdings(node) => {
-            shared.catch_up(local_guests).await?;
-            return Ok(shared.replicas_on(node).into());
-        }
-        Call::IsLoss(departure) => {
-            // Without a leader, the last known views must do.
-            _ = shared.catch_up(local_guests).await;
-            let guests = shared.guests.borrow();
-            let mut records = guests.values().map(|it| &it.record).filter(|it| it.has_replicas());
-            return Ok(records
-                .any(|it| departure.takes_last_of(it.view.serving().map(|it| it.node)))
-                .into());
         }
         Call::Memory(answer) => {
             _ = answer.send(local_guests.budget.modules.clone());

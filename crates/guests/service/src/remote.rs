@@ -13,7 +13,7 @@ use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::tasks::spawn_essential;
 use tokio::sync::Notify;
 
-use super::api::{Call, refusal, take_call};
+use super::api::{Call, GuestCall, refusal};
 use super::local_guests::{GROUP, LocalGuests};
 use super::supervisors::Supervisors;
 use super::{messages, modules};
@@ -75,14 +75,15 @@ impl RemoteGroup for RemoteGuests {
     }
 
     fn query(&mut self, mut pending: PendingQuery) {
-        let Some((name, call)) = take_call(&mut pending) else { return };
-        pending.answer(Some(match (call, self.local_guests.guest(&name)) {
-            (Call::Logs(offset), Some(guest)) => guest.logs(offset),
-            _ => {
-                let voter = name_voter(&self.local_guests.placement.borrow(), &self.link);
-                let cause = "this node is a worker, and does not hold the registry of guests";
-                refusal(421, &format!("{cause}; ask {voter}"))
-            }
-        }));
+        pending.answer(|GuestCall(name, call)| {
+            Some(match (call, self.local_guests.guest(&name)) {
+                (Call::Logs(offset), Some(guest)) => guest.logs(offset),
+                _ => {
+                    let voter = name_voter(&self.local_guests.placement.borrow(), &self.link);
+                    let cause = "this node is a worker, and does not hold the registry of guests";
+                    refusal(421, &format!("{cause}; ask {voter}"))
+                }
+            })
+        });
     }
 }

@@ -11,7 +11,6 @@ use quorate_contracts::NodeId;
 use quorate_guests::{NodeInfo, Peer, Registrar, Registry, Request};
 use quorate_roster::Role;
 use quorate_runtime::budget::{Budgets, Weights};
-use quorate_runtime::catalog::query::Query;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor};
 use quorate_runtime::cluster::views::shorten_election_timeout;
@@ -206,9 +205,8 @@ impl Running for RunningGuests {
 
     fn loss_by<'a>(&'a self, departure: &'a Departure) -> LocalFuture<'a, Option<&'static str>> {
         Box::pin(async move {
-            let query = Query::own((String::new(), api::Call::IsLoss(departure.clone())));
-            let is_loss =
-                timeout(GUARD_TIMEOUT, self.inbox.query(GROUP, query)).await.ok()??.as_bool()?;
+            let query = calls::IsLoss(departure.clone());
+            let is_loss = timeout(GUARD_TIMEOUT, self.inbox.query(GROUP, query)).await.ok()??;
             is_loss.then_some(
                 "the member holds the only replica of a guest; run `quorate node drain ID` first",
             )
@@ -217,9 +215,9 @@ impl Running for RunningGuests {
 
     fn holdings(&self, node: NodeId) -> LocalFuture<'_, Vec<Holding>> {
         Box::pin(async move {
-            let query = Query::own((String::new(), api::Call::Holdings(node)));
+            let query = calls::Holdings(node);
             let answer = timeout(HOLDINGS_TIMEOUT, self.inbox.query(GROUP, query)).await;
-            let count = answer.ok().flatten().and_then(|it| it.as_u64());
+            let count = answer.ok().flatten();
             vec![Holding { what: "guest replicas", count }]
         })
     }

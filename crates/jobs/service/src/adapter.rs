@@ -13,7 +13,6 @@ use quorate_runtime::catalog::query::{PendingQuery, Query};
 use quorate_runtime::cluster::users::UserWatch;
 use quorate_runtime::groups::{GroupLink, GroupQueue, Inspect};
 use quorate_runtime::status::{GroupStatus, NodeStatus};
-use serde_json::json;
 use tokio::sync::{Mutex, Notify, oneshot};
 
 use super::budget::Meters;
@@ -25,9 +24,6 @@ use super::worker::{Command, LogRequest, WorkerThread};
 /// The coordinator's Raft group.
 pub(super) const GROUP: GroupId = GroupId(6);
 
-/// The field with the explanation, in the answer to any query during an outage.
-pub(super) const OUTAGE: &str = "outage";
-
 type Caller = oneshot::Sender<Result<Answer, Rejection>>;
 
 /// A query from an HTTP handler, or from the node itself.
@@ -38,6 +34,17 @@ pub(super) enum JobsQuery {
     RunningUsers(oneshot::Sender<Vec<RunningJob>>),
     Log(LogRequest),
     HandlerLimits(oneshot::Sender<HandlerLimits>),
+}
+
+/// A query that is taken up is answered through its own channel.
+impl Query for JobsQuery {
+    type Answer = NotTaken;
+}
+
+/// Why this node takes no queries, with the explanation for the client.
+pub(super) enum NotTaken {
+    Outage(String),
+    OnWorker(String),
 }
 
 /// What the HTTP handlers share.
@@ -168,14 +175,13 @@ impl Inspect<Server> for JobsAdapter {
         }
     }
 
-    fn query(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
+    fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
         if let Some(outage) = replica.outage() {
-            return pending.answer(Some(json!({ OUTAGE: outage.to_string() })));
+            return pending.answer(|_: JobsQuery| Some(NotTaken::Outage(outage.to_string())));
         }
-        let Query::Own(query) = pending.query else { return };
-        let Ok(query) = query.downcast::<JobsQuery>() else { return };
-        let is_internal = matches!(*query, JobsQuery::OwnCall(..) | JobsQuery::RunningUsers(_));
-        match *query {
+        let Some((query, _)) = pending.take::<JobsQuery>() else { return };
+        let is_internal = matches!(query, JobsQuery::OwnCall(..) | JobsQuery::RunningUsers(_));
+        match query {
             _ if self.slots.is_none() && !is_internal => {}
             // An admin of `[admin_access]` can name any user.
             JobsQuery::Call(Call::Submit(spec), caller)

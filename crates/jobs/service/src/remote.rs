@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
 use crate::Status;
-use crate::adapter::GROUP;
+use crate::adapter::{GROUP, JobsQuery, NotTaken};
 use crate::links::decode;
 use crate::worker::{Command, Setup, WorkerThread};
 
@@ -109,9 +109,9 @@ impl RemoteGroup for RemoteJobs {
         status.services.set(Status { slots, busy_slots, ..Status::default() });
     }
 
-    fn query(&mut self, pending: PendingQuery) {
+    fn query(&mut self, mut pending: PendingQuery) {
         let voter = name_voter(&self.placement.borrow(), &self.link);
         let cause = format!("this node is a worker, and holds no records of jobs; ask {voter}");
-        pending.answer(Some(cause.into()));
+        pending.answer(|_: JobsQuery| Some(NotTaken::OnWorker(cause)));
     }
 }

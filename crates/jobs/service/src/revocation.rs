@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_jobs::{Call, JobId};
-use quorate_runtime::catalog::query::Query;
 use quorate_runtime::cluster::records::ClusterRecords;
 use quorate_runtime::cluster::users::{UserWatch, Users};
 use quorate_runtime::groups::Inbox;
@@ -76,7 +75,7 @@ impl Revocations {
 
     async fn ask<T>(&self, query: impl FnOnce(oneshot::Sender<T>) -> JobsQuery) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.inbox.query(GROUP, Query::own(query(answer))).await;
+        self.inbox.query(GROUP, query(answer)).await;
         answered.await.ok()
     }
 }

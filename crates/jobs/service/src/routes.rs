@@ -23,15 +23,13 @@ use quorate_jobs::api::{JobSpec, JobStatus};
 use quorate_jobs::limits::{MAPS_MAX, SPEC_BYTES_MAX};
 use quorate_jobs::{Answer, AttemptId, Call, JobId, Rejection};
 use quorate_runtime::budget::Taken;
-use quorate_runtime::catalog::query::Query;
 use quorate_runtime::cluster::users::STATUS;
 use quorate_runtime::config::{Caller, Role};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::Value;
 use tokio::sync::oneshot;
 
-use super::adapter::{GROUP, HandlerLimits, JobsQuery, OUTAGE};
+use super::adapter::{GROUP, HandlerLimits, JobsQuery, NotTaken};
 use super::budget::SUBMISSION_COPIES;
 use super::worker::LogRequest;
 
@@ -161,13 +159,14 @@ impl Client {
         query: impl FnOnce(oneshot::Sender<T>) -> JobsQuery,
     ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
-        let refusal = self.node.query(GROUP, Query::own(query(answer))).await;
-        let refusal = refusal.map_err(|_| Rejection::Unknown)?.unwrap_or_default();
-        if let Some(outage) = refusal[OUTAGE].as_str() {
-            return Err(Error(StatusCode::SERVICE_UNAVAILABLE, outage.into()));
-        }
-        if let Value::String(cause) = refusal {
-            return Err(Error(StatusCode::MISDIRECTED_REQUEST, cause));
+        match self.node.query(GROUP, query(answer)).await.map_err(|_| Rejection::Unknown)? {
+            Some(NotTaken::Outage(cause)) => {
+                return Err(Error(StatusCode::SERVICE_UNAVAILABLE, cause));
+            }
+            Some(NotTaken::OnWorker(cause)) => {
+                return Err(Error(StatusCode::MISDIRECTED_REQUEST, cause));
+            }
+            None => {}
         }
         if let Ok(answer) = answered.await {
             return Ok(answer);

@@ -9,7 +9,6 @@ use quorate_admin::{Page, Web};
 use quorate_contracts::{Feature, NodeId};
 use quorate_jobs::{Answer, Call, Event, Jobs, RemoteWorker, Request, Server};
 use quorate_runtime::budget::{Budgets, Weights};
-use quorate_runtime::catalog::query::Query;
 use quorate_runtime::catalog::restore::read_snapshot;
 use quorate_runtime::catalog::set_up::SetUp;
 use quorate_runtime::catalog::{Backup, Descriptor, FirstState, RestoreOptions};
@@ -187,7 +186,7 @@ impl RunningJobs {
     async fn count(&self, node: NodeId) -> Option<(u64, u64)> {
         let (caller, answer) = oneshot::channel();
         let query = JobsQuery::OwnCall(Call::Holdings(node), caller);
-        self.inbox.query(GROUP, Query::own(query)).await;
+        self.inbox.query(GROUP, query).await;
         match answer.await {
             Ok(Ok(Answer::Holdings { attempts, map_outputs })) => Some((attempts, map_outputs)),
             _ => None,

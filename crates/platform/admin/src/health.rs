@@ -8,11 +8,12 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
+use quorate_management::calls::ClusterStatus;
 use quorate_management::health::Health;
 use quorate_runtime::net::TRANSFERS;
 use quorate_runtime::status::{Metrics, NodeStatus};
 use quorate_runtime::threads::tasks::spawn_blocking;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::Mutex;
 
 use super::{AdminHandle, Unavailable, error_response, json_response};
@@ -24,8 +25,8 @@ const FRESH_PER_WORKER: Duration = Duration::from_millis(40);
 /// The rules, which must know the services.
 #[derive(Clone, Copy)]
 pub struct HealthModel {
-    /// Assesses the answer of `/cluster`.
-    pub assess: fn(Value) -> serde_json::Result<Health>,
+    /// Assesses the nodes' answers. Fails if one cannot be read.
+    pub assess: fn(ClusterStatus) -> serde_json::Result<Health>,
     /// Whether a node should get the clients of a protocol, or `None` if there is no such protocol.
     pub is_ready: fn(&NodeStatus, &str) -> Option<bool>,
 }
@@ -59,8 +60,11 @@ impl AdminHandle {
         let cluster = self.cluster().await?;
         let fresh_for = FRESH_FOR + FRESH_PER_WORKER * cluster.workers.len() as u32;
         let assess = self.assessor.model.assess;
-        let assessed = spawn_blocking(move || assess(json!(cluster))).await;
-        let health = Arc::new(assessed.ok().and_then(Result::ok).ok_or(Unavailable)?);
+        let assessed = spawn_blocking(move || assess(cluster)).await.map_err(|_| Unavailable)?;
+        let health = assessed.map(Arc::new).map_err(|error| {
+            tracing::warn!(%error, "cannot assess the cluster's health: a node's status is malformed");
+            Unavailable
+        })?;
         *last = Some((health.clone(), Instant::now() + fresh_for));
         Ok(health)
     }

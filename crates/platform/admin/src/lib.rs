@@ -228,11 +228,11 @@ impl AdminHandle {
     }
 
     /// Queries a group's state. Returns `None` if the requested item does not exist.
-    pub async fn query(
+    pub async fn query<Q: Query>(
         &self,
         group: GroupId,
-        query: Query,
-    ) -> Result<Option<serde_json::Value>, Unavailable> {
+        query: Q,
+    ) -> Result<Option<Q::Answer>, Unavailable> {
         self.ask(TIMEOUT, async move |node| node.reporter.client().inbox.query(group, query).await)
             .await
     }

@@ -15,7 +15,6 @@ mod instances;
 use quorate_admin::HealthModel;
 use quorate_management::health::hears_majority;
 use quorate_runtime::status::Sections;
-use serde_json::Value;
 
 pub use chain::newest as newest_chain;
 pub use files::newest as newest_files;
@@ -30,7 +29,8 @@ use crate::{FilesState, FilesStatus, NodeStatus, RedisState, RedisStatus, Servic
 /// The nodes that have been asked.
 pub type Cluster<'a> = quorate_management::health::Cluster<'a, ServicesStatus>;
 
-pub(crate) const MODEL: HealthModel = HealthModel { assess: assess_json, is_ready };
+pub(crate) const MODEL: HealthModel =
+    HealthModel { assess: |cluster| Ok(assess_gathered(&cluster.decode()?)), is_ready };
 
 /// The code of the alarm NOSPACE in etcd's API.
 const NO_SPACE: i32 = 1;
@@ -72,10 +72,6 @@ pub fn assess_gathered(gathered: &crate::ClusterStatus) -> Health {
     );
     nodes.sort_by_key(|node| node.id);
     assess(&Cluster { nodes })
-}
-
-fn assess_json(gathered: Value) -> serde_json::Result<Health> {
-    serde_json::from_value(gathered).map(|it| assess_gathered(&it))
 }
 
 fn examine_alarms(status: &NodeStatus, found: &mut Findings) {

@@ -295,15 +295,12 @@ impl Inspect<Server> for ZooKeeperAdapter {
         status.groups.push(GroupStatus::new("coordination", &replica.status()));
     }
 
-    fn query(&mut self, replica: &Replica<Server>, pending: PendingQuery) {
-        if let Some(name) = admin::command_of(&pending.query) {
-            let answer = Box::new(|text: String| pending.answer(Some(text.into())));
+    fn query(&mut self, replica: &Replica<Server>, mut pending: PendingQuery) {
+        if let Some((admin::Command(name), caller)) = pending.take::<admin::Command>() {
+            let answer = Box::new(|text| drop(caller.send(text)));
             self.parts.from_node.push(NodeMessage::Command { name, answer });
-            return;
-        }
-        if self.outage.is_none() {
-            let shown = dashboard::show(&pending.query, replica.machine(), replica.service());
-            pending.answer(shown);
+        } else if self.outage.is_none() {
+            dashboard::answer(pending, replica.machine(), replica.service());
         }
     }
 }

@@ -47,14 +47,10 @@ pub(super) fn routes(may_back_up: bool) -> Router<AdminHandle> {
 }
 
 /// The name of an AdminServer command.
-struct Command(String);
+pub(super) struct Command(pub(super) String);
 
-/// The command name, if this query is an AdminServer command.
-pub(super) fn command_of(look: &Query) -> Option<String> {
-    match look {
-        Query::Own(own) => own.downcast_ref().map(|Command(name)| name.clone()),
-        _ => None,
-    }
+impl Query for Command {
+    type Answer = String;
 }
 
 async fn give_command(
@@ -64,9 +60,7 @@ async fn give_command(
     let text = if commands::LAST_SNAPSHOT.contains(&&*name) {
         commands::last_snapshot(&admin.status().await?, admin.log()).to_string()
     } else {
-        let command = Query::own(Command(name));
-        let text = admin.query(GroupId::COORDINATION, command).await?.ok_or(Unavailable)?;
-        text.as_str().unwrap_or_default().to_owned()
+        admin.query(GroupId::COORDINATION, Command(name)).await?.ok_or(Unavailable)?
     };
     Ok(json_response(StatusCode::OK, text))
 }

@@ -313,8 +313,8 @@ impl Running for RunningZooKeeper {
         })
     }
 
-    fn edit(&self, thing: &str, edit: &Value, author: &Author) -> Option<PendingEdit> {
-        (thing == "znode").then(|| self.dashboard_client.edit(edit, author))
+    fn edit(&self, act: &str, edit: &Value, author: &Author) -> Option<PendingEdit> {
+        dashboard::ACTS.contains(&act).then(|| self.dashboard_client.edit(edit, author))
     }
 }
 

@@ -1,15 +1,15 @@
 //! This node's etcd clients, in the format of the dashboard's client list.
 
 use quorate_etcd::server::Server;
+use quorate_runtime::catalog::query::Clients;
 use serde_json::{Value, json};
 
 use super::super::connections::CallerView;
 
-/// Builds the JSON client list. `some` holds the clients to show, and `total` is the total number
+/// Builds the client list. `some` holds the clients to show, and `total` is the total number
 /// of connected clients.
-pub(crate) fn clients(some: &[CallerView], total: usize, server: &Server) -> Value {
-    let clients: Vec<Value> = some.iter().map(|one| client(one, server)).collect();
-    json!({ "clients": clients, "clients_total": total })
+pub(crate) fn clients(some: &[CallerView], total: usize, server: &Server) -> Clients {
+    Clients { clients: some.iter().map(|one| client(one, server)).collect(), clients_total: total }
 }
 
 /// Converts one client to JSON. The `watches` field is really the number of streams, each of which

@@ -14,6 +14,9 @@ use serde_json::Value;
 
 use super::super::group_handle::GroupHandle;
 
+/// The name of each [`Edit`].
+pub(crate) const ACTS: [&str; 2] = ["put_key", "delete_key"];
+
 /// An edit to a key. Each edit specifies the revision that the key is expected to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(tag = "act", deny_unknown_fields)]

@@ -19,12 +19,12 @@ use quorate_admin::{Dashboard, Page, Unavailable};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
 use quorate_etcd::server::Server;
 use quorate_etcd::store::Store;
-use quorate_runtime::catalog::query::{Query, Watched};
+use quorate_runtime::catalog::query::{PendingQuery, Query, Watched};
 use quorate_runtime::config::Caller;
 use serde_json::Value;
 
 pub(super) use clients::clients;
-pub(super) use edits::edit;
+pub(super) use edits::{ACTS, edit};
 
 /// The dashboard's etcd page.
 pub(super) const PAGE: Page = Page {
@@ -52,6 +52,10 @@ enum KeysQuery {
     Key { key: Vec<u8>, at: keys::ReadContext },
 }
 
+impl Query for KeysQuery {
+    type Answer = Value;
+}
+
 async fn give_all_keys(
     dashboard: State<Dashboard>,
     caller: Extension<Caller>,
@@ -70,7 +74,7 @@ async fn give_keys(
     let from = keys::named("from", query.as_deref());
     let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
     let shown = KeysQuery::Keys { prefix, from, at };
-    dashboard.show_data(GroupId::KEY_VALUE, "key", Query::own(shown)).await
+    dashboard.show_data(GroupId::KEY_VALUE, "key", shown).await
 }
 
 async fn give_key(
@@ -81,7 +85,7 @@ async fn give_key(
 ) -> Result<Response, Unavailable> {
     let key = keys::named("raw", query.as_deref()).unwrap_or_else(|| key.into_bytes());
     let at = keys::ReadContext { revision, all: dashboard.has_all(&caller) };
-    dashboard.show_data(GroupId::KEY_VALUE, "key", Query::own(KeysQuery::Key { key, at })).await
+    dashboard.show_data(GroupId::KEY_VALUE, "key", KeysQuery::Key { key, at }).await
 }
 
 async fn give_all_watches(
@@ -108,21 +112,20 @@ fn watched(prefix: &str, all: bool) -> Watched {
     Watched { group: GroupId::KEY_VALUE, what: what.finish() }
 }
 
-/// Answers a dashboard query. Returns `None` if the query does not apply to the store.
-pub(super) fn show(look: &Query, store: &Store, server: &Server) -> Option<Value> {
-    match look {
-        Query::Watches(what) => {
-            let mut what = WireReader::new(what);
-            let prefix = what.str().ok()?;
-            let all = what.bool().ok()?;
-            Some(watches::watches(prefix, all, store, server))
-        }
-        Query::Own(own) => Some(match own.downcast_ref::<KeysQuery>()? {
-            KeysQuery::Keys { prefix, from, at } => keys::list(prefix, from.as_deref(), *at, store),
-            KeysQuery::Key { key, at } => keys::one(key, *at, store),
-        }),
-        Query::Clients => None,
-    }
+/// Answers a query for keys or watches.
+pub(super) fn answer(mut pending: PendingQuery, store: &Store, server: &Server) {
+    pending.answer(|Watched { what, .. }| {
+        let mut what = WireReader::new(&what);
+        let prefix = what.str().ok()?;
+        let all = what.bool().ok()?;
+        Some(watches::watches(prefix, all, store, server))
+    });
+    pending.answer(|query: KeysQuery| {
+        Some(match query {
+            KeysQuery::Keys { prefix, from, at } => keys::list(&prefix, from.as_deref(), at, store),
+            KeysQuery::Key { key, at } => keys::one(&key, at, store),
+        })
+    });
 }
 
 #[cfg(test)]

@@ -9,10 +9,8 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
-use quorate_admin::{Dashboard, Unavailable};
-use quorate_runtime::catalog::query::Query;
+use quorate_admin::{Dashboard, Unavailable, error_response};
 use quorate_runtime::config::Caller;
-use tokio::sync::mpsc;
 
 use super::adapter::GROUP;
 use super::queries::HandleRequest;
@@ -38,9 +36,12 @@ async fn read(
             r#"{"error":"files are shown only on loopback, or to an admin of `admin_access`"}"#;
         return Ok((StatusCode::FORBIDDEN, text).into_response());
     };
-    let (sender, mut receiver) = mpsc::channel(1);
-    let refusal = dashboard.show_data(GROUP, "file", Query::own(HandleRequest(sender))).await?;
-    let Ok(files) = receiver.try_recv() else { return Ok(refusal) };
+    if let Some(refusal) = dashboard.data_refusal() {
+        return Ok(refusal);
+    }
+    let Some(files) = dashboard.admin().query(GROUP, HandleRequest).await? else {
+        return Ok(error_response(StatusCode::NOT_FOUND, "there is no such file"));
+    };
     let reply = files.call("", "GET", target, Bytes::new()).await.map_err(|_| Unavailable)?;
     // These headers prevent the browser from running a stored HTML file under the dashboard's
     // origin.

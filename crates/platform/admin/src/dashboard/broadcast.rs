@@ -17,15 +17,14 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http_body::Frame;
 use quorate_contracts::NodeId;
-use quorate_management::calls::ClusterQuery;
 use quorate_runtime::os::unix_ms;
 use quorate_runtime::threads::sync::lock;
 use quorate_runtime::threads::tasks::keep_running;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::AdminHandle;
 use crate::dashboard::state::ClusterState;
+use crate::{AdminHandle, TIMEOUT};
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(800);
@@ -80,8 +79,8 @@ impl Broadcaster {
             let assess = async {
                 if is_due { Some(json!(admin.health().await.ok().as_deref())) } else { None }
             };
-            let (gathered, health) =
-                tokio::join!(admin.gather(ClusterQuery::Updates(seen)), assess);
+            let gather = admin.ask(TIMEOUT, async |node| node.reporter.all_updates(seen).await);
+            let (gathered, health) = tokio::join!(gather, assess);
             if let Ok(gathered) = gathered {
                 let event = event(&lock(&self.cluster).take(clock.now_ms(), gathered, health));
                 self.latest.send_modify(|step| *step = Patch { number: step.number + 1, event });

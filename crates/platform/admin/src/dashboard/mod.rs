@@ -39,11 +39,11 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
 use quorate_contracts::GroupId;
-use quorate_management::calls::{ClusterAnswers, ClusterQuery};
 use quorate_runtime::catalog::edits::{Author, EditError};
-use quorate_runtime::catalog::query::{Query, Watched, is_of_one_node};
+use quorate_runtime::catalog::query::{Query, Watched};
 use quorate_runtime::cluster::users::{ADMIN, STATUS};
 use quorate_runtime::config::{Caller, DashboardEdits, NodeConfig, Role};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{AdminHandle, Peer, TIMEOUT, Unavailable, Web, error_response, json_response};
@@ -126,19 +126,15 @@ async fn give_stream(State(dashboard): State<Dashboard>) -> Response {
 
 /// Responds with this node's clients and the cluster's sessions.
 async fn give_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
-    Ok(json_response(StatusCode::OK, dashboard.own_clients().await?))
+    let clients = dashboard.admin.ask(TIMEOUT, async |node| node.reporter.clients().await).await?;
+    dashboard.show_with_sessions(clients).await
 }
 
 /// Responds with the cluster's sessions and the clients of every node. The sessions are the same on
 /// all nodes.
 async fn give_all_clients(State(dashboard): State<Dashboard>) -> Result<Response, Unavailable> {
-    let gathered = dashboard.admin.gather(ClusterQuery::Clients).await?;
-    let mut body = dashboard.own_clients().await?;
-    if let Some(body) = body.as_object_mut() {
-        body.retain(|key, _| !is_of_one_node(key));
-        body.insert("nodes".to_string(), json!(gathered.answers));
-    }
-    Ok(json_response(StatusCode::OK, body))
+    let all = dashboard.admin.ask(TIMEOUT, async |node| node.reporter.all_clients().await).await?;
+    dashboard.show_with_sessions(json!({ "nodes": all })).await
 }
 
 /// Responds with the current user and their permissions.
@@ -235,7 +231,7 @@ impl Dashboard {
         &self,
         group: GroupId,
         thing: &str,
-        query: Query,
+        query: impl Query<Answer = Value>,
     ) -> Result<Response, Unavailable> {
         if !self.data {
             return Ok(not_shown());
@@ -252,21 +248,22 @@ impl Dashboard {
         if !self.data {
             return Ok(not_shown());
         }
-        let gathered = self.admin.gather(ClusterQuery::Watches(watched)).await?;
-        Ok(json_response(StatusCode::OK, json!({ "nodes": gathered.answers })))
+        let all =
+            self.admin.ask(TIMEOUT, async |node| node.reporter.all_watches(watched).await).await?;
+        Ok(json_response(StatusCode::OK, json!({ "nodes": all })))
     }
 
-    /// This node's clients across all services.
-    async fn own_clients(&self) -> Result<Value, Unavailable> {
-        let clients = self.admin.ask(TIMEOUT, async |node| node.reporter.clients_page().await);
-        Ok(clients.await?.unwrap_or_default())
-    }
-}
+    async fn show_with_sessions(&self, clients: impl Serialize) -> Result<Response, Unavailable> {
+        #[derive(Serialize)]
+        struct ClientsPage<C, S> {
+            #[serde(flatten)]
+            clients: C,
+            #[serde(flatten)]
+            sessions: S,
+        }
 
-impl AdminHandle {
-    /// Collects dashboard data from every member.
-    async fn gather(&self, wanted: ClusterQuery) -> Result<ClusterAnswers, Unavailable> {
-        self.ask(TIMEOUT, async |node| node.reporter.gather(wanted).await).await
+        let sessions = self.admin.ask(TIMEOUT, async |node| node.reporter.sessions().await).await?;
+        Ok(json_response(StatusCode::OK, json!(ClientsPage { clients, sessions })))
     }
 }
 

@@ -9,7 +9,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_contracts::NodeId;
-use quorate_management::calls::{ClusterAnswers, Cursor, POINTS_MAX};
+use quorate_management::calls::{ClusterUpdates, Cursor, POINTS_MAX, Update};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// How long the findings are reused while the same nodes answer and lead. An assessment fetches every
@@ -21,6 +22,10 @@ pub(super) struct ClusterState {
     /// The node that serves the pages.
     by: NodeId,
     state: Value,
+    /// The last assessment, or null.
+    health: Value,
+    /// Each node that has answered, with the leaders that it knows.
+    leaders: BTreeMap<NodeId, Vec<GroupLeader>>,
     /// The time at which `state` was collected, in milliseconds on this node's clock.
     at_ms: u64,
     assessed_ms: u64,
@@ -37,11 +42,26 @@ struct TimeSeries {
     points: VecDeque<Value>,
 }
 
+/// What this module reads of a node's status. The rest only passes through.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StatusOutline {
+    uptime_ms: u64,
+    groups: Vec<GroupLeader>,
+}
+
+#[derive(PartialEq, Deserialize)]
+struct GroupLeader {
+    leader: Option<NodeId>,
+}
+
 impl ClusterState {
     pub(super) fn new(by: NodeId) -> Self {
         Self {
             by,
             state: Value::Null,
+            health: Value::Null,
+            leaders: BTreeMap::new(),
             at_ms: 0,
             assessed_ms: 0,
             changed_ms: 0,
@@ -51,7 +71,7 @@ impl ClusterState {
 
     /// Whether the next poll should assess the cluster's health.
     pub(super) fn needs_assessment(&self, now_ms: u64) -> bool {
-        self.state["health"].is_null()
+        self.health.is_null()
             || now_ms >= self.assessed_ms + ASSESS_EVERY_MS
             || now_ms < self.changed_ms + ASSESS_EVERY_MS
     }
@@ -73,42 +93,50 @@ impl ClusterState {
     pub(super) fn take(
         &mut self,
         at_ms: u64,
-        gathered: ClusterAnswers,
+        gathered: ClusterUpdates,
         health: Option<Value>,
     ) -> Value {
-        if health.is_some() {
+        if let Some(health) = health {
+            self.health = health;
             self.assessed_ms = at_ms;
         }
         let mut nodes = Vec::new();
         let mut unreachable = Vec::new();
         let mut links = BTreeMap::new();
         let mut points = BTreeMap::new();
+        let outline = |status: &Value| StatusOutline::deserialize(status).unwrap_or_default();
+        let mut leaders = BTreeMap::new();
+        for (id, worker) in &gathered.workers {
+            leaders.extend(worker.status.as_ref().map(|status| (*id, outline(status).groups)));
+        }
         for (id, answer) in gathered.answers {
             let Some(mut update) = answer else {
                 unreachable.push(id);
                 continue;
             };
-            let fresh = self.nodes.entry(id).or_default().take(at_ms, &mut update);
+            let StatusOutline { uptime_ms, groups } = outline(&update.status);
+            leaders.insert(id, groups);
+            let fresh = self.nodes.entry(id).or_default().take(at_ms, uptime_ms, &mut update);
             if !fresh.is_empty() {
                 points.insert(id, fresh);
             }
-            links.insert(id, update["trips_us"].take());
-            nodes.push(update["status"].take());
+            links.insert(id, update.trips_us);
+            nodes.push(update.status);
         }
         // Forget removed members.
         self.nodes.retain(|id, _| gathered.members.contains_key(id) || *id == self.by);
         let mut state = json!({
             "unreachable": unreachable, "members": gathered.members, "links": links, "by": self.by,
-            "workers": gathered.workers,
+            "workers": gathered.workers, "health": self.health,
         });
         // `json!` would copy these.
         state["nodes"] = Value::Array(nodes);
-        state["health"] = health.unwrap_or_else(|| self.state["health"].clone());
-        if !self.state.is_null() && !nodes_and_leaders(&state).eq(nodes_and_leaders(&self.state)) {
+        if !self.state.is_null() && leaders != self.leaders {
             self.changed_ms = at_ms;
         }
         let step = step(&self.state, &state).unwrap_or_else(|| json!({}));
         self.state = state;
+        self.leaders = leaders;
         self.at_ms = at_ms;
         json!({ "at": at_ms, "step": step, "points": points })
     }
@@ -116,13 +144,11 @@ impl ClusterState {
 
 impl TimeSeries {
     /// Stores and returns the new points.
-    fn take(&mut self, at_ms: u64, update: &mut Value) -> Vec<Value> {
-        let now_there = update["status"]["uptime_ms"].as_u64().unwrap_or_default();
-        let Value::Array(mut points) = update["points"].take() else { return Vec::new() };
+    fn take(&mut self, at_ms: u64, now_there: u64, update: &mut Update) -> Vec<Value> {
+        let mut points = std::mem::take(&mut update.points);
         for point in &mut points {
             let there = point[0].as_u64().unwrap_or_default();
-            let incarnation = update["life"].as_u64().unwrap_or_default();
-            self.seen = Cursor { incarnation, through_ms: there };
+            self.seen = Cursor { incarnation: update.incarnation, through_ms: there };
             point[0] = at_ms.saturating_sub(now_there.saturating_sub(there)).into();
         }
         self.points.extend(points.iter().cloned());
@@ -130,16 +156,6 @@ impl TimeSeries {
         self.points.drain(..old);
         points
     }
-}
-
-/// The id of each node that has answered, followed by the leaders that it knows.
-fn nodes_and_leaders(state: &Value) -> impl Iterator<Item = &Value> {
-    let members = state["nodes"].as_array().into_iter().flatten();
-    let workers = state["workers"].as_object().into_iter().flatten();
-    members.chain(workers.map(|(_, worker)| &worker["status"])).flat_map(|status| {
-        let groups = status["groups"].as_array().into_iter().flatten();
-        std::iter::once(&status["id"]).chain(groups.map(|group| &group["leader"]))
-    })
 }
 
 /// Returns the patch that turns `old` into `new`, or `None` if they are equal.
@@ -208,12 +224,12 @@ mod tests {
         }
     }
 
-    fn answers_at(uptime_ms: u64, commit: u64, points: &Value) -> ClusterAnswers {
+    fn answers_at(uptime_ms: u64, commit: u64, points: &Value) -> ClusterUpdates {
         let status =
             json!({ "uptime_ms": uptime_ms, "groups": [{ "name": "kv", "commit": commit }] });
         let update = json!({ "status": status, "life": 7, "points": points, "trips_us": {} });
-        let answers = [(NodeId(1), Some(update)), (NodeId(2), None)].into();
-        ClusterAnswers {
+        let answers = [(NodeId(1), Update::deserialize(update).ok()), (NodeId(2), None)].into();
+        ClusterUpdates {
             workers: BTreeMap::new(),
             answers,
             members: [(NodeId(1), Default::default()), (NodeId(2), Default::default())].into(),
@@ -239,12 +255,12 @@ mod tests {
 
     #[test]
     fn health_is_assessed_every_five_seconds_and_at_each_poll_after_a_change() {
-        type Change = fn(&mut Option<Value>);
+        type Change = fn(&mut Option<Update>);
         let often = vec![100, 105, 108, 109, 110, 111, 116];
         let cases: [(Change, Vec<u64>); 3] = [
             (|_| {}, vec![100, 105, 110, 115]),
             (|it| *it = None, often.clone()),
-            (|it| it.as_mut().unwrap()["status"]["groups"][0]["leader"] = json!(2), often),
+            (|it| it.as_mut().unwrap().status["groups"][0]["leader"] = json!(2), often),
         ];
         for (change_at_107, expected) in cases {
             let mut cluster = ClusterState::new(NodeId(1));

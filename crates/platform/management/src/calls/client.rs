@@ -23,6 +23,7 @@ use quorate_runtime::threads::event_loop::RequestQueue;
 use quorate_runtime::threads::supervision;
 use quorate_runtime::threads::tasks::spawn_local;
 use quorate_runtime::tls::Certificates;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
@@ -53,6 +54,20 @@ pub struct ClusterStatus<N = Value> {
     /// The workers, which are not members.
     #[serde(default = "BTreeMap::new", skip_serializing_if = "BTreeMap::is_empty")]
     pub workers: BTreeMap<NodeId, WorkerListed<N>>,
+}
+
+impl ClusterStatus {
+    /// Reads the nodes' answers. They are kept as JSON so that the fields of newer builds pass through.
+    pub fn decode<N: DeserializeOwned>(self) -> serde_json::Result<ClusterStatus<N>> {
+        let Self { nodes, unreachable, round_trips_us, members, workers: sent } = self;
+        let nodes = nodes.into_iter().map(serde_json::from_value).collect::<Result<_, _>>()?;
+        let mut workers = BTreeMap::new();
+        for (id, WorkerListed { address, admin, rack, draining, status }) in sent {
+            let status = status.map(serde_json::from_value).transpose()?;
+            workers.insert(id, WorkerListed { address, admin, rack, draining, status });
+        }
+        Ok(ClusterStatus { nodes, unreachable, round_trips_us, members, workers })
+    }
 }
 
 /// An entry of the member list.
@@ -136,12 +151,13 @@ impl MemberClient {
             .map(|(id, member)| (*id, MemberListed::new(member, self.catalog)));
         let mut cluster = ClusterStatus { members: listed.collect(), ..ClusterStatus::default() };
         let own = self.status().await.filter(|status| !status.is_worker());
-        cluster.nodes.extend(own.map(|status| serde_json::json!(status)));
+        let mut nodes =
+            BTreeMap::from_iter(own.map(|status| (self.own, serde_json::json!(status))));
         for (member, answer) in asked {
             let status = answer.await.ok().and_then(Result::ok);
             match status.and_then(|json| serde_json::from_slice(&json).ok()) {
                 Some(status) => {
-                    cluster.nodes.push(status);
+                    nodes.insert(member, status);
                     // Record the round-trip time only if it does not include time spent waiting for
                     // an unreachable member.
                     if cluster.unreachable.is_empty() {
@@ -152,8 +168,7 @@ impl MemberClient {
                 None => cluster.unreachable.push(member),
             }
         }
-        cluster.nodes.sort_by_key(|node| node["id"].as_u64());
-        cluster
+        ClusterStatus { nodes: nodes.into_values().collect(), ..cluster }
     }
 
     /// Transfers the leadership of every group to a member, and returns a message that describes

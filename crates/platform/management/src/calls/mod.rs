@@ -40,7 +40,7 @@ pub use backups::schedule_status;
 pub use client::{BACKUP_FINISHED, ClusterStatus, MemberClient, MemberListed};
 pub use everyone::{AuditPage, ClusterHistory};
 pub use history::{POINTS_MAX, Range};
-pub use reporter::{ClusterAnswers, ClusterQuery, Cursor, Reporter};
+pub use reporter::{ClusterUpdates, Cursor, Reporter, Update};
 pub use workers::WorkerListed;
 
 /// The group id reserved for calls.

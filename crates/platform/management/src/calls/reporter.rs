@@ -11,12 +11,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_contracts::NodeId;
-use quorate_node::rpc::{Failure, Outcome};
+use quorate_node::rpc::Failure;
 use quorate_runtime::catalog::Catalog;
-use quorate_runtime::catalog::query::{Query, Watched, is_of_one_node, merge};
+use quorate_runtime::catalog::query::{Clients, ListClients, ListSessions, Sessions, Watched};
 use quorate_runtime::service::{Figure, Services};
 use quorate_runtime::status::{NodeStatus, Stats};
 use quorate_runtime::threads::tasks::{keep_running, spawn_local};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::client::STATUS_TIMEOUT;
@@ -87,36 +89,31 @@ pub struct Cursor {
     pub through_ms: u64,
 }
 
-/// A query to all members.
-pub enum ClusterQuery {
-    /// Each member's status, and the data points that the caller has not received yet.
-    Updates(BTreeMap<NodeId, Cursor>),
-    /// Each member's clients.
-    Clients,
-    /// The clients that are watching this item on each member.
-    Watches(Watched),
+/// What a node sends to a dashboard at each poll.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Update {
+    /// The fields of its status that the pages use.
+    pub status: Value,
+    /// See [`Cursor::incarnation`].
+    #[serde(rename = "life")]
+    pub incarnation: u64,
+    /// The data points that the caller has not received yet. Each begins with its timestamp.
+    pub points: Vec<Value>,
+    /// The round-trip time to each member, in microseconds.
+    pub trips_us: BTreeMap<NodeId, u64>,
 }
 
-impl ClusterQuery {
-    fn of(&self, member: NodeId) -> MemberRequest {
-        match self {
-            Self::Updates(seen) => {
-                MemberRequest::Updates(seen.get(&member).copied().unwrap_or_default())
-            }
-            Self::Clients => MemberRequest::Clients,
-            Self::Watches(watched) => MemberRequest::Watches(watched.clone()),
-        }
-    }
-}
+/// Each member's answer, or `None` if it gave none.
+type Answers<T> = BTreeMap<NodeId, Option<T>>;
 
-/// The members' answers.
-#[derive(Default)]
-pub struct ClusterAnswers {
+/// The result of a dashboard's poll.
+pub struct ClusterUpdates {
     /// The member list.
     pub members: BTreeMap<NodeId, MemberListed>,
     /// Each member's response, or `None` if the member did not respond.
-    pub answers: BTreeMap<NodeId, Option<Value>>,
-    /// The workers' recent status, in answer to [`ClusterQuery::Updates`].
+    pub answers: Answers<Update>,
+    /// The workers' recent status.
     pub workers: BTreeMap<NodeId, WorkerListed>,
 }
 
@@ -187,7 +184,7 @@ impl Reporter {
     }
 
     /// Returns this node's dashboard data, or `None` if the node is shutting down.
-    pub async fn dashboard_update(&self, seen: Cursor) -> Option<Value> {
+    pub async fn dashboard_update(&self, seen: Cursor) -> Option<Update> {
         let status = self.status().await?;
         // Only leaders measure round-trip times, because the dashboard shows them only between a
         // leader and its followers.
@@ -199,34 +196,36 @@ impl Reporter {
         let known = if seen.incarnation == self.0.incarnation { seen.through_ms } else { 0 };
         let history = self.0.history.borrow();
         let fresh = history.samples.iter().filter(|point| point.at_ms > known);
-        let points: Vec<Value> = fresh.map(|point| point_json(point, &history.names)).collect();
-        let trips = self.0.trips_us.borrow();
-        let mut update =
-            json!({ "life": self.0.incarnation, "points": points, "trips_us": *trips });
-        // `json!` would copy the status.
-        update["status"] = used(json!(status), self.0.client.catalog);
-        Some(update)
-    }
-
-    /// The clients of all services on this node, and what all nodes know about them.
-    pub async fn clients_page(&self) -> Option<Value> {
-        let mut answers = Vec::new();
-        for group in self.0.client.catalog.groups() {
-            answers.extend(self.0.client.inbox.query(group.id, Query::Clients).await);
-        }
-        merge(answers)
+        Some(Update {
+            status: used(json!(status), self.0.client.catalog),
+            incarnation: self.0.incarnation,
+            points: fresh.map(|point| point_json(point, &history.names)).collect(),
+            trips_us: self.0.trips_us.borrow().clone(),
+        })
     }
 
     /// The clients of all services on this node.
-    pub async fn clients(&self) -> Option<Value> {
-        let mut clients = self.clients_page().await?;
-        clients.as_object_mut()?.retain(|key, _| is_of_one_node(key));
-        Some(clients)
+    pub async fn clients(&self) -> Option<Clients> {
+        let mut answers = Vec::new();
+        for group in self.0.client.catalog.groups() {
+            answers.extend(self.0.client.inbox.query(group.id, ListClients).await);
+        }
+        answers.into_iter().reduce(Clients::merge)
+    }
+
+    /// The cluster's sessions, from the service that has them.
+    pub async fn sessions(&self) -> Option<Sessions> {
+        for group in self.0.client.catalog.groups() {
+            if let Some(sessions) = self.0.client.inbox.query(group.id, ListSessions).await {
+                return Some(sessions);
+            }
+        }
+        None
     }
 
     /// Lists the clients of this node that are watching an item.
     pub async fn watches(&self, watched: Watched) -> Option<Value> {
-        self.0.client.inbox.query(watched.group, Query::Watches(watched.what)).await
+        self.0.client.inbox.query(watched.group, watched).await
     }
 
     fn measure(&self) {
@@ -255,36 +254,57 @@ impl Reporter {
         }
     }
 
-    /// Queries all members in parallel, including this node.
-    pub async fn gather(&self, wanted: ClusterQuery) -> ClusterAnswers {
-        let MemberClient { own, members, .. } = &self.0.client;
-        let members = members.roster().members;
-        let listed = members
-            .iter()
-            .map(|(id, member)| (*id, MemberListed::new(member, self.0.client.catalog)))
-            .collect();
-        let others = members.into_keys().filter(|member| member != own);
-        let ask = |to: NodeId| (to, self.0.client.ask(to, wanted.of(to), STATUS_TIMEOUT));
-        let asked: Vec<_> = others.map(ask).collect();
-        let mut answers = BTreeMap::new();
-        let workers = match wanted {
-            ClusterQuery::Updates(_) => self.recent_workers().await,
-            _ => BTreeMap::new(),
-        };
-        if !workers.contains_key(own)
-            && let Outcome::Done(json) = wanted.of(*own).run(self).await
-        {
-            answers.insert(*own, serde_json::from_slice(&json).ok());
+    /// Each member's clients.
+    pub async fn all_clients(&self) -> Answers<Clients> {
+        self.gather(|_| MemberRequest::Clients, self.clients(), async |_| None).await
+    }
+
+    /// The clients that are watching an item on each member.
+    pub async fn all_watches(&self, watched: Watched) -> Answers<Value> {
+        let request = |_| MemberRequest::Watches(watched.clone());
+        self.gather(request, self.watches(watched.clone()), async |_| None).await
+    }
+
+    /// Each node's status, and the members' data points after `seen`.
+    pub async fn all_updates(&self, seen: BTreeMap<NodeId, Cursor>) -> ClusterUpdates {
+        let MemberClient { own, members, catalog, .. } = &self.0.client;
+        let members = members.roster().members.into_iter();
+        let members = members.map(|(id, it)| (id, MemberListed::new(&it, *catalog))).collect();
+        let cursor = |member: NodeId| seen.get(&member).copied().unwrap_or_default();
+        let answers = self.gather(
+            |member| MemberRequest::Updates(cursor(member)),
+            self.dashboard_update(cursor(*own)),
+            async |member| self.update_from_status(member).await,
+        );
+        let (mut answers, workers) = tokio::join!(answers, self.recent_workers());
+        if workers.contains_key(own) {
+            answers.remove(own);
         }
+        ClusterUpdates { members, answers, workers }
+    }
+
+    /// Asks the other members in parallel, and adds this node's answer. `fall_back` gets each member
+    /// that fails the request, as an older build may.
+    async fn gather<T: DeserializeOwned>(
+        &self,
+        request: impl Fn(NodeId) -> MemberRequest,
+        own_answer: impl Future<Output = Option<T>>,
+        fall_back: impl AsyncFn(NodeId) -> Option<T>,
+    ) -> Answers<T> {
+        let MemberClient { own, members, .. } = &self.0.client;
+        let others = members.roster().members.into_keys().filter(|member| member != own);
+        let ask = |to: NodeId| (to, self.0.client.ask(to, request(to), STATUS_TIMEOUT));
+        let asked: Vec<_> = others.map(ask).collect();
+        let mut answers = BTreeMap::from_iter(own_answer.await.map(|it| (*own, Some(it))));
         for (member, answer) in asked {
             let answer = match answer.await {
                 Ok(Ok(json)) => serde_json::from_slice(&json).ok(),
-                Ok(Err(Failure::Failed(_))) => self.ask_older(member, &wanted).await,
+                Ok(Err(Failure::Failed(_))) => fall_back(member).await,
                 _ => None,
             };
             answers.insert(member, answer);
         }
-        ClusterAnswers { members: listed, answers, workers }
+        answers
     }
 
     async fn recent_workers(&self) -> BTreeMap<NodeId, WorkerListed> {
@@ -302,15 +322,10 @@ impl Reporter {
         workers
     }
 
-    /// Requests a member's status as a fallback, in case it runs an older build that does not
-    /// support the query.
-    async fn ask_older(&self, member: NodeId, wanted: &ClusterQuery) -> Option<Value> {
-        let ClusterQuery::Updates(_) = wanted else { return None };
+    async fn update_from_status(&self, member: NodeId) -> Option<Update> {
         let answer = self.0.client.ask(member, MemberRequest::Status, STATUS_TIMEOUT).await.ok()?;
         let status: Value = serde_json::from_slice(&answer.ok()?).ok()?;
-        Some(
-            json!({ "status": used(status, self.0.client.catalog), "life": 0, "points": [], "trips_us": {} }),
-        )
+        Some(Update { status: used(status, self.0.client.catalog), ..Update::default() })
     }
 }
 

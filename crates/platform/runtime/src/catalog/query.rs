@@ -1,54 +1,92 @@
-//! Dashboard queries about a service's state. A service returns only world-readable data, because
-//! dashboard users have not authenticated with the service itself.
+//! Questions to a group on this node. For the dashboard, a service returns only world-readable data,
+//! because its users have not authenticated with the service itself.
 
 use std::any::Any;
 
 use bytes::Bytes;
 use quorate_contracts::{GroupId, Malformed, WireFormat, WireReader, WireWriter};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 /// The maximum number of clients that a service lists. The total is reported separately.
 pub const LISTED_MAX: usize = 500;
 
-/// A query about a group's state on this node.
-pub enum Query {
-    /// Lists the group's clients. The response contains a `clients` list, a `clients_total` count,
-    /// and other data for the clients page.
-    Clients,
-    /// Lists the clients of this node that are watching an item. See [`Watched`].
-    Watches(Bytes),
-    /// A service-specific query, which the service downcasts to its own type.
-    Own(Box<dyn Any + Send>),
+/// A question to a group. Each service defines its own, and ignores those that it does not know.
+pub trait Query: Send + 'static {
+    /// What the group answers.
+    type Answer: Send + 'static;
 }
 
-impl Query {
-    /// Wraps a service-specific query.
-    pub fn own(what: impl Any + Send) -> Self {
-        Self::Own(Box::new(what))
-    }
-}
+/// A query, and the way back to its caller.
+type Asked<Q> = (Q, oneshot::Sender<<Q as Query>::Answer>);
 
-/// A pending query. If it is dropped without an answer, the caller gets "not found".
-pub struct PendingQuery {
-    /// What the caller asks for.
-    pub query: Query,
-    shown: oneshot::Sender<Value>,
-}
+/// A query on its way through the runtime, which knows no service's types. If it is dropped without
+/// an answer, the caller gets "not found".
+pub struct PendingQuery(Box<dyn Any + Send>);
 
 impl PendingQuery {
-    /// Creates a query, and returns it together with the channel on which its answer will arrive.
-    pub fn at(query: Query) -> (Self, oneshot::Receiver<Value>) {
-        let (shown, answer) = oneshot::channel();
-        (Self { query, shown }, answer)
+    /// Also returns the channel on which the answer will arrive.
+    pub(crate) fn new<Q: Query>(query: Q) -> (Self, oneshot::Receiver<Q::Answer>) {
+        let (caller, answer) = oneshot::channel();
+        let asked: Asked<Q> = (query, caller);
+        (Self(Box::new(Some(asked))), answer)
     }
 
-    /// Sends the answer. `None` means "not found".
-    pub fn answer(self, value: Option<Value>) {
-        if let Some(value) = value {
-            let _ = self.shown.send(value); // the caller may have gone
+    /// Takes the query, if it is a `Q`.
+    pub fn take<Q: Query>(&mut self) -> Option<Asked<Q>> {
+        self.0.downcast_mut::<Option<Asked<Q>>>()?.take()
+    }
+
+    /// Answers the query at once, if it is a `Q`. `None` means "not found".
+    pub fn answer<Q: Query>(&mut self, find: impl FnOnce(Q) -> Option<Q::Answer>) {
+        if let Some((query, caller)) = self.take::<Q>()
+            && let Some(answer) = find(query)
+        {
+            _ = caller.send(answer); // the caller may have gone
         }
     }
+}
+
+/// Asks for the clients that are connected to this node.
+pub struct ListClients;
+
+impl Query for ListClients {
+    type Answer = Clients;
+}
+
+/// The clients of one node.
+#[derive(Serialize, Deserialize)]
+pub struct Clients {
+    /// The rows that the dashboard shows.
+    pub clients: Vec<Value>,
+    /// This includes those that are not listed.
+    pub clients_total: usize,
+}
+
+impl Clients {
+    /// Adds the clients of another service.
+    pub fn merge(mut self, other: Self) -> Self {
+        self.clients.extend(other.clients);
+        self.clients_total += other.clients_total;
+        self
+    }
+}
+
+/// Asks for the cluster's sessions, which are the same on all nodes.
+pub struct ListSessions;
+
+impl Query for ListSessions {
+    type Answer = Sessions;
+}
+
+/// The sessions of a cluster.
+#[derive(Serialize)]
+pub struct Sessions {
+    /// The rows that the dashboard shows.
+    pub sessions: Vec<Value>,
+    /// This includes those that are not listed.
+    pub sessions_total: usize,
 }
 
 /// An item that clients can watch. Listing its watchers requires a query to every member, because
@@ -59,6 +97,11 @@ pub struct Watched {
     pub group: GroupId,
     /// The item's identifier, in the service's own encoding.
     pub what: Bytes,
+}
+
+/// Asks for the clients of this node that watch the item.
+impl Query for Watched {
+    type Answer = Value;
 }
 
 /// The group id is encoded in one byte.
@@ -74,33 +117,6 @@ impl WireFormat for Watched {
     }
 }
 
-/// Whether this field of the answer to [`Query::Clients`] differs between nodes.
-pub fn is_of_one_node(key: &str) -> bool {
-    key.starts_with("clients")
-}
-
-/// Merges the responses of several services by concatenating lists and summing numbers.
-pub fn merge(answers: impl IntoIterator<Item = Value>) -> Option<Value> {
-    answers.into_iter().reduce(|mut all, more| {
-        if let (Value::Object(all), Value::Object(more)) = (&mut all, more) {
-            for (key, more) in more {
-                let known = all.entry(key).or_insert(Value::Null);
-                *known = match (known.take(), more) {
-                    (Value::Array(mut list), Value::Array(more)) => {
-                        list.extend(more);
-                        list.into()
-                    }
-                    (Value::Number(count), Value::Number(more)) => {
-                        (count.as_u64().unwrap_or(0) + more.as_u64().unwrap_or(0)).into()
-                    }
-                    (_, more) => more,
-                };
-            }
-        }
-        all
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -109,10 +125,16 @@ mod tests {
 
     #[test]
     fn client_lists_of_all_services_are_merged() {
-        let one = json!({ "clients": [1, 2], "clients_total": 7, "sessions_total": 3 });
-        let other = json!({ "clients": [3], "clients_total": 1 });
-        let merged = json!({ "clients": [1, 2, 3], "clients_total": 8, "sessions_total": 3 });
-        assert_eq!(merge([one, other]), Some(merged));
-        assert_eq!(merge([]), None);
+        let one = Clients { clients: vec![json!(1), json!(2)], clients_total: 7 };
+        let other = Clients { clients: vec![json!(3)], clients_total: 1 };
+        assert_eq!(json!(one.merge(other)), json!({ "clients": [1, 2, 3], "clients_total": 8 }));
+    }
+
+    #[test]
+    fn only_the_handler_of_its_type_gets_a_query() {
+        let (mut pending, mut answer) = PendingQuery::new(ListClients);
+        assert!(pending.take::<ListSessions>().is_none());
+        pending.answer(|ListClients| Some(Clients { clients: Vec::new(), clients_total: 7 }));
+        assert_eq!(answer.try_recv().unwrap().clients_total, 7);
     }
 }

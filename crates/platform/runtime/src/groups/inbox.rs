@@ -76,8 +76,8 @@ impl Inbox {
     }
 
     /// Queries a group's state. Returns `None` if the item does not exist.
-    pub async fn query(&self, group: GroupId, query: Query) -> Option<serde_json::Value> {
-        let (pending, answer) = PendingQuery::at(query);
+    pub async fn query<Q: Query>(&self, group: GroupId, query: Q) -> Option<Q::Answer> {
+        let (pending, answer) = PendingQuery::new(query);
         self.push(Incoming::Query(group, pending));
         answer.await.ok()
     }

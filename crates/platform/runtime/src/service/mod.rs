@@ -10,7 +10,7 @@ use std::rc::Rc;
 use quorate_chain::Instances;
 use quorate_contracts::NodeId;
 
-use crate::catalog::edits::{Author, EditError, EditResult};
+use crate::catalog::edits::{Author, EditError, EditResult, read_edit};
 use crate::error::ServeError;
 use crate::status::{Metrics, NodeStatus, ViewStatus};
 
@@ -124,9 +124,14 @@ impl Services {
 
     /// Applies an edit from the dashboard.
     pub async fn edit(&self, edit: &serde_json::Value, author: &Author) -> EditResult {
-        let act = edit["act"].as_str().unwrap_or_default();
-        let thing = act.rsplit_once('_').map_or("", |(_, thing)| thing);
-        match self.running.iter().find_map(|service| service.edit(thing, edit, author)) {
+        #[derive(serde::Deserialize)]
+        struct AnyEdit {
+            #[serde(default)]
+            act: String,
+        }
+
+        let AnyEdit { act } = read_edit(edit)?;
+        match self.running.iter().find_map(|service| service.edit(&act, edit, author)) {
             Some(made) => made.await,
             None => Err(EditError::Malformed(format!("no service knows the act `{act}`"))),
         }

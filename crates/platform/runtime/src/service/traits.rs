@@ -124,9 +124,8 @@ pub trait Running {
         Vec::new()
     }
 
-    /// Applies an edit from the dashboard, or returns `None` if `thing` belongs to another service.
-    /// An edit's `act` consists of a verb and an object type, as in `set_key`.
-    fn edit(&self, _thing: &str, _: &Value, _: &Author) -> Option<PendingEdit> {
+    /// Applies an edit from the dashboard, or returns `None` if its `act` belongs to another service.
+    fn edit(&self, _act: &str, _: &Value, _: &Author) -> Option<PendingEdit> {
         None
     }
 }

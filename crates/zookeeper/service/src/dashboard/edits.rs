@@ -21,6 +21,9 @@ use tokio::sync::mpsc;
 
 use super::super::adapter::NodeMessage;
 
+/// The name of each [`Edit`].
+pub(crate) const ACTS: [&str; 3] = ["create_znode", "set_znode", "delete_znode"];
+
 /// An edit to a znode. An edit to an existing znode specifies the version that the znode is
 /// expected to have.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]

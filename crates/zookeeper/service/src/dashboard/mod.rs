@@ -14,12 +14,12 @@ use axum::response::Response;
 use axum::routing::get;
 use quorate_admin::{Dashboard, Page, Unavailable};
 use quorate_contracts::{GroupId, WireReader, WireWriter};
-use quorate_runtime::catalog::query::{Query, Watched};
+use quorate_runtime::catalog::query::{ListClients, ListSessions, PendingQuery, Query, Watched};
 use quorate_zk::server::Server;
 use quorate_zk::tree::Tree;
 use serde_json::Value;
 
-pub(super) use edits::DashboardClient;
+pub(super) use edits::{ACTS, DashboardClient};
 
 /// The dashboard's ZooKeeper page.
 pub(super) const PAGE: Page = Page {
@@ -41,11 +41,15 @@ pub(super) fn routes() -> Router<Dashboard> {
 /// A query for the znode at this path.
 struct ZnodeAt(String);
 
+impl Query for ZnodeAt {
+    type Answer = Value;
+}
+
 async fn give_znode(
     State(dashboard): State<Dashboard>,
     below: Option<Path<String>>,
 ) -> Result<Response, Unavailable> {
-    dashboard.show_data(GroupId::COORDINATION, "znode", Query::own(ZnodeAt(path(below)))).await
+    dashboard.show_data(GroupId::COORDINATION, "znode", ZnodeAt(path(below))).await
 }
 
 async fn give_watches(
@@ -67,16 +71,15 @@ fn watched(path: &str) -> Watched {
     Watched { group: GroupId::COORDINATION, what: what.finish() }
 }
 
-/// Answers a dashboard query. Returns `None` if nothing matches.
-pub(super) fn show(look: &Query, tree: &Tree, server: &Server) -> Option<Value> {
-    match look {
-        Query::Clients => Some(znodes::clients(tree, server)),
-        Query::Watches(what) => {
-            let path = WireReader::new(what).str().ok()?;
-            Some(znodes::watches(path, tree, server))
-        }
-        Query::Own(own) => znodes::znode(&own.downcast_ref::<ZnodeAt>()?.0, tree),
-    }
+/// Answers a dashboard query.
+pub(super) fn answer(mut pending: PendingQuery, tree: &Tree, server: &Server) {
+    pending.answer(|ListClients| Some(znodes::clients(server)));
+    pending.answer(|ListSessions| Some(znodes::sessions(tree)));
+    pending.answer(|ZnodeAt(path)| znodes::znode(&path, tree));
+    pending.answer(|Watched { what, .. }| {
+        let path = WireReader::new(&what).str().ok()?;
+        Some(znodes::watches(path, tree, server))
+    });
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use quorate_runtime::catalog::query::LISTED_MAX;
+use quorate_runtime::catalog::query::{Clients, LISTED_MAX, Sessions};
 use quorate_zk::command::{AclEntry, SessionId, Stat};
 use quorate_zk::server::{ClientView, Server, WatchView};
 use quorate_zk::tree::{Tree, Znode, anyone};
@@ -73,20 +73,19 @@ fn acl_entry(entry: &AclEntry) -> Value {
     json!({ "perms": perms, "scheme": entry.identity.scheme, "id": entry.identity.id })
 }
 
-/// Lists the cluster's sessions and the clients that are connected to this node.
-pub(super) fn clients(tree: &Tree, server: &Server) -> Value {
+pub(super) fn sessions(tree: &Tree) -> Sessions {
     let sessions = tree.sessions().take(LISTED_MAX).map(|(id, session)| {
         json!({
             "session": hex(id.0), "server": session.server.0, "timeout_ms": session.timeout_ms,
             "ephemerals": session.ephemerals(),
         })
     });
-    json!({
-        "sessions": sessions.collect::<Vec<_>>(),
-        "sessions_total": tree.sessions().len(),
-        "clients": server.clients_view().take(LISTED_MAX).map(client).collect::<Vec<_>>(),
-        "clients_total": server.connections(),
-    })
+    Sessions { sessions: sessions.collect(), sessions_total: tree.sessions().len() }
+}
+
+pub(super) fn clients(server: &Server) -> Clients {
+    let clients = server.clients_view().take(LISTED_MAX).map(client).collect();
+    Clients { clients, clients_total: server.connections() }
 }
 
 fn client(client: ClientView) -> Value {
