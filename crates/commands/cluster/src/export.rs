@@ -5,10 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_cli::data_dir::{create_private, rename_durably, unwritable};
+use quorate_cli::data_dir::{create_private, unwritable};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_keyspace::rdb;
 use quorate_redis::Store;
+use quorate_runtime::disk::rename_durably;
 use serde_json::json;
 
 use crate::backup::{Cluster, Contents};

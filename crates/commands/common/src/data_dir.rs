@@ -20,16 +20,6 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
-/// Gives a synced file or folder its final name, and syncs that name.
-pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
-    std::fs::rename(from, to).and_then(|()| sync_parent(to))
-}
-
-/// Makes the name of a file or folder durable.
-pub fn sync_parent(path: &Path) -> io::Result<()> {
-    std::path::absolute(path)?.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
-}
-
 /// Whether this is where `init` or `join` has put a node's data.
 pub fn is_managed(data_dir: &Path) -> bool {
     data_dir.ends_with("data") && data_dir.with_file_name(NODE_CONFIG).exists()

@@ -5,6 +5,10 @@
 //! split both kinds of work into small steps.
 //!
 //! Out of scope: a limit on the rate.
+//!
+//! `rename` replaces a file of any size in one step.
+
+mod rename;
 
 use std::fs::File;
 use std::fs::TryLockError::WouldBlock;
@@ -15,6 +19,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
+
+pub use rename::{rename_durably, sync_parent, write_then_rename};
 
 /// The size of one step. On ext4 mounted with `discard`, freeing 64 MiB stalls all syncs for 35 ms,
 /// whereas freeing this amount stalls them for 1 ms.

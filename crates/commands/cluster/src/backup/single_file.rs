@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_cli::admin::{self, Address};
 use quorate_cli::cluster::ask_status_within;
-use quorate_cli::data_dir::{create_private, rename_durably};
+use quorate_cli::data_dir::create_private;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_contracts::{GroupId, NodeId};
 use quorate_etcd::store::Store;
@@ -15,6 +15,7 @@ use quorate_management::records::from_backup;
 use quorate_runtime::catalog::restore::{read_state, voters_of};
 use quorate_runtime::catalog::{FirstState, RevisionGap};
 use quorate_runtime::cluster::records::{Records, Section};
+use quorate_runtime::disk::rename_durably;
 use quorate_server::{REDIS_CHAIN, ServicesStatus, SnapshotContent, absolute};
 use quorate_zk::tree::{StartPosition, Tree};
 use serde_json::json;

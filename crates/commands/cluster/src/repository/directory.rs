@@ -10,7 +10,7 @@ use quorate_backup::{
     Access, BACKUPS, COPIES, JOURNALS, LockedDirectory, ObjectInfo, PIECES, RepositoryStore,
     StoreKind,
 };
-use quorate_cli::data_dir::{create_private, rename_durably, sync_parent};
+use quorate_bulk::{rename_durably, sync_parent, write_then_rename};
 use quorate_cli::failure::print_message;
 use quorate_runtime::os::random_u64;
 
@@ -50,11 +50,7 @@ impl Directory {
 
     /// Writes a file. Its name is durable once the caller has synced its folder.
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let temporary = self.temporary()?;
-        let mut file = create_private(&temporary)?;
-        let written = file.write_all(bytes).and_then(|()| file.sync_all());
-        let renamed = written.and_then(|()| fs::rename(&temporary, path));
-        renamed.inspect_err(|_| drop(fs::remove_file(&temporary)))
+        write_then_rename(&self.temporary()?, path, 0o600, |file| file.write_all(bytes))
     }
 
     /// A copy that is only read may lie where the file cannot be created.

@@ -19,7 +19,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -524,11 +523,7 @@ fn replace(path: &Path, text: &[u8], mode: u32) -> io::Result<()> {
     let temporary = path.with_extension(format!("{}.aside", std::process::id()));
     // Open the directory first, so that a shortage of descriptors leaves the old file in place.
     let directory = path.parent().map(File::open).transpose()?;
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
+    quorate_bulk::write_then_rename(&temporary, path, mode, |file| file.write_all(text))?;
     directory.map_or(Ok(()), |directory| directory.sync_all())
 }
 

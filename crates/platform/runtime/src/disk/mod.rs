@@ -34,6 +34,7 @@ pub use data_dir::{
     DataDir, DataDirError, LockError, absolute, lock_file, write_atomically, write_privately,
 };
 pub use member_state::MemberState;
+pub use quorate_bulk::{rename_durably, write_then_rename};
 pub use quorate_storage::is_shortage;
 
 /// A disk that is backed by a directory in the real file system.
