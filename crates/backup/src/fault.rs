@@ -1,4 +1,4 @@
-//! Why a backup, a prune or a verification has failed.
+//! Why a backup, a restore, a prune or a verification has failed.
 
 use std::io;
 

@@ -10,10 +10,16 @@ use crate::Fault;
 /// Handles the item with this index.
 pub type Work<'a> = &'a (dyn Fn(usize) -> Result<(), Fault> + Sync);
 
+/// Like [`Work`], and tells the given function of each number of bytes that it has moved.
+pub type Transfer<'a> = &'a (dyn Fn(usize, &dyn Fn(usize)) -> Result<(), Fault> + Sync);
+
 /// Time, randomness, threads and messages.
 pub trait Shell: Send + Sync {
     /// A monotonic clock.
     fn now(&self) -> Duration;
+
+    /// The time of day.
+    fn unix_ms(&self) -> u64;
 
     /// Waits.
     fn sleep(&self, time: Duration);
@@ -24,8 +30,16 @@ pub trait Shell: Send + Sync {
     /// Shows a message to the operator.
     fn print_message(&self, text: &str);
 
-    /// Works on pieces of these sizes, in any order and maybe at once. An error stops the rest.
-    fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault>;
+    /// Works on items of these sizes, in any order and maybe at once. An error stops the rest.
+    /// `noun` is what a progress bar calls them.
+    fn for_each(&self, noun: &str, sizes: &[u64], work: Transfer<'_>) -> Result<(), Fault>;
+
+    /// Like [`Self::for_each`], for pieces. Each counts when it is done.
+    fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault> {
+        self.for_each("pieces", sizes, &|at, advance| {
+            work(at).map(|()| advance(sizes[at] as usize))
+        })
+    }
 
     /// Calls `tick` once in each period for as long as `work` runs.
     fn with_timer(
@@ -42,4 +56,8 @@ pub trait Shell: Send + Sync {
 pub(crate) fn random<const N: usize>(shell: &dyn Shell) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     shell.fill_random(&mut bytes).map(|()| bytes)
+}
+
+pub(crate) fn random_u64(shell: &dyn Shell) -> io::Result<u64> {
+    random(shell).map(u64::from_be_bytes)
 }

@@ -44,11 +44,16 @@ fn is_command_line(name: &str) -> bool {
     name == "quorate" || name == "cli" || name.starts_with("cli-")
 }
 
+/// The one folder of an otherwise pure crate that does I/O.
+const IMPURE_FOLDER: &str = "backup/src/system/";
+
 /// Dependencies that provide I/O or randomness.
 const IMPURE_DEPENDENCIES: [&str; 5] = ["tokio", "getrandom", "rand", "rustix", "libc"];
 
 /// Words forbidden in pure crates, each with an alternative.
-const IMPURE_WORDS: [(&str, &str); 12] = [
+const IMPURE_WORDS: [(&str, &str); 14] = [
+    ("quorate_bulk", "files belong to the driver"),
+    ("quorate_http1", "sockets belong to the driver; a core sees messages"),
     ("Instant", "take `now: contracts::Time` as an argument; the driver has the clock"),
     (
         "SystemTime",
@@ -151,7 +156,8 @@ fn pure_crates_use_no_impure_apis_or_dependencies() {
                 "`{name}` is pure, and `{used}` does I/O: keep the pure part here, and move the rest to the service"
             ));
         }
-        for file in krate.files("src").iter().map(|path| Source::read(path)) {
+        let files = krate.files("src").into_iter().map(|path| Source::read(&path));
+        for file in files.filter(|file| !file.to_string().contains(IMPURE_FOLDER)) {
             for (word, instead) in IMPURE_WORDS {
                 complaints.extend(
                     file.lines_with_word(word)

@@ -178,7 +178,7 @@ impl FileSaver<'_> {
 }
 
 /// The paths of the files with bytes that are not in the index.
-pub fn files_lacking(names: &Namespace, index: &Index<'_>) -> impl Iterator<Item = String> {
+pub(crate) fn files_lacking(names: &Namespace, index: &Index<'_>) -> impl Iterator<Item = String> {
     names.everything().filter_map(|(path, inode)| {
         let file = inode.file()?;
         names.extents(file, 0..file.length).any(|it| !index.covers(it)).then_some(path)
@@ -186,7 +186,7 @@ pub fn files_lacking(names: &Namespace, index: &Index<'_>) -> impl Iterator<Item
 }
 
 /// Joins adjacent ranges of one chunk.
-pub fn joined(ranges: impl Iterator<Item = Extent>) -> Vec<Extent> {
+pub(crate) fn joined(ranges: impl Iterator<Item = Extent>) -> Vec<Extent> {
     let mut all: Vec<Extent> = Vec::new();
     for range in ranges {
         match all.last_mut() {

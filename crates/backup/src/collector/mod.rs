@@ -8,7 +8,7 @@ use std::io::Read;
 use quorate_namespace::{ChunkId, Extent};
 
 use files::FileSaver;
-pub use files::{files_lacking, joined};
+pub(crate) use files::{files_lacking, joined};
 
 use crate::{Fault, Manifest, NewBackup, Part, Shell};
 

@@ -37,7 +37,7 @@ pub(crate) use pieces::Pieces;
 pub use pieces::{PIECE_BYTES, PieceId};
 use sealing::{Format, Keys};
 
-use crate::shell::random;
+use crate::shell::random_u64;
 use crate::store::reached;
 use crate::{RepositoryStore, SharedBucket, Shell, StoreKind};
 
@@ -129,7 +129,7 @@ impl Repository {
 
     /// A key in a folder that no other command chooses.
     fn new_key(&self, folder: &str) -> io::Result<String> {
-        Ok(key_of(folder, u64::from_be_bytes(random(self.shell())?)))
+        Ok(key_of(folder, random_u64(self.shell())?))
     }
 }
 

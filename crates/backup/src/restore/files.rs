@@ -1,119 +1,23 @@
 //! Sends the contents of files from a repository to a running cluster. Each pass compares the backup
 //! with the cluster's namespace and sends what is missing, so a restore resumes anywhere.
 
-use std::cell::{Cell, OnceCell};
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufReader};
-use std::sync::Mutex;
-
-use quorate_backup::{StoreError, files_lacking, joined};
-use quorate_cli::data_dir::random_id;
-use quorate_cli::failure::{Failure, Kind, print_message};
-use quorate_cli::terminal::Progress;
-use quorate_files_service::{LoadError, load_snapshot};
-use quorate_http1::{Connection, Head};
 use quorate_namespace::objects::is_bucket_name;
-use quorate_namespace::{
-    CallId, Caller, Change, ChunkId, Edit, Extent, Inode, Namespace, RenameMode,
-};
-use quorate_runtime::os::unix_ms;
-use quorate_runtime::threads::sync::lock;
+use quorate_namespace::{CallId, Change, ChunkId, Namespace, RenameMode};
 use quorate_s3::{Paused, pause_bucket, pause_rules_for};
 
-use super::nodes::{RequestError, successful};
-use super::options::unreadable;
 use super::privacy::Privacy;
-use super::restore::{Report, Restoring, not_in_backup};
-use super::saved::{namespace_of, not_loaded};
-use super::waiting::{self, TIMEOUT, request_snapshot};
-use super::{FILES, paused};
-use crate::repository::{Index, PieceId, Stored, THREADS};
-
-/// The most extents that one edit moves, unless files share them.
-const EXTENTS_PER_EDIT: usize = 4_096;
-const EDITS_PER_REQUEST: usize = 128;
-const BYTES_PER_REQUEST: u64 = 16 << 20;
-/// Tiny files take the masters far longer than their bytes suggest, and a request must not time out.
-const MOVES_PER_REQUEST: usize = 4 * EXTENTS_PER_EDIT;
-/// The memory for writes that wait to be sent.
-const BATCH_BYTES: usize = 48 << 20;
-
-/// An edit, and the bytes that it commits.
-struct Write {
-    edit: Edit,
-    replication: u16,
-    content: Vec<Stored>,
-    /// The number of extents that the edit moves.
-    moves: usize,
-}
-
-impl Write {
-    fn new(path: &str, change: Change) -> Self {
-        let unix_ms = unix_ms().cast_signed();
-        let caller = Caller::superuser("hdfs");
-        let edit = Edit { id: None, unix_ms, caller, path: path.into(), change };
-        Self { edit, replication: 1, content: Vec::new(), moves: 0 }
-    }
-
-    fn length(&self) -> u64 {
-        self.content.iter().map(|stored| u64::from(stored.range.length)).sum()
-    }
-
-    fn head(&self) -> Vec<u8> {
-        let edit = self.edit.to_versioned();
-        let size = (edit.len() as u32).to_be_bytes();
-        [&size[..], &self.replication.to_be_bytes(), &self.length().to_be_bytes(), &edit].concat()
-    }
-}
-
-/// Writes that wait to be sent, by round. A write depends only on earlier rounds and batches.
-#[derive(Default)]
-struct Batch {
-    rounds: BTreeMap<usize, Vec<Write>>,
-    bytes: usize,
-}
-
-impl Batch {
-    /// Adds a write, and gives up all of them once they take too much memory.
-    fn add(&mut self, round: usize, write: Write) -> Option<Self> {
-        self.bytes += size_of::<(Write, Inode)>() + write.head().len();
-        self.bytes += write.content.capacity() * size_of::<Stored>();
-        self.rounds.entry(round).or_default().push(write);
-        (self.bytes >= BATCH_BYTES).then(|| std::mem::take(self))
-    }
-}
-
-/// Divides writes among requests, each with the size of its contents.
-fn requests(mut writes: &[Write]) -> Vec<(&[Write], u64)> {
-    let mut requests = Vec::new();
-    while !writes.is_empty() {
-        let mut count = 0;
-        let mut bytes = 0;
-        let mut moves = 0;
-        while count < writes.len().min(EDITS_PER_REQUEST)
-            && bytes < BYTES_PER_REQUEST
-            && moves < MOVES_PER_REQUEST
-        {
-            bytes += writes[count].length();
-            moves += writes[count].moves;
-            count += 1;
-        }
-        requests.push((&writes[..count], bytes));
-        writes = &writes[count..];
-    }
-    requests
-}
-
-/// The pieces that could not be read.
-type Damaged = Mutex<BTreeSet<PieceId>>;
+use super::sending::{Batch, Damaged, EXTENTS_PER_EDIT, Write};
+use super::{RestoreError, RestoreEvent, Restored, Restorer, failed};
+use crate::shell::random_u64;
+use crate::{FILES, Index, files_lacking, joined, lock};
 
 fn left_out(path: String) -> String {
     format!("{path}: the repository lacks some of its bytes")
 }
 
-impl Restoring {
+impl Restorer<'_> {
     /// Fills the files of a cluster that was created from this backup.
-    pub(super) fn refill(&self) -> Result<Report, Failure> {
+    pub fn refill(&self) -> Result<Restored, RestoreError> {
         let damaged = Damaged::default();
         let mut before = None;
         let mut sent = 0;
@@ -128,13 +32,9 @@ impl Restoring {
                 break;
             } else if std::mem::replace(&mut before, state) == state {
                 drop(live);
-                let saved = namespace_of(&self.repository, &self.manifest)?;
+                let saved = self.saved_namespace()?;
                 let left_out = files_lacking(&saved, &index).map(left_out).collect();
-                return Ok(Report {
-                    restored: vec![("byte", sent)],
-                    left_out,
-                    ..Report::default()
-                });
+                return Ok(Restored { count: sent, left_out, ..Restored::default() });
             }
             let mut batch = Batch::default();
             for (id, chunk) in chunks() {
@@ -145,7 +45,7 @@ impl Restoring {
                     let ranges = joined(some.into_iter()).into_iter();
                     let content = Vec::from_iter(ranges.flat_map(|it| index.find(it).flatten()));
                     let ranges = joined(content.iter().map(|stored| stored.range));
-                    let write = Write::new("/", Change::Refill { ranges, extents: Vec::new() });
+                    let write = self.write("/", Change::Refill { ranges, extents: Vec::new() });
                     let write = Write { replication: chunk.replication, content, moves, ..write };
                     if let Some(full) = batch.add(0, write) {
                         sent += self.send_refills(&full, &damaged)?;
@@ -154,10 +54,10 @@ impl Restoring {
             }
             sent += self.send_refills(&batch, &damaged)?;
         }
-        Ok(Report { restored: vec![("byte", sent)], ..Report::default() })
+        Ok(Restored { count: sent, ..Restored::default() })
     }
 
-    fn check_origin(&self, live: &Namespace) -> Result<ChunkId, Failure> {
+    fn check_origin(&self, live: &Namespace) -> Result<ChunkId, RestoreError> {
         let (cause, help) = match live.origin() {
             Some((backup, first_new)) if backup == self.manifest.id => return Ok(first_new),
             Some((other, _)) => (
@@ -169,13 +69,15 @@ impl Restoring {
                 "check --cluster, or restore a part with --path",
             ),
         };
-        Err(Failure::new(Kind::Refused, "finish the restore", cause, help))
+        Err(RestoreError::Refused { what: "finish the restore".into(), cause, help })
     }
 
     /// Builds a subtree in a private directory, and then moves it to its place.
-    pub(super) fn restore_path(&self, from: &str, to: &str) -> Result<Report, Failure> {
-        let saved = namespace_of(&self.repository, &self.manifest)?;
-        let entries = || saved.subtree(&format!("{from}/")).map_err(|_| not_in_backup(from));
+    pub fn restore_path(&self, from: &str, to: &str) -> Result<Restored, RestoreError> {
+        let saved = self.saved_namespace()?;
+        let entries = || {
+            saved.subtree(&format!("{from}/")).map_err(|_| RestoreError::NotInBackup(from.into()))
+        };
         // What is staged is only as closed as its destination needs.
         let paths = if from == to { from.into() } else { format!("{from}:{to}") };
         let staging = format!(
@@ -195,10 +97,10 @@ impl Restoring {
             paused_around.extend(self.pause_rules_around(&live, to)?);
             let resumes = live.subtree(&top).is_ok();
             let staged = resumes.then_some(live);
-            let mut report = Report::default();
+            let mut report = Restored::default();
             let mut count = 0;
             let known = lock(&damaged).len();
-            let private = Write::new(&staging, Change::MakeDirectory { mode: 0o700.into() });
+            let private = self.write(&staging, Change::MakeDirectory { mode: 0o700.into() });
             self.send_all(&[private], &damaged)?;
             let mut batch = Batch::default();
             for (rest, mut inode) in entries {
@@ -220,10 +122,8 @@ impl Restoring {
                 let path = format!("{top}{rest}");
                 if staged.as_ref().is_none_or(|live| live.subtree(&path).is_err()) {
                     let round = if file.is_some() { usize::MAX } else { rest.matches('/').count() };
-                    let write = Write::new(
-                        &path,
-                        Change::Import { inode: inode.into(), extents: Vec::new() },
-                    );
+                    let write = self
+                        .write(&path, Change::Import { inode: inode.into(), extents: Vec::new() });
                     let replication = file.map_or(1, |file| file.replication);
                     if let Some(full) = batch.add(round, Write { replication, content, ..write }) {
                         self.send_imports(full, &damaged)?;
@@ -233,39 +133,42 @@ impl Restoring {
             self.send_imports(batch, &damaged)?;
             if lock(&damaged).len() == known {
                 self.publish(&staging, (count > 0).then_some(&top), to)?;
-                privacy.announce();
-                break Report { restored: vec![("path", count)], ..report };
+                privacy.announce(self.announce);
+                break Restored { count, ..report };
             }
         };
-        paused::announce(&report.paused);
+        (self.announce)(RestoreEvent::Paused(&report.paused));
         report.paused.extend(paused_around);
         if entries()?.next().is_some_and(|(_, inode)| inode.usage().snapshots > 0)
             && !from.contains("/.snapshot/")
         {
-            print_message(
-                "its snapshots are left out; --path DIRECTORY/.snapshot/NAME restores one as a directory",
-            );
+            (self.announce)(RestoreEvent::SnapshotsLeftOut);
         }
         Ok(report)
     }
 
     /// Pauses the rules of the running cluster that could delete what is restored to a path. They are
     /// announced at once, because the restore may still fail.
-    fn pause_rules_around(&self, live: &Namespace, to: &str) -> Result<Option<Paused>, Failure> {
+    fn pause_rules_around(
+        &self,
+        live: &Namespace,
+        to: &str,
+    ) -> Result<Option<Paused>, RestoreError> {
         let Some((change, rules)) = pause_rules_for(live, to) else { return Ok(None) };
-        let write = Write::new(&rules.path, Change::Object(change.into()));
+        let write = self.write(&rules.path, Change::Object(change.into()));
         self.send_all(&[write], &Damaged::default())?;
-        paused::announce(std::slice::from_ref(&rules));
+        (self.announce)(RestoreEvent::Paused(std::slice::from_ref(&rules)));
         Ok(Some(rules))
     }
 
-    fn publish(&self, staging: &str, top: Option<&String>, to: &str) -> Result<(), Failure> {
+    fn publish(&self, staging: &str, top: Option<&String>, to: &str) -> Result<(), RestoreError> {
         let rename = top.map(|top| {
-            Write::new(top, Change::Rename { destination: to.into(), mode: RenameMode::Exact })
+            self.write(top, Change::Rename { destination: to.into(), mode: RenameMode::Exact })
         });
-        let delete = Write::new(staging, Change::Delete { recursive: false, keep_ms: 0 });
+        let delete = self.write(staging, Change::Delete { recursive: false, keep_ms: 0 });
         for mut write in rename.into_iter().chain([delete]) {
-            write.edit.id = Some(CallId { client: random_id("restore")?, sequence: 1 });
+            let client = random_u64(self.repository.shell()).map_err(RestoreError::NoRandomness)?;
+            write.edit.id = Some(CallId { client, sequence: 1 });
             self.send_all(&[write], &Damaged::default())?;
         }
         Ok(())
@@ -276,23 +179,23 @@ impl Restoring {
         self.manifest.chunks.iter().filter(|it| !damaged.contains(&it.piece)).collect()
     }
 
-    fn live_namespace(&self) -> Result<Namespace, Failure> {
-        let read = self.cluster.members.retry(|node| {
-            let response = successful(request_snapshot(node, "GET /backup/services/files"))?;
-            match load_snapshot(&mut BufReader::new(response)) {
-                Ok(state) => Ok(state.namespace().clone()),
-                Err(LoadError::Snapshot(error)) => Err(error.into()),
-                Err(local) => Err(not_loaded(local).into()),
-            }
-        });
-        read.map_err(|miss| miss.into_failure("list the cluster's files"))
+    fn live_namespace(&self) -> Result<Namespace, RestoreError> {
+        self.cluster.namespace().map_err(failed("list the cluster's files"))
     }
 
-    fn send_refills(&self, batch: &Batch, damaged: &Damaged) -> Result<u64, Failure> {
+    fn saved_namespace(&self) -> Result<Namespace, RestoreError> {
+        self.repository.namespace_of(self.manifest).map_err(failed("load the namespace"))
+    }
+
+    fn write(&self, path: &str, change: Change) -> Write {
+        Write::new(path, change, self.repository.shell().unix_ms().cast_signed())
+    }
+
+    fn send_refills(&self, batch: &Batch, damaged: &Damaged) -> Result<u64, RestoreError> {
         batch.rounds.values().map(|writes| self.send_all(writes, damaged)).sum()
     }
 
-    fn send_imports(&self, batch: Batch, damaged: &Damaged) -> Result<(), Failure> {
+    fn send_imports(&self, batch: Batch, damaged: &Damaged) -> Result<(), RestoreError> {
         for mut writes in batch.rounds.into_values() {
             // Small files that share a piece go into the same request.
             writes.sort_by_key(|write| write.content.first().map(|it| (it.piece, it.offset)));
@@ -300,82 +203,9 @@ impl Restoring {
         }
         Ok(())
     }
-
-    /// Returns the number of bytes sent. A request ends early if it needs a damaged piece.
-    fn send_all(&self, writes: &[Write], damaged: &Damaged) -> Result<u64, Failure> {
-        let requests = requests(writes);
-        let progress =
-            Progress::run("requests", requests.iter().map(|it| it.1), THREADS, &|at, progress| {
-                let sent = self.send(requests[at].0, damaged, progress);
-                sent.map(|()| progress.count_file())
-                    .map_err(|miss| miss.into_failure("restore files"))
-            })?;
-        Ok(progress.moved.into_inner())
-    }
-
-    fn send(
-        &self,
-        writes: &[Write],
-        damaged: &Damaged,
-        progress: &Progress,
-    ) -> Result<(), RequestError> {
-        let length = writes.iter().map(|write| write.head().len() as u64 + write.length()).sum();
-        let is_unread = Cell::new(false);
-        let store_error = OnceCell::new();
-        let read = |id: &PieceId| {
-            self.repository.piece(id).inspect_err(|error| {
-                is_unread.set(true);
-                match StoreError::of(error) {
-                    Some(error) => _ = store_error.set(error.clone()),
-                    None => {
-                        _ = lock(damaged).insert(*id).then(|| print_message(&error.to_string()))
-                    }
-                }
-            })
-        };
-        let exchange = |mut connection: Connection, head: Head| {
-            let sent = connection.send(&head.encode_with_body(Some(length)));
-            match sent.and_then(|()| stream(writes, &read, &mut connection, progress)) {
-                Err(error) if is_unread.get() => Err(error),
-                sent => connection.receive(sent),
-            }
-        };
-        self.cluster.gateways.retry(|node| {
-            let response = waiting::send(node, "POST /backup/files/write", TIMEOUT, &exchange);
-            match store_error.get() {
-                Some(error) => Err(unreadable(error.clone().into()).into()),
-                None if is_unread.get() => Ok(()),
-                None => successful(response).map(drop),
-            }
-        })
-    }
 }
 
-fn stream(
-    writes: &[Write],
-    read: &dyn Fn(&PieceId) -> io::Result<Vec<u8>>,
-    connection: &mut Connection,
-    progress: &Progress,
-) -> io::Result<()> {
-    // The records of a file alternate between a few chunks.
-    let mut recent: [(Option<PieceId>, Vec<u8>); 4] = Default::default();
-    for write in writes {
-        connection.send(&write.head())?;
-        for &Stored { range: Extent { length, .. }, piece, offset } in &write.content {
-            let at = recent.iter().position(|(id, _)| *id == Some(piece));
-            recent[at.unwrap_or(0)..].rotate_left(1);
-            let [.., newest] = &mut recent;
-            if at.is_none() {
-                *newest = (Some(piece), read(&piece)?);
-            }
-            connection.send(&newest.1[offset as usize..][..length as usize])?;
-            progress.advance(length as usize);
-        }
-    }
-    Ok(())
-}
-
-fn check_destination(live: &Namespace, to: &str) -> Result<(), Failure> {
+fn check_destination(live: &Namespace, to: &str) -> Result<(), RestoreError> {
     let find = |path: &str| live.subtree(&format!("{path}/")).ok()?.next();
     let parent = to.rsplit_once('/').unwrap_or_default().0;
     let bucket = to.split('/').nth(1).filter(|name| is_bucket_name(name));
@@ -395,31 +225,9 @@ fn check_destination(live: &Namespace, to: &str) -> Result<(), Failure> {
             "restore the parent, or choose another path with --as",
         ),
     };
-    Err(Failure::new(Kind::Refused, format!("restore to {}", to.max("/")), cause, help))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn write() -> Write {
-        Write::new("/", Change::Refill { ranges: Vec::new(), extents: Vec::new() })
-    }
-
-    #[test]
-    fn a_full_batch_gives_up_each_write_once() {
-        let mut batch = Batch::default();
-        let third = || Vec::with_capacity(BATCH_BYTES / 3 / size_of::<Stored>());
-        let full =
-            (0..7).filter_map(|round| batch.add(round, Write { content: third(), ..write() }));
-        let rounds = full.map(|it| Vec::from_iter(it.rounds.into_keys()));
-        assert_eq!(Vec::from_iter(rounds), [[0, 1, 2], [3, 4, 5]]);
-        assert!(batch.rounds.into_keys().eq([6]));
-    }
-
-    #[test]
-    fn a_request_moves_a_bounded_number_of_extents() {
-        let writes = [EXTENTS_PER_EDIT; 9].map(|moves| Write { moves, ..write() });
-        assert!(requests(&writes).iter().map(|it| it.0.len()).eq([4, 4, 1]));
-    }
+    Err(RestoreError::Refused {
+        what: format!("restore to {}", to.max("/")),
+        cause: cause.into(),
+        help,
+    })
 }

@@ -1,10 +1,10 @@
 //! Keeps a restored path from being more public than its source. What has closed the source may lie
 //! outside the restored subtree: a bucket's policy, its block on public access, or a parent's permissions.
 
-use quorate_cli::failure::{Failure, Kind, print_message};
-use quorate_cli::terminal::{counted, printable};
 use quorate_namespace::{Inode, Namespace};
 use quorate_s3::{Exposure, PublicAccess, bucket_of};
+
+use super::{RestoreError, RestoreEvent};
 
 const GROUP: u16 = 0o070;
 const OTHERS: u16 = 0o007;
@@ -31,7 +31,7 @@ impl<'a> Privacy<'a> {
         live: &Namespace,
         from: &'a str,
         to: &'a str,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, RestoreError> {
         let is_new_bucket = to.rfind('/') == Some(0);
         let mut privacy = Self {
             saved,
@@ -52,12 +52,15 @@ impl<'a> Privacy<'a> {
         let entries = saved.subtree(&format!("{from}/")).into_iter().flatten();
         for (rest, file) in entries.filter(|(_, inode)| !inode.is_directory()) {
             if file.is_public().is_ok_and(|own| privacy.exposure(&rest, own).by_policy) {
-                let cause = printable(format!(
-                    "the bucket's policy would make the copy of {from}{rest} public"
-                ));
+                let cause =
+                    format!("the bucket's policy would make the copy of {from}{rest} public");
                 let help =
                     "restore to a new bucket with --as, and copy from there what should be public";
-                return Err(Failure::new(Kind::Refused, format!("restore to {to}"), cause, help));
+                return Err(RestoreError::Refused {
+                    what: format!("restore to {to}"),
+                    cause,
+                    help,
+                });
             }
         }
         Ok(privacy)
@@ -114,23 +117,16 @@ impl<'a> Privacy<'a> {
         })
     }
 
-    pub(super) fn announce(&self) {
+    pub(super) fn announce(&self, announce: fn(RestoreEvent<'_>)) {
         let Self { from, to, .. } = self;
         if self.made_private > 0 {
-            let objects = counted(self.made_private, "object");
-            print_message(&format!(
-                "gave {objects} the ACL private, so that no copy is more public than its source"
-            ));
+            announce(RestoreEvent::MadePrivate(self.made_private));
         }
         if let Some(permission) = self.narrowed {
-            print_message(&printable(format!(
-                "gave {to} the permissions {permission:o}, because a parent of {from} is closed"
-            )));
+            announce(RestoreEvent::Narrowed { from, to, permission });
         }
         if from != to && PublicAccess::of_directory(self.saved, from).has_policy() {
-            print_message(
-                "where the bucket's policy has the old name, it still denies, but allows nothing",
-            );
+            announce(RestoreEvent::RenamedWithPolicy);
         }
     }
 }

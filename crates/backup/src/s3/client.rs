@@ -1,25 +1,20 @@
 //! Sends requests to one S3 server, and repeats them while it is away. Every request of a
 //! repository is safe to repeat.
 
-use std::io::{self, Read};
+use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Duration;
 
-use quorate_backup::StoreError;
-use quorate_cli::failure::print_message;
-use quorate_http1::{Connection, Head, Response};
-use quorate_runtime::os::{random_u64, unix_ms};
-use quorate_runtime::threads::sync::lock;
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use url::{Position, Url};
+use http::request::Parts;
 
+use super::bucket::{Bucket, Request};
 use super::errors;
+use crate::shell::random_u64;
+use crate::store::reached;
+use crate::{Shell, StoreError};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request is repeated after its first failure.
 const RETRY_FOR: Duration = Duration::from_secs(120);
 /// The same for a server that has not answered yet, whose address may well be wrong.
@@ -33,17 +28,26 @@ const LONE_FAILURES: u32 = 8;
 /// The same if the server says that it is busy: about a minute.
 const LONE_FAILURES_IF_BUSY: u32 = 22;
 
-pub(super) struct Reply {
-    pub(super) status: u16,
-    pub(super) body: Vec<u8>,
+/// Carries requests to an S3 server.
+pub trait S3Transport: Send + Sync {
+    /// Sends a signed request once. The error is a [`StoreError`] if another attempt cannot help.
+    fn exchange(&self, head: &Parts, body: &[u8]) -> io::Result<Reply>;
+}
+
+/// A whole reply of an S3 server.
+pub struct Reply {
+    /// The HTTP status.
+    pub status: u16,
+    /// The object, the listing or the error.
+    pub body: Vec<u8>,
     /// The server's clock.
-    pub(super) unix_ms: Option<u64>,
+    pub unix_ms: Option<u64>,
 }
 
 pub(super) struct Client {
-    server: Url,
-    tls: Option<Arc<ClientConfig>>,
-    idle: Mutex<Vec<Connection>>,
+    pub(super) bucket: Bucket,
+    transport: Box<dyn S3Transport>,
+    shell: Box<dyn Shell>,
     has_answered: AtomicBool,
     /// Whether the operator was told that the server is away.
     is_away: AtomicBool,
@@ -53,11 +57,15 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(server: &Url, tls: Option<Arc<ClientConfig>>) -> Self {
+    pub(super) fn new(
+        bucket: Bucket,
+        transport: Box<dyn S3Transport>,
+        shell: Box<dyn Shell>,
+    ) -> Self {
         Self {
-            server: server.clone(),
-            tls,
-            idle: Mutex::default(),
+            bucket,
+            transport,
+            shell,
             has_answered: false.into(),
             is_away: false.into(),
             server_time_ms: 0.into(),
@@ -70,51 +78,48 @@ impl Client {
         self.server_time_ms.load(Relaxed)
     }
 
-    fn authority(&self) -> &str {
-        &self.server[Position::BeforeHost..Position::AfterPort]
+    /// The body of a reply that is no refusal.
+    pub(super) fn successful(&self, reply: Reply) -> io::Result<Vec<u8>> {
+        match reply.status {
+            200..300 => Ok(reply.body),
+            _ => Err(errors::refusal(&reply, &self.bucket.name, self.shell.unix_ms()).into()),
+        }
     }
 
-    fn head(&self, method: &str, url: &Url) -> Head {
-        Head::new(format!("{method} {}", &url[Position::BeforePath..]), self.authority())
-    }
-
-    /// Whether a single attempt reads this object.
-    pub(super) fn delivers(&self, url: &Url) -> bool {
-        self.attempt(self.head("GET", url), &[]).is_ok_and(|reply| reply.status == 200)
+    /// Each attempt is signed anew, so a command that was suspended can go on.
+    pub(super) fn attempt(&self, request: &Request<'_>) -> io::Result<Reply> {
+        self.transport.exchange(&self.bucket.sign(request, self.shell.unix_ms())?, request.body)
     }
 
     /// Returns the first reply that another attempt would not change. An error is a [`StoreError`],
     /// unless the request keeps failing while `others_work`.
     pub(super) fn send(
         &self,
-        method: &str,
-        sign: &dyn Fn() -> Url,
-        headers: &[(&str, &str)],
-        body: &[u8],
+        request: &Request<'_>,
         others_work: &dyn Fn() -> bool,
     ) -> io::Result<Reply> {
         let mut first_failure = None;
         let mut lone_failures = 0;
         let mut pause = PAUSE_MIN;
         while self.given_up.get().is_none() {
-            let head = self.head(method, &sign());
-            let head = headers.iter().fold(head, |head, (name, value)| head.with(name, value));
-            let (cause, enough) = match self.attempt(head, body) {
+            let (cause, enough) = match reached(self.attempt(request))? {
                 Ok(reply) if reply.is_busy() => (reply.describe(), LONE_FAILURES_IF_BUSY),
                 Ok(reply) if reply.is_transient() => (reply.describe(), LONE_FAILURES),
                 Ok(reply) => return Ok(self.note(reply)),
-                Err(error) => (errors::transient_cause(&error, self.authority())?, LONE_FAILURES),
+                Err(error) => (error.to_string(), LONE_FAILURES),
             };
-            let since = *first_failure.get_or_insert_with(Instant::now);
+            let since = *first_failure.get_or_insert(self.shell.now());
             lone_failures = if others_work() { lone_failures + 1 } else { 0 };
+            let failing_for = self.shell.now() - since;
             // Attempts that end with a timeout are too slow to reach the full number.
-            let enough = if since.elapsed() < RETRY_FOR { enough } else { 3 };
+            let enough = if failing_for < RETRY_FOR { enough } else { 3 };
             if lone_failures >= enough {
                 return Err(errors::undelivered(&cause));
             } else if lone_failures == 0 {
-                self.note_failure(&cause, since.elapsed());
+                self.note_failure(&cause, failing_for);
             }
-            std::thread::sleep(pause / 2 + pause * (random_u64().unwrap_or(0) % 100) as u32 / 200);
+            let jitter = random_u64(&*self.shell).unwrap_or(0) % 100;
+            self.shell.sleep(pause / 2 + pause * jitter as u32 / 200);
             pause = PAUSE_MAX.min(2 * pause);
         }
         Err(self.given_up.wait().clone().into())
@@ -123,48 +128,20 @@ impl Client {
     fn note(&self, reply: Reply) -> Reply {
         self.has_answered.store(true, Relaxed);
         self.is_away.store(false, Relaxed);
-        self.server_time_ms.store(reply.unix_ms.unwrap_or_else(unix_ms), Relaxed);
+        self.server_time_ms.store(reply.unix_ms.unwrap_or_else(|| self.shell.unix_ms()), Relaxed);
         reply
     }
 
     fn note_failure(&self, cause: &str, failing_for: Duration) {
         let limit = if self.has_answered.load(Relaxed) { RETRY_FOR } else { RETRY_FIRST_FOR };
-        let server = self.authority();
+        let server = self.bucket.authority();
         if failing_for >= limit {
             self.given_up.get_or_init(|| errors::away(server, cause, limit));
         } else if failing_for >= Duration::from_secs(1) && !self.is_away.swap(true, Relaxed) {
-            print_message(&format!("{server}: {cause}; trying again for {} s", limit.as_secs()));
+            self.shell.print_message(&format!(
+                "{server}: {cause}; trying again for {} s",
+                limit.as_secs()
+            ));
         }
     }
-
-    fn attempt(&self, head: Head, body: &[u8]) -> io::Result<Reply> {
-        let idle = lock(&self.idle).pop();
-        let connection = idle.map_or_else(|| self.connect(), Ok)?;
-        // If this connection is dead, the other idle ones are likely dead too.
-        let mut response =
-            connection.exchange(head, body).inspect_err(|_| lock(&self.idle).clear())?;
-        let reply = read(&mut response)?;
-        lock(&self.idle).extend(response.into_idle().filter(|_| reply.status < 300));
-        Ok(reply)
-    }
-
-    fn connect(&self) -> io::Result<Connection> {
-        let addresses = self.server.socket_addrs(|| None)?;
-        let socket = quorate_http1::connect(&addresses[..], CONNECT_TIMEOUT, TIMEOUT)?;
-        let Some(tls) = &self.tls else { return Connection::new(Box::new(socket)) };
-        let host = self.server.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let session = ClientConnection::new(tls.clone(), name).map_err(io::Error::other)?;
-        Connection::new(Box::new(StreamOwned::new(session, socket)))
-    }
-}
-
-fn read(response: &mut Response) -> io::Result<Reply> {
-    let date = response.header("date").and_then(|text| httpdate::parse_http_date(text).ok());
-    let unix_ms =
-        date.and_then(|it| it.duration_since(UNIX_EPOCH).ok()).map(|it| it.as_millis() as u64);
-    let length = response.header("content-length").and_then(|it| it.parse().ok());
-    let mut body = Vec::with_capacity(length.unwrap_or(0_usize).min(8 << 20));
-    response.read_to_end(&mut body)?;
-    Ok(Reply { status: response.status, body, unix_ms })
 }

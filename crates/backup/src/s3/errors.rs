@@ -1,18 +1,16 @@
 //! Turns the failures of S3 into a cause and a next step. Of a reply, only the code and the message
 //! are shown, because the rest can repeat the signed request.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::time::Duration;
 
-use quorate_backup::StoreError;
-use quorate_cli::terminal::{duration, printable};
-use quorate_runtime::os::unix_ms;
-use rustls::CertificateError;
-
-use super::SIGNED_FOR;
 use super::client::Reply;
+use crate::StoreError;
 
-pub(super) fn permanent(cause: impl Into<String>, help: &str) -> StoreError {
+/// The difference of clocks that S3 allows.
+const SKEW_MINUTES_MAX: u64 = 15;
+
+pub(crate) fn permanent(cause: impl Into<String>, help: &str) -> StoreError {
     StoreError { cause: cause.into(), help: help.into(), is_transient: false }
 }
 
@@ -37,7 +35,7 @@ pub(super) fn incomplete_listing() -> StoreError {
     }
 }
 
-pub(super) fn not_s3(cause: &str) -> StoreError {
+pub(crate) fn not_s3(cause: &str) -> StoreError {
     let help = "check the scheme and the port in AWS_ENDPOINT_URL";
     permanent(format!("the server does not speak S3: {cause}"), help)
 }
@@ -69,22 +67,24 @@ impl Reply {
 
     pub(super) fn describe(&self) -> String {
         match (self.field("Code"), self.field("Message")) {
-            (Some(code), Some(message)) => printable(format!("{code:.60}: {message:.300}")),
+            (Some(code), Some(message)) => {
+                format!("{code:.60}: {message:.300}").replace(char::is_control, " ")
+            }
             _ => format!("HTTP status {}", self.status),
         }
     }
 
     /// By how much this host's clock is off, if that is enough to spoil a signature.
-    fn skew_ms(&self, local_ms: u64) -> Option<u64> {
-        let skew_ms = self.unix_ms?.abs_diff(local_ms);
-        (skew_ms + 60_000 > SIGNED_FOR.as_millis() as u64).then_some(skew_ms)
+    fn skew_minutes(&self, local_ms: u64) -> Option<u64> {
+        let minutes = self.unix_ms?.abs_diff(local_ms) / 60_000;
+        (minutes + 1 >= SKEW_MINUTES_MAX).then_some(minutes)
     }
 }
 
-pub(super) fn refusal(reply: &Reply, bucket: &str) -> StoreError {
+pub(super) fn refusal(reply: &Reply, bucket: &str, local_ms: u64) -> StoreError {
     let cause = format!("the S3 server answers {}", reply.describe());
-    if let (400 | 403, Some(skew_ms)) = (reply.status, reply.skew_ms(unix_ms())) {
-        let cause = format!("{cause}; its clock and this host's differ by {}", duration(skew_ms));
+    if let (400 | 403, Some(minutes)) = (reply.status, reply.skew_minutes(local_ms)) {
+        let cause = format!("{cause}; its clock and this host's differ by {minutes} min");
         return permanent(cause, "correct the wrong clock");
     }
     let help = match reply.field("Code").unwrap_or_default() {
@@ -92,8 +92,7 @@ pub(super) fn refusal(reply: &Reply, bucket: &str) -> StoreError {
         "InvalidAccessKeyId" => "check AWS_ACCESS_KEY_ID",
         "SignatureDoesNotMatch" => "check AWS_SECRET_ACCESS_KEY",
         "ExpiredToken" | "InvalidToken" => "renew AWS_SESSION_TOKEN and its key",
-        "AuthorizationQueryParametersError"
-        | "AuthorizationHeaderMalformed"
+        "AuthorizationHeaderMalformed"
         | "InvalidRegion"
         | "PermanentRedirect"
         | "TemporaryRedirect" => "set AWS_REGION and AWS_ENDPOINT_URL to those of the bucket",
@@ -102,30 +101,4 @@ pub(super) fn refusal(reply: &Reply, bucket: &str) -> StoreError {
         _ => "remove the cause, and repeat the command; earlier backups are whole",
     };
     permanent(cause, help)
-}
-
-/// Describes the failure of a connection, or fails if another attempt cannot help.
-pub(super) fn transient_cause(error: &io::Error, server: &str) -> Result<String, StoreError> {
-    let tls = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
-    match tls {
-        Some(rustls::Error::InvalidCertificate(why)) => {
-            let cause = format!("the certificate of {server} is not accepted: {why}");
-            Err(permanent(cause, certificate_help(why)))
-        }
-        Some(rustls::Error::InvalidMessage(_)) => Err(not_s3("its reply is not TLS")),
-        _ if quorate_http1::is_malformed(error) => Err(not_s3("its reply is not HTTP")),
-        _ if error.kind() == ErrorKind::WouldBlock => Ok("it does not answer".into()),
-        _ => Ok(error.to_string()),
-    }
-}
-
-fn certificate_help(why: &CertificateError) -> &'static str {
-    use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
-    match why {
-        ExpiredContext { .. } | NotValidYetContext { .. } => {
-            "check this host's clock, and the dates of the server's certificate"
-        }
-        NotValidForNameContext { .. } => "use one of the certificate's names in AWS_ENDPOINT_URL",
-        _ => "set AWS_CA_BUNDLE to a file with the certificate of the server's authority",
-    }
 }

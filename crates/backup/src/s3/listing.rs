@@ -1,14 +1,14 @@
 //! Reads one page of a listing. A prune deletes what no listed backup needs, so a page counts only if
 //! it is complete.
 
-use quorate_backup::{ObjectInfo, StoreError};
-use rusty_s3::actions::ListObjectsV2;
+use percent_encoding::percent_decode_str;
+use quorate_s3::{Element, parse_zoned};
 
 use super::errors::{incomplete_listing, not_s3};
+use crate::{ObjectInfo, StoreError};
 
 const START: &str = "<ListBucketResult";
 const END: &str = "</ListBucketResult>";
-const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 pub(super) struct Page {
     /// Their keys lack the repository's prefix.
@@ -18,36 +18,58 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// The parser of `rusty_s3` accepts an unfinished document, and only Amazon's XML namespace. So
-    /// the root element is checked and replaced here.
     pub(super) fn parse(text: &str, prefix: &str) -> Result<Self, StoreError> {
-        let (_, root) =
-            text.split_once(START).ok_or_else(|| not_s3("its reply is not a listing"))?;
-        let content = root.trim_end().strip_suffix(END).and_then(|it| it.split_once('>'));
-        let (_, content) = content.ok_or_else(incomplete_listing)?;
-        let page =
-            ListObjectsV2::parse_response(&format!("{START} xmlns='{NAMESPACE}'>{content}{END}"));
-        let page = page.map_err(|error| not_s3(&format!("its listing is not valid: {error}")))?;
-        if key_count(content).is_some_and(|count| count > page.contents.len()) {
+        let root = root_of(text)?;
+        let is_encoded = root.text("EncodingType") == Some("url");
+        let objects = root.all("Contents").map(|row| object(row, is_encoded, prefix));
+        let objects = objects.collect::<Result<Vec<_>, _>>()?;
+        if root.number("KeyCount").ok().flatten().is_some_and(|count: usize| count > objects.len())
+        {
             return Err(incomplete_listing());
         }
-        let objects = page.contents.into_iter().map(|it| {
-            let modified = it.last_modified.and_then(|text| text.parse::<jiff::Timestamp>().ok());
-            Some(ObjectInfo {
-                key: it.key.strip_prefix(prefix)?.into(),
-                bytes: it.size.unwrap_or(0),
-                // What has no date never counts as old.
-                modified_ms: modified.map_or(u64::MAX, |it| it.as_millisecond().cast_unsigned()),
-            })
-        });
-        let objects = objects.collect::<Option<_>>();
-        let objects = objects.ok_or_else(|| not_s3("it lists a key outside the prefix"))?;
-        Ok(Self { objects, next: page.next_continuation_token })
+        Ok(Self { objects, next: next_token(&root)? })
     }
 }
 
-fn key_count(content: &str) -> Option<usize> {
-    content.split_once("<KeyCount>")?.1.split_once('<')?.0.parse().ok()
+fn invalid(error: quorate_s3::Error) -> StoreError {
+    not_s3(&format!("its listing is not valid: {}", error.message))
+}
+
+fn root_of(text: &str) -> Result<Element, StoreError> {
+    let start = text.find(START).ok_or_else(|| not_s3("its reply is not a listing"))?;
+    if !text.trim_end().ends_with(END) {
+        return Err(incomplete_listing());
+    }
+    Element::parse(&text.as_bytes()[start..], "ListBucketResult").map_err(invalid)
+}
+
+/// Some servers send a token with the last page too.
+fn next_token(root: &Element) -> Result<Option<String>, StoreError> {
+    let token = root.text("NextContinuationToken").filter(|it| !it.is_empty());
+    match (root.text("IsTruncated").map(str::trim), token) {
+        (Some("false" | "0"), _) | (None, None) => Ok(None),
+        (_, Some(token)) => Ok(Some(token.into())),
+        (Some(_), None) => Err(not_s3("its listing is not valid: it names no next page")),
+    }
+}
+
+fn object(row: &Element, is_encoded: bool, prefix: &str) -> Result<ObjectInfo, StoreError> {
+    let key = row.required("Key").map_err(invalid)?;
+    let key = if is_encoded { decode(key) } else { key.into() };
+    let key =
+        key.strip_prefix(prefix).ok_or_else(|| not_s3("it lists a key outside the prefix"))?;
+    let modified_ms = row.text("LastModified").and_then(parse_zoned);
+    Ok(ObjectInfo {
+        key: key.into(),
+        bytes: row.number("Size").map_err(invalid)?.unwrap_or(0),
+        // What has no date never counts as old.
+        modified_ms: modified_ms.map_or(u64::MAX, i64::cast_unsigned),
+    })
+}
+
+/// Amazon and MinIO write a space as `+`.
+fn decode(key: &str) -> String {
+    percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into()
 }
 
 #[cfg(test)]
@@ -65,11 +87,18 @@ mod tests {
 
     #[test]
     fn a_listing_may_have_any_namespace() {
-        let amazon = format!(" xmlns=\"{NAMESPACE}\"");
-        for attributes in [&amazon, " xmlns='http://doc.s3.amazonaws.com/2006-03-01'", ""] {
+        let amazon = " xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"";
+        for attributes in [amazon, " xmlns='http://doc.s3.amazonaws.com/2006-03-01'", ""] {
             let page = Page::parse(&(listing(attributes) + "\n"), "site/").unwrap();
             assert!(page.objects.iter().map(|it| &it.key).eq(["a", "b"]), "{attributes}");
         }
+    }
+
+    #[test]
+    fn keys_are_decoded_if_the_server_has_encoded_them() {
+        let text = listing("").replace("site/", "a+%C3%A9%2B/");
+        let text = text.replace("<KeyCount>", "<EncodingType>url</EncodingType><KeyCount>");
+        assert_eq!(Page::parse(&text, "a é+/").unwrap().objects[0].key, "a");
     }
 
     #[test]

@@ -6,20 +6,22 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use quorate_backup::{
-    Access, BACKUPS, COPIES, JOURNALS, LockedDirectory, ObjectInfo, PIECES, RepositoryStore,
+use quorate_bulk::{rename_durably, sync_parent, write_then_rename};
+
+use crate::shell::random_u64;
+use crate::{
+    Access, BACKUPS, COPIES, JOURNALS, LockedDirectory, ObjectInfo, PIECES, RepositoryStore, Shell,
     StoreKind,
 };
-use quorate_bulk::{rename_durably, sync_parent, write_then_rename};
-use quorate_cli::failure::print_message;
-use quorate_runtime::os::random_u64;
 
 const TEMPORARY: &str = "temporary";
-pub(super) const LOCK: &str = "lock";
+const LOCK: &str = "lock";
 
-pub(super) struct Directory {
+/// A store in a directory.
+pub struct Directory {
     root: PathBuf,
     lock: OnceLock<File>,
+    shell: Box<dyn Shell>,
 }
 
 fn make_folder(path: &Path) -> io::Result<()> {
@@ -30,7 +32,7 @@ fn make_folder(path: &Path) -> io::Result<()> {
 }
 
 /// The names in a folder. A folder that does not exist has none.
-pub(super) fn names(folder: &Path) -> io::Result<Vec<String>> {
+fn names(folder: &Path) -> io::Result<Vec<String>> {
     match fs::read_dir(folder) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             Ok(Vec::new())
@@ -40,12 +42,13 @@ pub(super) fn names(folder: &Path) -> io::Result<Vec<String>> {
 }
 
 impl Directory {
-    pub(super) fn new(root: &Path) -> Self {
-        Self { root: root.into(), lock: OnceLock::new() }
+    /// The directory need not exist yet.
+    pub fn new(root: &Path, shell: Box<dyn Shell>) -> Self {
+        Self { root: root.into(), lock: OnceLock::new(), shell }
     }
 
     fn temporary(&self) -> io::Result<PathBuf> {
-        Ok(self.root.join(TEMPORARY).join(format!("{:016x}", random_u64()?)))
+        Ok(self.root.join(TEMPORARY).join(format!("{:016x}", random_u64(&*self.shell)?)))
     }
 
     /// Writes a file. Its name is durable once the caller has synced its folder.
@@ -123,7 +126,8 @@ impl LockedDirectory for Directory {
         let is_exclusive = access == Access::Prune;
         match if is_exclusive { file.try_lock() } else { file.try_lock_shared() } {
             Err(TryLockError::WouldBlock) => {
-                print_message("waiting for another command to finish with the repository");
+                self.shell
+                    .print_message("waiting for another command to finish with the repository");
                 if is_exclusive { file.lock() } else { file.lock_shared() }?;
             }
             result => result?,

@@ -1,40 +1,42 @@
-//! The I/O behind the repositories of `quorate_backup`.
+//! The crate's only real I/O.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `directory` | a store in a directory |
-//! | `s3` | a store in a bucket |
-//! | `host` | the clock, randomness, threads and temporary files |
+//! | `transport` | the connections to an S3 server |
+//! | `trust` | which of its certificates are accepted |
 
 mod directory;
-mod host;
-mod s3;
-#[cfg(test)]
-mod tests;
+mod transport;
+mod trust;
 
 use std::io;
 use std::path::Path;
 
-use quorate_backup::RepositoryStore;
-pub(crate) use quorate_backup::{Access, Index, Manifest, Part, PieceId, Repository, Stored};
+pub use directory::Directory;
+pub use transport::HttpTransport;
 
-pub(crate) use host::{Host, THREADS};
+use crate::{Access, Bucket, Repository, RepositoryStore, S3Store, Shell};
 
 /// Whether the operator means a bucket.
-pub(crate) fn is_url(address: &Path) -> bool {
+pub fn is_url(address: &Path) -> bool {
     address.to_string_lossy().contains("://")
 }
 
 /// Opens the repository in a directory, or at `s3://BUCKET/PREFIX`.
-pub(crate) fn open(
+pub fn open(
     address: &Path,
+    shell: impl Shell + Clone + 'static,
     password: Option<&[u8]>,
     access: Access,
 ) -> io::Result<Repository> {
+    let shell = Box::new(shell);
     let store: Box<dyn RepositoryStore> = if is_url(address) {
-        Box::new(s3::S3Store::new(&address.to_string_lossy(), &|name| std::env::var(name).ok())?)
+        let bucket = Bucket::new(&address.to_string_lossy(), &|name| std::env::var(name).ok())?;
+        let transport = Box::new(HttpTransport::new(&bucket)?);
+        Box::new(S3Store::new(bucket, transport, shell.clone()))
     } else {
-        Box::new(directory::Directory::new(address))
+        Box::new(Directory::new(address, shell.clone()))
     };
-    Repository::open(store, Box::new(Host::new()), password, access)
+    Repository::open(store, shell, password, access)
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_backup::StoreError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
@@ -12,7 +11,8 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-use super::errors::permanent;
+use crate::StoreError;
+use crate::s3::errors::permanent;
 
 /// Trusts the certificates in a file, or else the system's authorities.
 pub(super) fn trust(bundle: Option<String>) -> Result<Arc<ClientConfig>, StoreError> {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     /// Two certificates from `openssl req -x509`, for the name `vault` and the years 2027 to 2036.
-    const PEM: &[u8] = include_bytes!("../../../fixtures/self-signed.pem");
+    const PEM: &[u8] = include_bytes!("../../fixtures/self-signed.pem");
 
     #[test]
     fn a_self_signed_certificate_needs_to_be_in_the_bundle_and_to_have_the_name_and_the_date() {

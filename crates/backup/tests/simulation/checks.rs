@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_backup::{Access, COPIES, FILES, Fault, Index, Manifest, Repository};
+use quorate_backup::{Access, COPIES, Manifest};
 use quorate_contracts::hex;
 
-use crate::cluster::Contents;
 use crate::process::Process;
+use crate::restoring::restore;
 use crate::world::{Objects, State, World};
 
 #[derive(Default)]
@@ -30,26 +30,6 @@ fn copies_of(objects: &Objects, id: u64) -> usize {
 
 fn hashes(objects: &Objects) -> BTreeSet<&str> {
     objects.keys().filter_map(|key| key.strip_prefix("pieces/")?.get(3..67)).collect()
-}
-
-/// The services, and the files whose bytes the backup has.
-fn restore(repository: &Repository, manifest: &Manifest) -> Result<Contents, Fault> {
-    let mut contents = Contents::new();
-    for part in manifest.parts.iter().filter(|part| part.name != FILES) {
-        contents
-            .insert(part.name.clone(), repository.joined(&part.pieces).map_err(Fault::Unreadable)?);
-    }
-    let names = repository.namespace_of(manifest)?;
-    let index = Index::from_iter(&manifest.chunks);
-    for (path, file) in names.everything().filter_map(|(path, inode)| Some((path, inode.file()?))) {
-        let ranges = names.extents(file, 0..file.length).flat_map(|it| index.find(it));
-        for stored in ranges.flatten() {
-            let piece = repository.piece(&stored.piece).map_err(Fault::Unreadable)?;
-            let bytes = &piece[stored.offset as usize..][..stored.range.length as usize];
-            contents.entry(path.clone()).or_default().extend(bytes);
-        }
-    }
-    Ok(contents)
 }
 
 impl State {
@@ -95,8 +75,12 @@ impl State {
         copy.state().objects = self.objects.clone();
         let repository = Process::observer(&copy).open(Access::Read).unwrap();
         let manifest = repository.manifest(id).unwrap();
-        let restored = restore(&repository, &manifest);
-        let restored = restored.map_err(|fault| format!("Listed backups are complete: {fault}"))?;
+        for piece in manifest.pieces() {
+            repository
+                .piece(&piece)
+                .map_err(|error| format!("Listed backups are complete: {error}"))?;
+        }
+        let restored = restore(&repository, &manifest)?;
         let mut expected = self.cluster.given[&id].clone();
         expected.retain(|path, _| {
             !manifest.omitted.iter().any(|it| it.starts_with(&format!("{path}:")))

@@ -20,8 +20,8 @@ const LEASE_MS: u64 = 300_000;
 pub(crate) type Contents = BTreeMap<String, Vec<u8>>;
 
 #[derive(Clone, Default)]
-struct Disks {
-    names: Namespace,
+pub(crate) struct Disks {
+    pub(crate) names: Namespace,
     chunks: BTreeMap<ChunkId, Vec<u8>>,
     files: Contents,
 }
@@ -41,6 +41,10 @@ pub(crate) struct Cluster {
 }
 
 impl Disks {
+    pub(crate) fn without_chunks(names: Namespace) -> Self {
+        Self { names, ..Self::default() }
+    }
+
     fn execute(&mut self, command: Command) -> Done {
         self.names.execute(&command).expect("the command is valid")
     }
@@ -51,7 +55,7 @@ impl Disks {
     }
 
     /// Puts bytes into a new chunk, lets `commit` refer to them, and seals the chunk.
-    fn upload(&mut self, bytes: Vec<u8>, commit: impl FnOnce(&mut Self, Extent)) {
+    pub(crate) fn upload(&mut self, bytes: Vec<u8>, commit: impl FnOnce(&mut Self, Extent)) {
         let Done::Chunk(chunk) = self.execute(Command::Allocate { replication: 3 }) else {
             panic!("no chunk was allocated")
         };
@@ -75,7 +79,7 @@ impl Disks {
         self.upload(bytes, |disks, to| _ = disks.execute(Command::Relocate { from, to }));
     }
 
-    fn read(&self, range: Extent) -> Option<&[u8]> {
+    pub(crate) fn read(&self, range: Extent) -> Option<&[u8]> {
         self.chunks.get(&range.chunk)?.get(range.offset as usize..range.end() as usize)
     }
 

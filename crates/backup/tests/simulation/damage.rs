@@ -63,7 +63,7 @@ fn each_damaged_object_is_named_and_healed() {
         bucket.back_up(1, &[1, 2, 3]);
         let key = &[bucket.keys("copy-"), bucket.keys("pieces/")].concat()[at];
         bucket.flip(key);
-        assert_eq!(bad_files(bucket.verify(None)), [format!("bucket/{key}: it is damaged")]);
+        assert_eq!(bad_files(bucket.verify(None)), [format!("s3://bucket/{key}: it is damaged")]);
         bucket.back_up(2, &[1, 2, 3]);
         assert_eq!(bucket.back_up(3, &[1, 2, 3]).added, 0);
         assert!(bad_files(bucket.verify(None)).is_empty(), "Damage is healed: {key}");

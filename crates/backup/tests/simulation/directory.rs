@@ -1,15 +1,22 @@
 //! Tests of damage and passwords, in a directory.
 
-use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::{fs, io};
 
 use quorate_backup::{
-    BACKUPS, COPIES, Fault, ObjectInfo, PartWriter, Retention, StoreKind, VerifyOptions, prune,
-    verify,
+    Access, BACKUPS, COPIES, Directory, Fault, Manifest, ObjectInfo, PartWriter, Repository,
+    RepositoryStore, Retention, StoreKind, VerifyOptions, prune, verify,
 };
 
-use super::directory::{LOCK, names};
-use super::*;
+use crate::process::Process;
+use crate::world::World;
+
+static SHELL: LazyLock<Process> = LazyLock::new(|| Process::observer(&World::new(0)));
+
+fn open(root: &Path, password: Option<&[u8]>, access: Access) -> io::Result<Repository> {
+    quorate_backup::open(root, SHELL.clone(), password, access)
+}
 
 struct Scratch(PathBuf);
 
@@ -26,7 +33,8 @@ impl Drop for Scratch {
 }
 
 fn files_below(path: &Path) -> Vec<PathBuf> {
-    let below = names(path).unwrap().into_iter().flat_map(|it| files_below(&path.join(it)));
+    let below =
+        fs::read_dir(path).into_iter().flatten().flat_map(|it| files_below(&it.unwrap().path()));
     below.chain(path.is_file().then(|| path.to_owned())).collect()
 }
 
@@ -50,7 +58,7 @@ fn a_flipped_bit_in_any_byte_and_every_missing_file_is_noticed() {
             let found = verify(&repository, VerifyOptions::default()).unwrap();
             found.bad_copies.is_empty() && found.bad_pieces.is_empty()
         };
-        for path in files_below(&scratch.0).iter().filter(|path| !path.ends_with(LOCK)) {
+        for path in files_below(&scratch.0).iter().filter(|path| !path.ends_with("lock")) {
             let whole = fs::read(path).unwrap();
             assert!(password.is_none() || !whole.windows(6).any(|it| it == b"secret"));
             for at in 0..whole.len() {
@@ -126,7 +134,7 @@ fn the_next_backup_replaces_a_piece_that_was_found_damaged() {
 
 #[test]
 fn a_prune_spares_a_backup_whose_listed_manifest_is_not_delivered() {
-    struct Withholding(directory::Directory);
+    struct Withholding(Directory);
 
     impl RepositoryStore for Withholding {
         fn address(&self) -> String {
@@ -164,8 +172,8 @@ fn a_prune_spares_a_backup_whose_listed_manifest_is_not_delivered() {
 
     let scratch = Scratch::new("withheld");
     add(&open(&scratch.0, None, Access::Add).unwrap(), 1, &["one"]);
-    let store = Box::new(Withholding(directory::Directory::new(&scratch.0)));
-    let repository = Repository::open(store, Box::new(Host::new()), None, Access::Prune).unwrap();
+    let store = Box::new(Withholding(Directory::new(&scratch.0, Box::new(SHELL.clone()))));
+    let repository = Repository::open(store, Box::new(SHELL.clone()), None, Access::Prune).unwrap();
     let pruned = prune(&repository, Retention { last: 1, ..Retention::default() }, false);
     assert!(matches!(pruned, Err(Fault::DamagedManifest(_))), "{pruned:?}");
 }

@@ -8,15 +8,21 @@
 //! | --- | --- |
 //! | here | the commands, and what must hold for their results |
 //! | `world` | runs one thread at a time, and injects the faults |
-//! | `process` | the bucket and the host, as one command sees them |
+//! | `process`, `server` | the host and the S3 server, as one command sees them |
 //! | `cluster` | a real namespace, with chunks in memory |
 //! | `checks` | what must hold for the bucket after each change |
 //! | `damage` | scripted runs in which objects are damaged |
+//! | `restoring` | restores a backup, with interruptions |
+//! | `directory`, `outage` | scripted runs in a real directory, and over a real socket |
 
 mod checks;
 mod cluster;
 mod damage;
+mod directory;
+mod outage;
 mod process;
+mod restoring;
+mod server;
 mod world;
 
 use std::collections::BTreeMap;
@@ -147,6 +153,7 @@ fn listed_backups_stay_complete_through_all_faults() {
         "postponed prunes",
         "prunes that freed pieces",
         "crashes",
+        "failed requests",
         "late deletions",
         "compactions",
         "rollbacks",

@@ -1,9 +1,13 @@
 //! Tests that tell an unreadable object from an outage, against a scripted server.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a real socket")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use super::*;
+use quorate_backup::{HttpTransport, RepositoryStore, S3Store, StoreError};
+
+use crate::process::{Process, bucket_at};
+use crate::world::World;
 
 const WHOLE: &str = "200 OK\r\n\r\ndata";
 const BROKEN_OFF: &str = "200 OK\r\nContent-Length: 9\r\n\r\ndata";
@@ -21,13 +25,15 @@ fn outcome(reply: &'static str, times: usize, for_others: &'static str) -> &'sta
         for mut socket in listener.incoming().map(Result::unwrap) {
             let lines = BufReader::new(&socket).lines().map(Result::unwrap);
             let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
-            let is_piece = head.starts_with("GET /vault/piece?");
+            let is_piece = head.starts_with("GET /bucket/piece ");
             let reply = if is_piece { replies.next().unwrap_or(WHOLE) } else { for_others };
             write!(socket, "HTTP/1.1 {reply}").unwrap();
         }
     });
-    let variables = |name: &str| Some(if name.contains("URL") { url.clone() } else { "x".into() });
-    match S3Store::new("s3://vault", &variables).unwrap().get("piece") {
+    let bucket = bucket_at(&url);
+    let transport = Box::new(HttpTransport::new(&bucket).unwrap());
+    match S3Store::new(bucket, transport, Box::new(Process::observer(&World::new(0)))).get("piece")
+    {
         Ok(_) => "read",
         Err(error) if StoreError::of(&error).is_some() => "store fails",
         Err(_) => "object fails",
@@ -45,9 +51,10 @@ fn an_object_is_unreadable_only_while_others_can_be_read() {
         (BROKEN_OFF, 3, WHOLE, "read"),
         (BROKEN_OFF, 8, BROKEN_OFF, "read"),
         (BUSY, 8, WHOLE, "read"),
+        (BUSY, 22, WHOLE, "object fails"),
+        (FAILING, 99, FAILING, "store fails"),
     ];
-    let threads = cases.map(|it| std::thread::spawn(move || outcome(it.0, it.1, it.2)));
-    for (case, thread) in cases.into_iter().zip(threads) {
-        assert_eq!(thread.join().unwrap(), case.3, "An outage is not damage: {case:?}");
+    for case in cases {
+        assert_eq!(outcome(case.0, case.1, case.2), case.3, "An outage is not damage: {case:?}");
     }
 }

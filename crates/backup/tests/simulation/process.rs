@@ -1,29 +1,29 @@
-//! The bucket and the host, as one command sees them.
+//! The host, as one command sees it.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use quorate_backup::{
-    Access, Fault, ObjectInfo, Repository, RepositoryStore, SharedBucket, Shell, StoreError,
-    StoreKind, Work,
-};
+use quorate_backup::{Access, Bucket, Fault, Repository, S3Store, Shell, StoreError, Transfer};
 use quorate_contracts::Snapshottable;
 use quorate_namespace::Namespace;
 
+use crate::server::Server;
 use crate::world::{State, World};
 
-/// Other commands can run between the pages of a listing.
-const KEYS_PER_PAGE: usize = 8;
+pub(crate) fn bucket_at(url: &str) -> Bucket {
+    let variables = |name: &str| Some(if name.contains("URL") { url } else { "x" }.into());
+    Bucket::new("s3://bucket", &variables).unwrap()
+}
 
 #[derive(Clone)]
 pub(crate) struct Process {
     pub(crate) world: Arc<World>,
     has_crashed: Arc<AtomicBool>,
     /// An observer meets no faults, lets no other thread run, and is not checked.
-    is_observer: bool,
+    pub(crate) is_observer: bool,
 }
 
 impl Process {
@@ -36,7 +36,10 @@ impl Process {
     }
 
     pub(crate) fn open(&self, access: Access) -> Result<Repository, Fault> {
-        Repository::open(Box::new(self.clone()), Box::new(self.clone()), None, access)
+        let server = Box::new(Server::new(self.clone()));
+        let store =
+            S3Store::new(bucket_at("http://simulated.invalid"), server, Box::new(self.clone()));
+        Repository::open(Box::new(store), Box::new(self.clone()), None, access)
             .map_err(Fault::Unreadable)
     }
 
@@ -44,7 +47,7 @@ impl Process {
         self.has_crashed.load(Relaxed)
     }
 
-    fn check(&self, state: &mut State) {
+    pub(crate) fn check(&self, state: &mut State) {
         if !self.is_observer {
             state.check();
         }
@@ -67,77 +70,13 @@ impl Process {
     }
 }
 
-impl RepositoryStore for Process {
-    fn address(&self) -> String {
-        "bucket".into()
-    }
-
-    fn get(&self, key: &str) -> io::Result<Vec<u8>> {
-        let state = self.request()?;
-        Ok(state.objects.get(key).ok_or(ErrorKind::NotFound)?.0.clone())
-    }
-
-    fn put(&self, key: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut state = self.request()?;
-        let object = (bytes.into(), state.now_ms);
-        state.objects.insert(key.into(), object);
-        self.check(&mut state);
-        Ok(())
-    }
-
-    fn delete(&self, key: &str) -> io::Result<()> {
-        let mut state = self.request()?;
-        state.objects.remove(key);
-        let late_ppm = state.faults.late_ppm;
-        if state.random.chance_ppm(late_ppm) {
-            state.late_deletions.push(key.into());
-        }
-        self.check(&mut state);
-        Ok(())
-    }
-
-    fn list(&self, folder: &str) -> io::Result<Vec<ObjectInfo>> {
-        let prefix = format!("{folder}/");
-        let mut found: Vec<ObjectInfo> = Vec::new();
-        loop {
-            let start = found.last().map_or(prefix.clone(), |it| format!("{}\0", it.key));
-            let state = self.request()?;
-            let page = state.objects.range(start..).take_while(|it| it.0.starts_with(&prefix));
-            let before = found.len();
-            found.extend(page.take(KEYS_PER_PAGE).map(|(key, (bytes, modified_ms))| ObjectInfo {
-                key: key.clone(),
-                bytes: bytes.len() as u64,
-                modified_ms: *modified_ms,
-            }));
-            if found.len() - before < KEYS_PER_PAGE {
-                return Ok(found);
-            }
-        }
-    }
-
-    fn any_name(&self) -> io::Result<Option<String>> {
-        Ok(self.request()?.objects.keys().next().cloned())
-    }
-
-    fn kind(&self) -> StoreKind<'_> {
-        StoreKind::Bucket(self)
-    }
-}
-
-impl SharedBucket for Process {
-    fn put_new(&self, key: &str, bytes: &[u8]) -> io::Result<()> {
-        self.request()?.objects.entry(key.into()).or_insert((bytes.into(), 0));
-        Ok(())
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.world.state().now_ms
-    }
-}
-
 impl Shell for Process {
     fn now(&self) -> Duration {
-        Duration::from_millis(self.now_ms())
+        Duration::from_millis(self.unix_ms())
+    }
+
+    fn unix_ms(&self) -> u64 {
+        self.world.state().now_ms
     }
 
     fn sleep(&self, time: Duration) {
@@ -151,8 +90,8 @@ impl Shell for Process {
 
     fn print_message(&self, _: &str) {}
 
-    fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault> {
-        (0..sizes.len()).try_for_each(work)
+    fn for_each(&self, _: &str, sizes: &[u64], work: Transfer<'_>) -> Result<(), Fault> {
+        (0..sizes.len()).try_for_each(|at| work(at, &|_| {}))
     }
 
     fn with_timer(

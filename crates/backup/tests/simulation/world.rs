@@ -20,6 +20,8 @@ pub(crate) struct Faults {
     pub(crate) jump_ppm: u32,
     /// A deletion that has timed out and was repeated arrives after all.
     pub(crate) late_ppm: u32,
+    /// Whether the S3 server fails now and then.
+    pub(crate) is_flaky: bool,
 }
 
 /// Objects by key, each with the time when it was written.
@@ -110,6 +112,7 @@ impl World {
             crash_ppm: pick([0, 0, 5_000]),
             jump_ppm: pick([0, 10_000, 60_000]),
             late_ppm: pick([0, 0, 200_000]),
+            is_flaky: seed.is_multiple_of(4),
         };
         Arc::new(Self(Mutex::new(State {
             random,

@@ -19,7 +19,6 @@ mod node;
 mod playground;
 mod recover;
 mod redis;
-mod repository;
 mod restart;
 mod schedule;
 mod serve;

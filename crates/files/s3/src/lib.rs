@@ -66,3 +66,4 @@ pub use moving::{Exposure, PublicAccess, bucket_of, check_move};
 pub use pausing::{Paused, pause_all, pause_bucket, pause_rules_for};
 pub use request::encode;
 pub use response::{Body, Download, Response};
+pub use xml::Element;

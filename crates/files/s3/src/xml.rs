@@ -14,8 +14,9 @@ const DEPTH_MAX: usize = 8;
 /// Enough for 10,000 parts with a checksum each.
 const ELEMENTS_MAX: usize = 50_000;
 
+/// An element of an XML document. Names have no namespace.
 #[derive(Default, Debug)]
-pub(crate) struct Element {
+pub struct Element {
     pub(crate) name: String,
     pub(crate) text: String,
     pub(crate) children: Vec<Element>,
@@ -53,7 +54,7 @@ pub(crate) fn malformed(why: impl Display) -> Error {
 
 impl Element {
     /// Parses a document whose root has this name.
-    pub(crate) fn parse(bytes: &[u8], root: &str) -> Result<Self> {
+    pub fn parse(bytes: &[u8], root: &str) -> Result<Self> {
         let mut reader = Reader::from_str(str::from_utf8(bytes).map_err(malformed)?);
         reader.config_mut().expand_empty_elements = true;
         let mut open = vec![Self::default()];
@@ -101,7 +102,8 @@ impl Element {
         Ok(())
     }
 
-    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &Self> {
+    /// The children with this name.
+    pub fn all(&self, name: &str) -> impl Iterator<Item = &Self> {
         self.children.iter().filter(move |child| child.name == name)
     }
 
@@ -109,7 +111,8 @@ impl Element {
         self.children.iter().find(|child| child.name == name)
     }
 
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+    /// The text of the first child with this name.
+    pub fn text(&self, name: &str) -> Option<&str> {
         self.child(name).map(|child| child.text.as_str())
     }
 
@@ -117,11 +120,13 @@ impl Element {
         self.all(name).map(|child| child.text.clone()).collect()
     }
 
-    pub(crate) fn required(&self, name: &str) -> Result<&str> {
+    /// The text of a child that must exist.
+    pub fn required(&self, name: &str) -> Result<&str> {
         self.text(name).ok_or_else(|| malformed(format_args!("{} lacks {name}", self.name)))
     }
 
-    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+    /// The value of a child, if it exists.
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let parse = |text: &str| {
             text.trim().parse().map_err(|_| malformed(format_args!("{name} is out of range")))
         };

@@ -4,9 +4,9 @@
 //! dirty pages at once, and when it discards the blocks of a large deleted file. The functions here
 //! split both kinds of work into small steps.
 //!
-//! Out of scope: a limit on the rate.
-//!
 //! `rename` replaces a file of any size in one step.
+//!
+//! Out of scope: a limit on the rate.
 
 mod rename;
 

@@ -12,9 +12,9 @@ use quorate_cli::failure::{Failure, Kind};
 use quorate_server::REDIS_CHAIN;
 
 use super::RECORDS;
+use super::host::Host;
 use super::nodes::Cluster;
 use super::options::explain;
-use crate::repository::Host;
 
 /// The znodes come last, so their absence reveals a truncated file.
 const SERVICES: [&str; 3] = [REDIS_CHAIN.name, "etcd", "zookeeper"];

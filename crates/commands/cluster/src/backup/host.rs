@@ -4,22 +4,23 @@ use std::io::{self, Read};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use quorate_backup::{Fault, Shell, Work};
+use quorate_backup::{Fault, Shell, Transfer};
 use quorate_cli::failure::print_message;
 use quorate_cli::terminal::Progress;
 use quorate_files_service::{LoadError, load_snapshot};
 use quorate_namespace::Namespace;
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// How many pieces are moved at once.
-pub(crate) const THREADS: u8 = 4;
+/// How many pieces or requests are moved at once.
+const THREADS: u8 = 4;
 
-pub(crate) struct Host {
+#[derive(Clone)]
+pub(super) struct Host {
     started: Instant,
 }
 
 impl Host {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { started: Instant::now() }
     }
 }
@@ -27,6 +28,10 @@ impl Host {
 impl Shell for Host {
     fn now(&self) -> Duration {
         self.started.elapsed()
+    }
+
+    fn unix_ms(&self) -> u64 {
+        quorate_runtime::os::unix_ms()
     }
 
     fn sleep(&self, time: Duration) {
@@ -41,14 +46,13 @@ impl Shell for Host {
         print_message(text);
     }
 
-    fn for_each_piece(&self, sizes: &[u64], work: Work<'_>) -> Result<(), Fault> {
+    fn for_each(&self, noun: &str, sizes: &[u64], work: Transfer<'_>) -> Result<(), Fault> {
         let counted = |at: usize, progress: &Progress| {
-            work(at)?;
-            progress.advance(sizes[at] as usize);
+            work(at, &|bytes| progress.advance(bytes))?;
             progress.count_file();
             Ok(())
         };
-        Progress::run("pieces", sizes.iter().copied(), THREADS, &counted).map(drop)
+        Progress::run(noun, sizes.iter().copied(), THREADS, &counted).map(drop)
     }
 
     fn with_timer(

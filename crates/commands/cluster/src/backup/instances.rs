@@ -10,15 +10,10 @@ use quorate_redis::Store;
 use serde_json::json;
 
 use super::nodes::RequestError;
-use super::options::unreadable;
-use super::restore::{Report, Restoring, not_in_backup};
+use super::options::{not_in_backup, unreadable};
+use super::restore::{Report, Restoring};
 use super::saved::state_of;
 use crate::instance::{DEFAULT, Input, Listed, Load, Loaded, Origin, Size, Visitor, instance_name};
-use crate::repository::Part;
-
-pub(super) fn is_of_instance(part: &Part) -> bool {
-    part.name.starts_with(PREFIX)
-}
 
 impl Restoring {
     /// Restores every instance that the cluster lacks.

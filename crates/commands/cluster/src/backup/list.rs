@@ -1,12 +1,11 @@
 //! `quorate backup list`.
 
-use quorate_backup::{BACKUPS, Survey};
+use quorate_backup::{Access, BACKUPS, Manifest, Survey};
 use quorate_cli::failure::{Done, Failure, print, print_message};
 use quorate_cli::terminal::{Cell, Table, Tone, bytes, colours, left, right, second};
 use serde_json::{Value, json};
 
 use super::options::{Location, unreadable};
-use crate::repository::{Access, Manifest};
 
 pub(super) fn run(location: &Location) -> Result<Done, Failure> {
     let all = location.open(Access::Read)?.summarize(|it| (json(&it), row(&it)));

@@ -1,14 +1,16 @@
-//! Lets the collector of `quorate_backup` read a cluster through its admin ports.
+//! Lets `quorate_backup` read and restore a cluster through its admin ports.
 
-use std::io::Read;
+use std::io::{BufReader, Read};
 
-use quorate_backup::{Fault, Instance, LiveCluster};
+use quorate_backup::{Fault, Instance, LiveCluster, RestoreTarget, WriteRequest};
 use quorate_cli::failure::print_message;
 use quorate_contracts::{Fixed, WireFormat};
-use quorate_namespace::{ChunkId, Extent};
+use quorate_files_service::{LoadError, load_snapshot};
+use quorate_http1::{Connection, Head};
+use quorate_namespace::{ChunkId, Extent, Namespace};
 
 use super::nodes::{Cluster, RequestError, successful};
-use super::waiting::request_snapshot;
+use super::waiting::{self, TIMEOUT, request_snapshot};
 
 impl From<RequestError> for Fault {
     fn from(miss: RequestError) -> Self {
@@ -67,5 +69,41 @@ impl LiveCluster for Cluster {
     fn read(&self, ranges: &[Extent]) -> Result<Vec<u8>, Fault> {
         let request = WireFormat::<Fixed>::encoded(&ranges.to_vec());
         Ok(self.gateways.call("POST /backup/files/read", &request)?.unwrap_or_default())
+    }
+}
+
+impl RestoreTarget for Cluster {
+    fn namespace(&self) -> Result<Namespace, Fault> {
+        self.members.retry(|node| {
+            let response = successful(request_snapshot(node, "GET /backup/services/files"))?;
+            match load_snapshot(&mut BufReader::new(response)) {
+                Ok(state) => Ok(Ok(state.namespace().clone())),
+                Err(LoadError::Snapshot(error)) => Err(error.into()),
+                Err(LoadError::Scratch(error)) => Ok(Err(Fault::Scratch(error))),
+            }
+        })?
+    }
+
+    fn write_files(&self, request: &WriteRequest<'_>) -> Result<(), Fault> {
+        let exchange = |mut connection: Connection, head: Head| {
+            let sent = connection.send(&head.encode_with_body(Some(request.length())));
+            match sent.and_then(|()| request.stream(&mut |bytes| connection.send(bytes))) {
+                Err(error) if request.is_abandoned() => Err(error),
+                sent => connection.receive(sent),
+            }
+        };
+        Ok(self.gateways.retry(|node| {
+            let response = waiting::send(node, "POST /backup/files/write", TIMEOUT, &exchange);
+            if request.is_abandoned() { Ok(()) } else { successful(response).map(drop) }
+        })?)
+    }
+
+    fn put_item(&self, name: &str, body: &[u8]) -> Result<(), Fault> {
+        Ok(self.members.call(&format!("PUT /backup/{name}"), body).map(drop)?)
+    }
+
+    fn has_item(&self, name: &str) -> bool {
+        let (service, item) = name.split_once('/').unwrap_or_default();
+        self.items(service).is_ok_and(|items| items.iter().any(|it| it == item))
     }
 }

@@ -5,18 +5,20 @@
 //! | here, `restore`, `options` | the commands and their options |
 //! | `single_file`, `file_writer` | a backup of znodes and keys in one file |
 //! | `save` | adds a backup to a repository |
-//! | `live` | the requests of the collector in `quorate_backup` |
+//! | `live` | the requests that `quorate_backup` makes of a cluster |
+//! | `host` | its clock, randomness, threads and temporary files |
 //! | `list`, `paths`, `verify`, `prune` | maintains a repository |
 //! | `saved` | reads one of its backups |
 //! | `new_cluster` | writes data directories |
-//! | `restore_files`, `restore_keys` | writes to a running cluster |
+//! | `restore_keys` | writes znodes and keys through their clients |
 //! | `instances` | restores the named Redis instances |
-//! | `paused` | reports the lifecycle rules that a restore has paused |
-//! | `privacy` | keeps a restored path as closed as its source |
+//! | `events` | prints what a restore has paused or closed |
 //! | `nodes` | requests that move on to another node |
 //! | `waiting` | tells a slow node from a silent one |
 
+mod events;
 mod file_writer;
+mod host;
 mod instances;
 mod list;
 mod live;
@@ -24,11 +26,8 @@ mod new_cluster;
 mod nodes;
 mod options;
 mod paths;
-mod paused;
-mod privacy;
 mod prune;
 mod restore;
-mod restore_files;
 mod restore_keys;
 mod save;
 mod saved;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_backup::StoreError;
+use quorate_backup::{Access, Manifest, Part, Repository, StoreError};
 use quorate_cli::failure::{Failure, Kind, print_message};
 use quorate_contracts::NodeId;
 use quorate_controller::lending::{Claims, LoanRequest, Pool, Terms};
@@ -18,8 +18,7 @@ use quorate_server::{Bootstrap, BootstrapError, CATALOG};
 
 use super::options::{Password, Without};
 use super::saved::{not_loaded, select};
-use super::{Contents, FILES, RECORDS, paused};
-use crate::repository::{Access, Manifest, Part, Repository};
+use super::{Contents, FILES, RECORDS, events};
 
 /// A backup that needs no further access to its path, so a thread of another user can load it.
 pub struct Source(Opened);
@@ -115,7 +114,7 @@ impl Source {
         without: &Without,
     ) -> Result<Self, Failure> {
         let has_options = password.is_set() || id.is_some() || !without.is_empty();
-        if path.is_dir() || crate::repository::is_url(path) || has_options {
+        if path.is_dir() || quorate_backup::is_url(path) || has_options {
             return Self::in_repository(path, password, id, without);
         }
         Ok(Self(Opened::File(path.into(), Contents::open(path)?)))
@@ -195,7 +194,7 @@ impl Source {
             }
         }
         first.left_out.iter().for_each(|it| print_message(&format!("not restored: {it}")));
-        paused::announce(&first.paused);
+        events::announce_paused(&first.paused);
         first.make_first_claims();
         Ok(first)
     }

@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use quorate_backup::{Fault, StoreError};
+use quorate_backup::{Access, Fault, Repository, RestoreError, StoreError};
 use quorate_cli::failure::{Failure, Kind};
+use quorate_cli::terminal::printable;
 use quorate_runtime::catalog::{Backup, RevisionGap};
 use quorate_server::CATALOG;
 
 use super::RECORDS;
+use super::host::Host;
 use super::nodes::RequestError;
-use crate::repository::{self, Access, Repository};
 
 #[derive(Args)]
 pub(super) struct Location {
@@ -71,7 +72,8 @@ impl Password {
 
     pub(super) fn open(&self, root: &Path, access: Access) -> Result<Repository, Failure> {
         let password = self.read()?;
-        repository::open(root, password.as_deref().map(str::as_bytes), access).map_err(|error| {
+        let password = password.as_deref().map(str::as_bytes);
+        quorate_backup::open(root, Host::new(), password, access).map_err(|error| {
             let what = format!("open the repository {}", root.display());
             failure(&what, error, "check the repository and --password-file; nothing was changed")
         })
@@ -172,6 +174,32 @@ pub(super) fn explain(what: &str, fault: Fault) -> Failure {
             "`quorate backup list` shows whether a later one is there",
         ),
         Fault::Overtaken => Failure::new(Kind::Refused, what, fault, "repeat the command"),
+    }
+}
+
+pub(super) fn not_in_backup(name: &str) -> Failure {
+    let help = "`quorate backup list` shows the other backups for --backup";
+    Failure::new(Kind::BadInput, format!("restore {name}"), "it is not in this backup", help)
+}
+
+pub(super) fn not_restored(error: RestoreError) -> Failure {
+    let choose = "give --backup an id from `quorate backup list`";
+    match error {
+        RestoreError::Failed(what, fault) => explain(&what, fault),
+        RestoreError::Refused { what, cause, help } => {
+            Failure::new(Kind::Refused, what, printable(cause), help)
+        }
+        RestoreError::NotInBackup(name) => not_in_backup(&name),
+        RestoreError::NoSingleBackup { address, cause } => {
+            Failure::new(Kind::BadInput, format!("choose a backup in {address}"), cause, choose)
+        }
+        RestoreError::LatestUnknown(cause) => {
+            let help = format!("it may be the latest; {choose}");
+            Failure::new(Kind::Data, "read a backup", cause, help)
+        }
+        RestoreError::NoRandomness(error) => {
+            Failure::new(Kind::Data, "restore", error, "is /dev/urandom available?")
+        }
     }
 }
 

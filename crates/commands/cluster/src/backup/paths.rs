@@ -3,6 +3,7 @@
 use std::io::{self, BufWriter, Write};
 
 use clap::Args;
+use quorate_backup::{Access, Index};
 use quorate_cli::failure::{Done, Failure, Kind};
 use quorate_cli::terminal::{bytes, harmless, printable, second};
 use quorate_namespace::{Inode, Namespace};
@@ -11,7 +12,6 @@ use serde_json::json;
 use super::options::Location;
 use super::restore::absolute;
 use super::saved::{namespace_of, select};
-use crate::repository::{Access, Index};
 
 #[derive(Args)]
 #[command(after_help = "Examples:

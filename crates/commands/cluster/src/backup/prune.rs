@@ -1,13 +1,12 @@
 //! `quorate backup prune`.
 
 use clap::{Args, value_parser};
-use quorate_backup::{Pruned, Retention, prune};
+use quorate_backup::{Access, Pruned, Retention, prune};
 use quorate_cli::failure::{Done, Failure, print};
 use quorate_cli::terminal::{bytes, counted};
 use serde_json::json;
 
 use super::options::{Location, explain};
-use crate::repository::Access;
 
 #[derive(Args)]
 #[command(after_help = "Example:

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, value_parser};
+use quorate_backup::{Access, Manifest, Repository, RestoreError, Restored, Restorer, is_url};
 use quorate_cli::data_dir::{as_owner_of_all, random_id};
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{counted, printable};
@@ -13,16 +14,14 @@ use quorate_s3::Paused;
 use quorate_server::Bootstrap;
 use serde_json::json;
 
-use super::instances::is_of_instance;
 use super::new_cluster::{FirstStates, Source, service};
-use super::nodes::{Cluster, RequestError};
-use super::options::{Password, RevisionOptions, Without, unreadable};
+use super::nodes::Cluster;
+use super::options::{Password, RevisionOptions, Without, not_restored};
 use super::saved::select;
 use super::single_file::has_users;
-use super::{FILES, paused};
+use super::{FILES, events};
 use crate::import::explain_found;
 use crate::instance::{Loaded, Size, instance_name};
-use crate::repository::{Access, Manifest, Part, Repository, is_url};
 
 /// Create a cluster from a backup, or bring a part of it back into a running cluster
 #[derive(Args)]
@@ -140,9 +139,11 @@ pub(super) struct Report {
     pub(super) instances: Vec<Loaded>,
 }
 
-pub(super) fn not_in_backup(name: &str) -> Failure {
-    let help = "`quorate backup list` shows the other backups for --backup";
-    Failure::new(Kind::BadInput, format!("restore {name}"), "it is not in this backup", help)
+impl Report {
+    fn of(noun: &'static str, result: Result<Restored, RestoreError>) -> Result<Self, Failure> {
+        let Restored { count, left_out, paused } = result.map_err(not_restored)?;
+        Ok(Self { restored: vec![(noun, count)], left_out, paused, instances: Vec::new() })
+    }
 }
 
 impl Restore {
@@ -209,7 +210,7 @@ impl Restore {
         let (cluster, ids) = self.create(&mut first)?;
         let json = json!({
             "backup": first.backup, "cluster": format!("{cluster:x}"), "ids": ids, "needs_finish": first.next_step.is_some(),
-            "paused_lifecycle_rules": paused::json(&first.paused), "left_out": first.left_out,
+            "paused_lifecycle_rules": events::paused_json(&first.paused), "left_out": first.left_out,
         });
         let mut lines = vec![format!("created cluster {cluster:x} from backup {}", first.backup)];
         lines.extend(
@@ -232,7 +233,9 @@ impl Restore {
         };
         let Report { restored, left_out, paused, instances } =
             match (&self.path, &self.znode, &self.prefix, &self.guest) {
-                (Some(path), ..) => restoring.restore_path(path, &path_for(path)?),
+                (Some(path), ..) => {
+                    Report::of("path", restoring.restorer().restore_path(path, &path_for(path)?))
+                }
                 (_, Some(znode), ..) => restoring.restore_znodes(znode, &path_for(znode)?),
                 (.., Some(prefix), _) => {
                     restoring.restore_keys(prefix, destination.unwrap_or(prefix))
@@ -247,7 +250,7 @@ impl Restore {
             }?;
         left_out.iter().for_each(|it| print_message(&format!("not restored: {}", printable(it))));
         let backup = restoring.manifest.name();
-        let mut json = json!({ "backup": backup, "left_out": left_out, "paused_lifecycle_rules": paused::json(&paused) });
+        let mut json = json!({ "backup": backup, "left_out": left_out, "paused_lifecycle_rules": events::paused_json(&paused) });
         restored.iter().for_each(|(noun, count)| json[format!("{noun}s")] = json!(count));
         let counts = Vec::from_iter(restored.iter().map(|(noun, count)| counted(*count, noun)));
         json["redis"] = instances.iter().map(Loaded::json).collect();
@@ -259,44 +262,25 @@ impl Restore {
 }
 
 impl Restoring {
+    fn restorer(&self) -> Restorer<'_> {
+        let Self { repository, manifest, cluster, .. } = self;
+        Restorer { repository, manifest, cluster, announce: events::announce }
+    }
+
     fn finish(&self, without: &Without) -> Result<Report, Failure> {
         let mut report = if without.has(FILES) {
             Report { left_out: vec![Without::describe(FILES)], ..Report::default() }
         } else {
-            self.refill()?
+            Report::of("byte", self.restorer().refill())?
         };
         // `refill` names the files that the backup lacks.
         let is_item = |it: &&String| it.split('/').next().and_then(service).is_some();
         report.left_out.extend(self.manifest.omitted.iter().filter(is_item).cloned());
-        let mut count = 0;
-        for part in
-            self.manifest.parts.iter().filter(|part| part.is_item() && !is_of_instance(part))
-        {
-            match self.put_item(part, &part.name) {
-                Ok(()) => count += 1,
-                Err(RequestError::Refused(409, cause)) if self.has_item(&part.name) => {
-                    print_message(&format!("{}: {cause}", part.name))
-                }
-                Err(miss) => report.left_out.push(format!(
-                    "{}: {}",
-                    part.name,
-                    miss.into_failure("").cause()
-                )),
-            }
-        }
-        report.restored.push(("guest", count));
+        let guests = self.restorer().restore_guests();
+        report.left_out.extend(guests.left_out);
+        report.restored.push(("guest", guests.count));
         self.restore_instances(&mut report);
         Ok(report)
-    }
-
-    fn has_item(&self, name: &str) -> bool {
-        let (service, item) = name.split_once('/').unwrap_or_default();
-        self.cluster.items(service).is_ok_and(|items| items.iter().any(|it| it == item))
-    }
-
-    fn put_item(&self, part: &Part, name: &str) -> Result<(), RequestError> {
-        let body = self.repository.joined(&part.pieces).map_err(unreadable)?;
-        self.cluster.members.call(&format!("PUT /backup/{name}"), &body).map(drop)
     }
 
     fn restore_guest(&self, from: &str, to: &str) -> Result<Report, Failure> {
@@ -309,9 +293,6 @@ impl Restoring {
                 "use letters, digits and hyphens",
             ));
         }
-        let part =
-            self.manifest.part(&format!("guests/{from}")).ok_or_else(|| not_in_backup(from))?;
-        self.put_item(part, &format!("guests/{to}")).map_err(|miss| miss.into_failure(&what))?;
-        Ok(Report { restored: vec![("guest", 1)], ..Report::default() })
+        Report::of("guest", self.restorer().restore_guest(from, to))
     }
 }

@@ -12,7 +12,8 @@ use quorate_client::{Acl, Client, CreateMode, ErrorCode, Options};
 use quorate_etcd::store::Store;
 use quorate_zk::tree::{Tree, Znode};
 
-use super::restore::{Report, Restoring, not_in_backup};
+use super::options::not_in_backup;
+use super::restore::{Report, Restoring};
 use super::saved::state_of;
 
 const IN_FLIGHT: usize = 32;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_backup::Step;
+use quorate_backup::{Access, Manifest, Step};
 use quorate_cli::data_dir::random_id;
 use quorate_cli::failure::{Done, Failure, Kind, print, print_message};
 use quorate_cli::terminal::{bytes, duration};
@@ -17,7 +17,6 @@ use super::nodes::{Cluster, RequestError};
 use super::options::explain;
 use super::single_file::has_users;
 use super::{Backup, FILES, RECORDS, list};
-use crate::repository::{Access, Manifest};
 
 pub(super) fn run(options: &Backup, root: &Path) -> Result<Done, Failure> {
     let begun = Instant::now();

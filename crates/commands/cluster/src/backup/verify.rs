@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use quorate_backup::{Verified, VerifyOptions, verify};
+use quorate_backup::{Access, Verified, VerifyOptions, verify};
 use quorate_cli::failure::{Done, Failure, print, print_message};
 use quorate_cli::terminal::{bytes, counted, printable};
 use serde_json::json;
 
 use super::options::{Location, explain};
-use crate::repository::Access;
 
 #[derive(Args)]
 #[command(after_help = "Example:
