@@ -9,42 +9,16 @@
 //! Workloads, models and fault schedules are in `scenarios`.
 //!
 //! Out of scope: workloads, fault schedules.
+//!
+//! | module | what is in it |
+//! | --- | --- |
+//! | `network` | delays, message faults and partitions |
+//! | `nodes` | servers on that network, with their clocks, disks, checks and traces |
 
-mod clock;
-mod cluster;
-mod coverage;
-mod disk;
-mod disk_damage;
-mod disk_store;
-mod drive;
-mod environment;
-mod failure_detection;
-mod group;
-mod invariants;
-mod keepalives;
-mod machine;
-mod members;
 mod network;
-mod peers;
-mod queue;
-mod safety;
-mod servers;
-mod store;
-mod thread;
-mod trace;
-mod traffic;
-mod world;
+#[cfg(feature = "nodes")]
+mod nodes;
 
-pub use clock::Clock;
-pub use cluster::{Cluster, WorldOptions};
-pub use coverage::{Coverage, CoveragePoint};
-pub use disk::{DiskFaults, Lane, PHYSICAL_SECTOR_BYTES, SECTOR_BYTES, SimDisk};
-pub use disk_store::DiskOptions;
-pub use group::{Groups, Handle};
 pub use network::{LinkProfile, MessageFault, MessageFaultKind, Network, NetworkOptions};
-pub use peers::Peers;
-pub use safety::{Safety, Violation};
-pub use store::{CrashCounts, MemoryStore, StoreOptions};
-pub use trace::{NodeRole, NodeState, TraceEvent, TraceEventKind, TraceHash};
-pub use traffic::Traffic;
-pub use world::World;
+#[cfg(feature = "nodes")]
+pub use nodes::*;

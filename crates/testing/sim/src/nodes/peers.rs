@@ -18,8 +18,8 @@ use quorate_node::{GatedProcess, OutputSink};
 
 use self::disk::Disk;
 use self::tracer::Tracer;
-use crate::queue::Queue;
-use crate::servers::Servers;
+use crate::nodes::queue::Queue;
+use crate::nodes::servers::Servers;
 use crate::{Clock, Network, NetworkOptions, NodeState, TraceEvent, TraceEventKind};
 
 /// The true Unix time at which a simulation starts, in 2001.

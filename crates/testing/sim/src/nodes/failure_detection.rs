@@ -11,8 +11,8 @@ use quorate_contracts::NodeId;
 use quorate_node::Event as NodeEvent;
 
 use crate::CoveragePoint;
-use crate::cluster::Cluster;
-use crate::drive::{Checked, Event};
+use crate::nodes::cluster::Cluster;
+use crate::nodes::drive::{Checked, Event};
 
 /// How many times a connection is checked within one timeout period.
 const LOOKS: u32 = 4;

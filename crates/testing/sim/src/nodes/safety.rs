@@ -7,7 +7,7 @@ use std::fmt;
 use quorate_contracts::{EntryId, LogIndex, NodeId, RaftService, Record, StateMachine, Term};
 use quorate_raft::{Body, Message, Replica};
 
-use crate::servers::Servers;
+use crate::nodes::servers::Servers;
 
 /// A violated property.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -8,8 +8,8 @@ use quorate_raft::Raft;
 use quorate_storage::{Disk, inspect};
 
 use crate::CoveragePoint;
-use crate::cluster::Cluster;
-use crate::disk_store::DiskStore;
+use crate::nodes::cluster::Cluster;
+use crate::nodes::disk_store::DiskStore;
 
 /// Damage injected while a server was down.
 #[derive(Debug)]

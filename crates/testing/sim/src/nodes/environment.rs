@@ -9,14 +9,14 @@ use quorate_contracts::{
 use quorate_node::Environment;
 use quorate_raft::{Body, ReplicaMessage};
 
-use crate::cluster::WorldOptions;
-use crate::disk_store::DiskStore;
-use crate::drive::{Checked, DiskEvent, Event};
-use crate::invariants::Watched;
-use crate::machine::Machine;
-use crate::queue::Queue;
-use crate::servers::Servers;
-use crate::traffic::{describe, is_request};
+use crate::nodes::cluster::WorldOptions;
+use crate::nodes::disk_store::DiskStore;
+use crate::nodes::drive::{Checked, DiskEvent, Event};
+use crate::nodes::invariants::Watched;
+use crate::nodes::machine::Machine;
+use crate::nodes::queue::Queue;
+use crate::nodes::servers::Servers;
+use crate::nodes::traffic::{describe, is_request};
 use crate::{
     CoveragePoint, MemoryStore, Network, NodeState, TraceEvent, TraceEventKind, TraceHash, Traffic,
     Violation,

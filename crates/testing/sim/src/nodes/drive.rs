@@ -10,10 +10,10 @@ use quorate_node::{Event as NodeEvent, Node};
 use quorate_raft::{Members, Skips};
 use quorate_storage::StorageEvent;
 
-use crate::cluster::Cluster;
-use crate::environment::SimEnvironment;
-use crate::group::AnyGroup;
-use crate::keepalives::Keepalive;
+use crate::nodes::cluster::Cluster;
+use crate::nodes::environment::SimEnvironment;
+use crate::nodes::group::AnyGroup;
+use crate::nodes::keepalives::Keepalive;
 use crate::{CoveragePoint, Lane, TraceEventKind, Violation};
 
 /// The threshold for detecting a livelock. If this many events occur at the same instant, a server

@@ -8,8 +8,8 @@ use quorate_contracts::NodeId;
 use quorate_node::{Detector, Event as NodeEvent};
 
 use crate::CoveragePoint;
-use crate::cluster::Cluster;
-use crate::drive::{Checked, Event};
+use crate::nodes::cluster::Cluster;
+use crate::nodes::drive::{Checked, Event};
 
 /// The number of keepalives per election timeout.
 const KEEPALIVES: u32 = 10;

@@ -6,10 +6,10 @@ use quorate_contracts::{GroupId, NodeId, RaftService, Time};
 use quorate_raft::Replica;
 
 use crate::Violation;
-use crate::cluster::{Cluster, WorldOptions};
-use crate::drive::Checked;
-use crate::group::{Groups, Handle, of_service, of_service_mut};
-use crate::thread::threaded;
+use crate::nodes::cluster::{Cluster, WorldOptions};
+use crate::nodes::drive::Checked;
+use crate::nodes::group::{Groups, Handle, of_service, of_service_mut};
+use crate::nodes::thread::threaded;
 
 /// The id of the single group in a [`World`].
 const GROUP: GroupId = GroupId(1);

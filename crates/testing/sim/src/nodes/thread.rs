@@ -12,8 +12,8 @@ use quorate_raft::{Raft, ReplicaRequest};
 use quorate_roster::{Convergence, Roster};
 
 use crate::Cluster;
-use crate::environment::SimEnvironment;
-use crate::group::{AnyGroup, Simulated};
+use crate::nodes::environment::SimEnvironment;
+use crate::nodes::group::{AnyGroup, Simulated};
 
 #[derive(Default)]
 struct Letters {

@@ -8,15 +8,15 @@ use quorate_contracts::{GroupId, Incarnation, NodeId, Random, Recovered, Time};
 use quorate_node::Node;
 use quorate_raft::{Config, Lease, Limits, Members, Raft, Timing};
 
-use crate::drive::{Checked, Event};
-use crate::environment::SimEnvironment;
-use crate::group::{AnyGroup, Groups, Start};
-use crate::invariants::Watched;
-use crate::machine::Machine;
-use crate::members::Listed;
-use crate::queue::Queue;
-use crate::servers::Servers;
-use crate::store::CrashCounts;
+use crate::nodes::drive::{Checked, Event};
+use crate::nodes::environment::SimEnvironment;
+use crate::nodes::group::{AnyGroup, Groups, Start};
+use crate::nodes::invariants::Watched;
+use crate::nodes::machine::Machine;
+use crate::nodes::members::Listed;
+use crate::nodes::queue::Queue;
+use crate::nodes::servers::Servers;
+use crate::nodes::store::CrashCounts;
 use crate::{
     Clock, Coverage, CoveragePoint, DiskFaults, DiskOptions, MemoryStore, Network, NetworkOptions,
     Safety, StoreOptions, TraceEvent, TraceEventKind, TraceHash, Traffic,

@@ -7,8 +7,8 @@ use quorate_node::Detector;
 use quorate_raft::Skips;
 use quorate_roster::Roster;
 
-use crate::cluster::WorldOptions;
-use crate::disk_store::DiskStore;
+use crate::nodes::cluster::WorldOptions;
+use crate::nodes::disk_store::DiskStore;
 use crate::{Clock, MemoryStore};
 
 /// A simulated server, which may be running or stopped.

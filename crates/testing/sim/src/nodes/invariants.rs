@@ -6,10 +6,10 @@ use quorate_contracts::{Time, When, WriteMark};
 use quorate_node::Probe;
 use quorate_raft::{Body, ChangeOutcome, Message, Replica, ReplicaMessage, TransferOutcome};
 
-use crate::coverage::CoverageState;
-use crate::drive::Checked;
-use crate::environment::SimEnvironment;
-use crate::servers::Servers;
+use crate::nodes::coverage::CoverageState;
+use crate::nodes::drive::Checked;
+use crate::nodes::environment::SimEnvironment;
+use crate::nodes::servers::Servers;
 use crate::{Coverage, CoveragePoint, NodeRole, NodeState, Safety, TraceEventKind, Violation};
 
 /// The observer's state for one group.

@@ -12,10 +12,10 @@ use quorate_contracts::{
 };
 use quorate_storage::{Identity, OpenError, Storage, StorageEvent, StorageOptions};
 
-use crate::cluster::Cluster;
-use crate::disk_damage::DiskDamage;
-use crate::drive::{Checked, Event};
-use crate::environment::SimEnvironment;
+use crate::nodes::cluster::Cluster;
+use crate::nodes::disk_damage::DiskDamage;
+use crate::nodes::drive::{Checked, Event};
+use crate::nodes::environment::SimEnvironment;
 use crate::{CoveragePoint, DiskFaults, Lane, SECTOR_BYTES, SimDisk, Violation};
 
 /// Settings for the real storage and its simulated disk.

@@ -11,10 +11,10 @@ use quorate_node::{ClientAdapter, Group, Hosted};
 use quorate_raft::{Config, Raft, Replica};
 use quorate_roster::{List, Registrar, Registry};
 
-use crate::environment::SimEnvironment;
-use crate::invariants::Checks;
-use crate::members::Listed;
-use crate::thread::Threaded;
+use crate::nodes::environment::SimEnvironment;
+use crate::nodes::invariants::Checks;
+use crate::nodes::members::Listed;
+use crate::nodes::thread::Threaded;
 
 /// Replies to clients, each with the server that sent it.
 type Replies<R> = Rc<RefCell<Vec<(NodeId, R)>>>;

@@ -8,9 +8,9 @@ use quorate_roster::{Convergence, Roster, RosterVersion, Ticket};
 use quorate_roster::{List, NotChanged, Registrar, RegistrarReply, RegistrarRequest};
 
 use crate::Violation;
-use crate::cluster::Cluster;
-use crate::drive::Checked;
-use crate::group::Handle;
+use crate::nodes::cluster::Cluster;
+use crate::nodes::drive::Checked;
+use crate::nodes::group::Handle;
 
 /// The ticket for membership changes that the servers initiate themselves.
 const UNASKED: Ticket = Ticket(u64::MAX);
