@@ -12,13 +12,16 @@
 //!
 //! | module | what is in it |
 //! | --- | --- |
+//! | `crash` | what a power loss leaves of files, names and records |
 //! | `network` | delays, message faults and partitions |
 //! | `nodes` | servers on that network, with their clocks, disks, checks and traces |
 
+mod crash;
 mod network;
 #[cfg(feature = "nodes")]
 mod nodes;
 
+pub use crash::{CrashFaults, Damage, Directory, File, SECTOR_BYTES, WriteQueue};
 pub use network::{LinkProfile, MessageFault, MessageFaultKind, Network, NetworkOptions};
 #[cfg(feature = "nodes")]
 pub use nodes::*;

@@ -5,16 +5,14 @@
 //! The disk has two operation queues, called lanes, which model the disk threads of `server`. Each
 //! lane runs its operations in submission order, and the driver decides when they run.
 //!
-//! Reads are served from the *cache*, and a sync makes a file's sectors durable. After a crash, an
-//! unsynced sector can hold any version that it has had since the last sync, or a mix of two
-//! versions. Directory changes become durable the next time a file is renamed or a preallocated
-//! file is created. Until then, a crash can undo any subset of them.
+//! [`Directory`] decides what a crash leaves. Its changes become durable the next time a file is
+//! renamed or a preallocated file is created.
 //!
 //! The driver is responsible for simulating latency. Disks that falsely report a successful sync
 //! are not modelled.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Cursor, Read};
 use std::rc::Rc;
 
@@ -22,8 +20,8 @@ use bytes::Bytes;
 use quorate_contracts::Random;
 use quorate_storage::{Completion, Disk, FileInfo, Operation, Ticket, is_shortage};
 
-/// The disk's write unit.
-pub const SECTOR_BYTES: usize = 512;
+use crate::{CrashFaults, Directory, File, SECTOR_BYTES};
+
 /// The unit in which the disk loses data that it has stored. Like most disks, it emulates small
 /// sectors on larger ones.
 pub const PHYSICAL_SECTOR_BYTES: u64 = 4096;
@@ -81,36 +79,8 @@ pub struct SimDisk(Rc<RefCell<State>>);
 struct State {
     faults: DiskFaults,
     random: Random,
-    files: BTreeMap<FileId, File>,
-    next_file: FileId,
-    names: Names,
-    durable_names: Names,
-    /// Directory changes since the last directory sync.
-    changes: Vec<NameChange>,
+    directory: Directory<String>,
     lanes: BTreeMap<Lane, VecDeque<(Ticket, Operation)>>,
-}
-
-type FileId = u64;
-type Names = BTreeMap<String, FileId>;
-type Sector = [u8; SECTOR_BYTES];
-type Sectors = BTreeMap<u64, Sector>;
-
-#[derive(Clone, Debug)]
-enum NameChange {
-    Link(String, FileId),
-    Rename(String, String),
-    Unlink(String),
-}
-
-/// A file. Sectors that were never written read as zeros.
-#[derive(Clone, Debug, Default)]
-struct File {
-    bytes: u64,
-    durable_bytes: u64,
-    cache: Sectors,
-    durable: Sectors,
-    /// The versions that each sector has had since the last sync, oldest first.
-    dirty: BTreeMap<u64, Vec<Sector>>,
 }
 
 impl SimDisk {
@@ -119,11 +89,7 @@ impl SimDisk {
         Self(Rc::new(RefCell::new(State {
             faults,
             random,
-            files: BTreeMap::new(),
-            next_file: 0,
-            names: Names::new(),
-            durable_names: Names::new(),
-            changes: Vec::new(),
+            directory: Directory::default(),
             lanes: BTreeMap::new(),
         })))
     }
@@ -146,7 +112,7 @@ impl SimDisk {
 
     /// The total size of all files.
     pub fn used_bytes(&self) -> u64 {
-        self.0.borrow().used_bytes()
+        self.0.borrow().directory.used_bytes()
     }
 
     /// A lane's next operation.
@@ -177,9 +143,7 @@ impl SimDisk {
     pub fn crash(&self) {
         let state = &mut *self.0.borrow_mut();
         state.stop();
-        state.forget_names();
-        let State { files, random, faults, .. } = state;
-        files.values_mut().for_each(|file| file.crash(random, faults.torn_ppm));
+        state.directory.crash(&mut state.random, CrashFaults::torn(state.faults.torn_ppm));
     }
 
     /// Simulates a power loss during the next log write. `survives` is called with the index of
@@ -189,9 +153,7 @@ impl SimDisk {
         let state = &mut *self.0.borrow_mut();
         let next = state.lanes.get_mut(&Lane::Log).and_then(VecDeque::pop_front);
         state.lanes.clear();
-        state.changes.clear();
-        state.forget_names();
-        state.files.values_mut().for_each(File::lose);
+        state.directory.lose_unsynced();
         if let Some((_, Operation::Write { name, offset, data, .. })) = next
             && let Some(file) = state.file(&name)
         {
@@ -213,72 +175,53 @@ impl SimDisk {
         let Some(file) = state.file(name) else { return };
         let start = byte - byte % PHYSICAL_SECTOR_BYTES;
         for at in (start..start + PHYSICAL_SECTOR_BYTES).step_by(SECTOR_BYTES) {
-            let noise: Sector = std::array::from_fn(|_| random.next_u64() as u8);
-            file.cache.insert(at / SECTOR_BYTES as u64, noise);
-            file.durable.insert(at / SECTOR_BYTES as u64, noise);
+            file.garble(at / SECTOR_BYTES as u64, &mut random);
         }
     }
 
     /// Returns the offsets of the log batches in each file, so that the caller can choose a batch
     /// to corrupt.
     pub fn batches(&self) -> Vec<(String, Vec<u64>)> {
-        let state = &mut *self.0.borrow_mut();
-        let names = state.names.keys().filter(|name| name.ends_with(".log")).cloned();
-        let files: Vec<String> = names.collect();
+        let state = self.0.borrow();
+        let logs = state.directory.files().filter(|(name, _)| name.ends_with(".log"));
         let begins = |bytes: &[u8]| {
             let blocks = bytes.chunks(BATCH_BLOCK_BYTES as usize).zip(0_u64..);
             let heads = blocks.filter(|(block, _)| block.starts_with(BATCH_MAGIC));
             heads.map(|(_, nth)| nth * BATCH_BLOCK_BYTES).collect()
         };
-        let read = |name: String| {
-            let bytes = state.file(&name).map(|file| file.read(0, usize::MAX));
-            let found = begins(&bytes.unwrap_or_default());
-            (name, found)
-        };
-        files.into_iter().map(read).collect()
+        logs.map(|(name, file)| (name.clone(), begins(&file.read(0, usize::MAX)))).collect()
     }
 
     /// Swaps the names of two files.
     pub fn swap(&self, one: &str, other: &str) {
-        let state = &mut *self.0.borrow_mut();
-        for names in [&mut state.names, &mut state.durable_names] {
-            if let (Some(a), Some(b)) = (names.get(one).copied(), names.get(other).copied()) {
-                names.insert(one.to_string(), b);
-                names.insert(other.to_string(), a);
-            }
-        }
+        self.0.borrow_mut().directory.swap(&one.into(), &other.into());
     }
 
     /// Deletes a file.
     pub fn lose_file(&self, name: &str) {
-        let state = &mut *self.0.borrow_mut();
-        state.names.remove(name);
-        state.durable_names.remove(name);
+        self.0.borrow_mut().directory.lose_file(&name.into());
     }
 }
 
 impl Disk for SimDisk {
     fn list(&self) -> io::Result<Vec<FileInfo>> {
         let state = self.0.borrow();
-        let info = |(name, id): (&String, &FileId)| FileInfo {
-            name: name.clone(),
-            bytes: state.files.get(id).map_or(0, |file| file.bytes),
-        };
-        Ok(state.names.iter().map(info).collect())
+        let files = state.directory.files();
+        Ok(files.map(|(name, file)| FileInfo { name: name.clone(), bytes: file.bytes() }).collect())
     }
 
     fn sync_existing(&self, name: &str) -> io::Result<()> {
         let state = &mut *self.0.borrow_mut();
-        state.sync_names();
+        state.directory.sync_names();
         let file = state.file(name).ok_or(io::ErrorKind::NotFound)?;
         file.sync();
-        file.lose();
+        file.lose_unsynced();
         Ok(())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
         let state = self.0.borrow();
-        Ok(state.faults.capacity_bytes.saturating_sub(state.used_bytes()))
+        Ok(state.faults.capacity_bytes.saturating_sub(state.directory.used_bytes()))
     }
 
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
@@ -299,7 +242,7 @@ impl Disk for SimDisk {
 
 impl State {
     fn file(&mut self, name: &str) -> Option<&mut File> {
-        self.files.get_mut(self.names.get(name)?)
+        self.directory.file_mut(name).ok()
     }
 
     /// Sometimes fails with ENOMEM, ENFILE or EMFILE.
@@ -316,7 +259,7 @@ impl State {
             Operation::Create { name, bytes, .. } => {
                 self.create(name, *bytes)?;
                 if *bytes > 0 {
-                    self.sync_names();
+                    self.directory.sync_names();
                 }
             }
             Operation::Write { name, offset, data, sync } => {
@@ -333,15 +276,15 @@ impl State {
                 return Ok(file.read(*offset, *length).into());
             }
             Operation::Rename { from, to } => {
-                self.rename(from, to)?;
+                self.directory.rename(from.clone(), to.clone())?;
                 let result = self.fail_now_and_then();
                 if self.faults.segment_reuse_fails || !operation.frees_space() {
                     result?;
                 }
-                self.sync_names();
+                self.directory.sync_names();
             }
             Operation::Trim { name, bytes } => self.trim(name, *bytes),
-            Operation::Remove { name } => self.remove(name),
+            Operation::Remove { name } => self.directory.remove(name.clone()),
         }
         Ok(Bytes::new())
     }
@@ -363,13 +306,13 @@ impl State {
         let _ = match operation {
             Operation::Create { name, bytes, .. } => self.create(name, *bytes),
             Operation::Write { name, offset, data, .. } => self.write(name, *offset, data),
-            Operation::Rename { from, to } => self.rename(from, to),
+            Operation::Rename { from, to } => self.directory.rename(from.clone(), to.clone()),
             Operation::Trim { name, bytes } => {
                 self.trim(name, *bytes);
                 Ok(())
             }
             Operation::Remove { name } => {
-                self.remove(name);
+                self.directory.remove(name.clone());
                 Ok(())
             }
             Operation::Read { .. } => Ok(()),
@@ -378,21 +321,15 @@ impl State {
 
     fn create(&mut self, name: &str, bytes: u64) -> io::Result<()> {
         let there = self.file(name).filter(|_| bytes > 0).map(|file| file.clone());
-        if self.names.contains_key(name) {
-            self.remove(name);
-        }
+        self.directory.remove(name.into());
         self.take_space(bytes)?;
-        self.next_file += 1;
-        let file = File { bytes, durable_bytes: bytes, ..there.unwrap_or_default() };
-        self.files.insert(self.next_file, file);
-        self.names.insert(name.to_string(), self.next_file);
-        self.changes.push(NameChange::Link(name.to_string(), self.next_file));
+        self.directory.create(name.into(), there.unwrap_or_default().allocated(bytes));
         Ok(())
     }
 
     fn write(&mut self, name: &str, offset: u64, data: &[u8]) -> io::Result<()> {
         let file = self.file(name).ok_or(io::ErrorKind::NotFound)?;
-        let grows = (offset + data.len() as u64).saturating_sub(file.bytes);
+        let grows = (offset + data.len() as u64).saturating_sub(file.bytes());
         self.take_space(grows)?;
         if let Some(file) = self.file(name) {
             file.write(offset, data);
@@ -406,13 +343,9 @@ impl State {
         }
     }
 
-    fn used_bytes(&self) -> u64 {
-        self.names.values().filter_map(|id| self.files.get(id)).map(|file| file.bytes).sum()
-    }
-
     fn take_space(&self, bytes: u64) -> io::Result<()> {
-        let fits =
-            self.used_bytes().saturating_add(bytes) <= self.faults.capacity_bytes || bytes == 0;
+        let fits = self.directory.used_bytes().saturating_add(bytes) <= self.faults.capacity_bytes
+            || bytes == 0;
         if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
@@ -435,153 +368,5 @@ impl State {
             return Err(io::Error::other("the disk did not take it"));
         }
         Ok(())
-    }
-
-    fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        let file = self.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        self.names.insert(to.to_string(), file);
-        self.changes.push(NameChange::Rename(from.to_string(), to.to_string()));
-        Ok(())
-    }
-
-    fn remove(&mut self, name: &str) {
-        if self.names.remove(name).is_some() {
-            self.changes.push(NameChange::Unlink(name.to_string()));
-        }
-    }
-
-    fn sync_names(&mut self) {
-        self.durable_names = self.names.clone();
-        self.changes.clear();
-        self.drop_nameless();
-    }
-
-    /// Randomly keeps or discards each unsynced directory change.
-    fn forget_names(&mut self) {
-        for change in std::mem::take(&mut self.changes) {
-            if self.random.chance_ppm(500_000) {
-                continue;
-            }
-            let names = &mut self.durable_names;
-            match change {
-                NameChange::Link(name, file) => {
-                    names.insert(name, file);
-                }
-                NameChange::Rename(from, to) => {
-                    if let Some(file) = names.remove(&from) {
-                        names.insert(to, file);
-                    }
-                }
-                NameChange::Unlink(name) => {
-                    names.remove(&name);
-                }
-            }
-        }
-        self.names = self.durable_names.clone();
-        self.drop_nameless();
-    }
-
-    fn drop_nameless(&mut self) {
-        let named: BTreeSet<FileId> =
-            self.names.values().chain(self.durable_names.values()).copied().collect();
-        self.files.retain(|id, _| named.contains(id));
-    }
-}
-
-impl File {
-    fn read(&self, offset: u64, length: usize) -> Vec<u8> {
-        let end = offset.saturating_add(length as u64).min(self.bytes);
-        let mut out = Vec::with_capacity(end.saturating_sub(offset) as usize);
-        let mut at = offset;
-        while at < end {
-            let sector = at / SECTOR_BYTES as u64;
-            let from = (at % SECTOR_BYTES as u64) as usize;
-            let bytes = ((end - at) as usize).min(SECTOR_BYTES - from);
-            match self.cache.get(&sector) {
-                Some(content) => out.extend_from_slice(&content[from..from + bytes]),
-                None => out.resize(out.len() + bytes, 0),
-            }
-            at += bytes as u64;
-        }
-        out
-    }
-
-    fn write(&mut self, offset: u64, data: &[u8]) {
-        let mut at = offset;
-        let mut left = data;
-        while !left.is_empty() {
-            let sector = at / SECTOR_BYTES as u64;
-            let from = (at % SECTOR_BYTES as u64) as usize;
-            let (now, later) = left.split_at(left.len().min(SECTOR_BYTES - from));
-            let content = self.cache.entry(sector).or_insert([0; SECTOR_BYTES]);
-            content[from..from + now.len()].copy_from_slice(now);
-            self.dirty.entry(sector).or_default().push(*content);
-            at += now.len() as u64;
-            left = later;
-        }
-        self.bytes = self.bytes.max(at);
-    }
-
-    fn trim(&mut self, bytes: u64) {
-        self.bytes = self.bytes.min(bytes);
-    }
-
-    fn sync(&mut self) {
-        for (sector, mut contents) in std::mem::take(&mut self.dirty) {
-            self.durable.extend(contents.pop().map(|content| (sector, content)));
-        }
-        self.durable_bytes = self.bytes;
-    }
-
-    /// Decides what each dirty sector contains on disk: either one of its versions or a mix of two.
-    fn resolve_dirty_sectors(&mut self, random: &mut Random, torn_ppm: u32) {
-        for (sector, mut contents) in std::mem::take(&mut self.dirty) {
-            let old = self.durable.get(&sector).copied().unwrap_or([0; SECTOR_BYTES]);
-            contents.insert(0, old);
-            let mut found = contents[random.below(contents.len() as u64) as usize];
-            if random.chance_ppm(torn_ppm) {
-                let from = random.below(SECTOR_BYTES as u64) as usize;
-                let other = contents[random.below(contents.len() as u64) as usize];
-                found[from..].copy_from_slice(&other[from..]);
-            }
-            self.durable.insert(sector, found);
-        }
-        if random.chance_ppm(500_000) {
-            self.durable_bytes = self.bytes;
-        }
-    }
-
-    fn crash(&mut self, random: &mut Random, torn_ppm: u32) {
-        self.resolve_dirty_sectors(random, torn_ppm);
-        self.lose();
-    }
-
-    /// Discards unsynced data.
-    fn lose(&mut self) {
-        self.dirty.clear();
-        self.bytes = self.durable_bytes;
-        let end = self.bytes.div_ceil(SECTOR_BYTES as u64);
-        self.durable.retain(|sector, _| *sector < end);
-        self.cache = self.durable.clone();
-    }
-
-    /// Keeps the unsynced sectors for which `survives` returns true. The index passed to `survives`
-    /// is relative to `first`.
-    fn keep(&mut self, first: u64, survives: impl Fn(usize) -> bool) {
-        for (sector, mut contents) in std::mem::take(&mut self.dirty) {
-            if survives((sector - first) as usize) {
-                self.durable.extend(contents.pop().map(|content| (sector, content)));
-            }
-        }
-        self.lose();
-    }
-
-    fn rot(&mut self, byte: u64, bit: u8) -> bool {
-        let sector = byte / SECTOR_BYTES as u64;
-        let at = (byte % SECTOR_BYTES as u64) as usize;
-        for sectors in [&mut self.cache, &mut self.durable] {
-            sectors.entry(sector).or_insert([0; SECTOR_BYTES])[at] ^= 1 << (bit % 8);
-        }
-        byte < self.bytes
     }
 }

@@ -27,7 +27,7 @@ mod world;
 pub use clock::Clock;
 pub use cluster::{Cluster, WorldOptions};
 pub use coverage::{Coverage, CoveragePoint};
-pub use disk::{DiskFaults, Lane, PHYSICAL_SECTOR_BYTES, SECTOR_BYTES, SimDisk};
+pub use disk::{DiskFaults, Lane, PHYSICAL_SECTOR_BYTES, SimDisk};
 pub use disk_store::DiskOptions;
 pub use group::{Groups, Handle};
 pub use peers::Peers;

@@ -5,7 +5,6 @@
 //! Snapshots and reading entries back are not supported. A process that needs files brings its own
 //! [`SimDisk`](crate::SimDisk).
 
-mod disk;
 mod tracer;
 
 use std::collections::VecDeque;
@@ -16,14 +15,17 @@ use quorate_contracts::{
 };
 use quorate_node::{GatedProcess, OutputSink};
 
-use self::disk::Disk;
 use self::tracer::Tracer;
+use crate::WriteQueue;
 use crate::nodes::queue::Queue;
 use crate::nodes::servers::Servers;
 use crate::{Clock, Network, NetworkOptions, NodeState, TraceEvent, TraceEventKind};
 
 /// The true Unix time at which a simulation starts, in 2001.
 const START_UNIX_MS: i64 = 1_000_000_000_000;
+
+/// The maximum write latency.
+const WRITE_MAX: Duration = Duration::from_millis(4);
 
 /// Builds a server's process from the records on its disk.
 type Factory<P> = Box<dyn Fn(NodeId, &[<P as Process>::Record]) -> P>;
@@ -41,7 +43,11 @@ enum Event<P: Process> {
 struct Peer<P: Process> {
     process: Option<GatedProcess<P>>,
     generation: u64,
-    disk: Disk<P>,
+    /// Every durable record, oldest first.
+    records: Vec<P::Record>,
+    /// The newest durable mark.
+    mark: WriteMark,
+    writes: WriteQueue<(WriteMark, P::Record)>,
     clock: Clock,
     /// How far the wall clock is ahead of the true time, if the server has one.
     wall_ahead_ms: Option<i64>,
@@ -127,7 +133,9 @@ where
         let peer = |_| Peer {
             process: None,
             generation: 0,
-            disk: Disk::new(),
+            records: Vec::new(),
+            mark: WriteMark(0),
+            writes: WriteQueue::default(),
             clock: Clock::default(),
             wall_ahead_ms: None,
             paused: None,
@@ -192,7 +200,7 @@ where
 
     /// The durable records on a server's disk.
     pub fn records(&self, id: NodeId) -> &[P::Record] {
-        self.peers.get(id).map_or(&[], |peer| &peer.disk.records)
+        self.peers.get(id).map_or(&[], |peer| &peer.records)
     }
 
     /// Returns the replies sent since the last call, each paired with the server that sent it.
@@ -208,7 +216,8 @@ where
     /// Crashes a server. Any prefix of its unsynced records may survive.
     pub fn crash(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(id) else { return };
-        peer.disk.crash(&mut self.world.disks);
+        let survivors = peer.writes.crash(&mut self.world.disks);
+        peer.make_durable(survivors);
         peer.process = None;
         peer.generation += 1;
         peer.paused = None;
@@ -220,8 +229,8 @@ where
         let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.process.is_none()) else {
             return;
         };
-        let process = (self.make)(id, &peer.disk.records);
-        peer.process = Some(GatedProcess::new(process, peer.disk.mark));
+        let process = (self.make)(id, &peer.records);
+        peer.process = Some(GatedProcess::new(process, peer.mark));
         self.happen(id, Event::WallClock);
         self.finish_step(id);
     }
@@ -334,11 +343,12 @@ where
 
     fn written(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(id) else { return };
-        let mark = peer.disk.written();
+        let written = peer.writes.complete();
+        peer.make_durable(written);
         let Some(process) = &mut peer.process else { return };
         self.world.at = id;
         self.steps += 1;
-        process.persisted(peer.clock.local(self.world.now), mark, &mut self.world);
+        process.persisted(peer.clock.local(self.world.now), peer.mark, &mut self.world);
         self.finish_step(id);
     }
 
@@ -351,8 +361,9 @@ where
         if let (Some(tracer), Some(gated)) = (tracer, &peer.process) {
             tracer.observe(now, id, gated.process());
         }
-        peer.disk.queue(persisted.drain(..));
-        if let Some(took) = peer.disk.begin_write(disks) {
+        peer.writes.queued.extend(persisted.drain(..));
+        if peer.writes.begin() {
+            let took = Duration::from_nanos(disks.between(1, WRITE_MAX.as_nanos() as u64));
             queue.push(now + took, (id, Event::Written { generation }));
         }
         let Some(at) = peer.due().map(|at| at.max(now)) else { return };
@@ -364,6 +375,13 @@ where
 }
 
 impl<P: Process> Peer<P> {
+    fn make_durable(&mut self, records: Vec<(WriteMark, P::Record)>) {
+        for (mark, record) in records {
+            self.mark = mark;
+            self.records.push(record);
+        }
+    }
+
     /// The process's next deadline, in true time.
     fn due(&self) -> Option<Time> {
         let deadline = self.process.as_ref().and_then(|process| process.process().deadline());

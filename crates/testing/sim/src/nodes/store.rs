@@ -7,7 +7,7 @@
 //!
 //! Invariant: a record is durable only after all records before it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ use quorate_contracts::{
     Entry, EntryId, EntryKind, HardState, LogIndex, NodeId, Random, Record, Recovered,
     SnapshotInput, SnapshotMeta, SnapshotOutput, Term, When, WriteMark,
 };
+
+use crate::WriteQueue;
 
 /// Settings for an in-memory store.
 #[derive(Clone, Copy, Debug)]
@@ -77,10 +79,7 @@ pub struct MemoryStore {
     snapshot: Option<SnapshotFile>,
     /// The snapshot that is being written. It is discarded if the server crashes.
     unfinished: Option<SnapshotFile>,
-    queued: VecDeque<(WriteMark, Record)>,
-    /// The records in the current write. They become durable when it completes.
-    in_flight: VecDeque<(WriteMark, Record)>,
-    writing: bool,
+    writes: WriteQueue<(WriteMark, Record)>,
 }
 
 impl MemoryStore {
@@ -99,9 +98,7 @@ impl MemoryStore {
             lacking_through: LogIndex::ZERO,
             snapshot: None,
             unfinished: None,
-            queued: VecDeque::new(),
-            in_flight: VecDeque::new(),
-            writing: false,
+            writes: WriteQueue::default(),
         }
     }
 
@@ -121,25 +118,20 @@ impl MemoryStore {
 
     /// Queues a record.
     pub fn persist(&mut self, mark: WriteMark, record: Record) {
-        self.queued.push_back((mark, record));
+        self.writes.queued.push_back((mark, record));
     }
 
     /// Starts writing the queued records, unless a write is already in flight. Returns the write's
     /// latency.
     pub fn flush(&mut self) -> Option<Duration> {
-        if self.writing || self.queued.is_empty() {
-            return None;
-        }
-        self.in_flight = std::mem::take(&mut self.queued);
-        self.writing = true;
-        Some(self.draw_latency())
+        self.writes.begin().then(|| self.draw_latency())
     }
 
     /// Completes the in-flight write.
     pub fn complete(&mut self) -> WriteMark {
-        assert!(self.writing, "no write is in flight");
-        self.writing = false;
-        for (mark, record) in std::mem::take(&mut self.in_flight) {
+        let written = self.writes.complete();
+        assert!(!written.is_empty(), "no write is in flight");
+        for (mark, record) in written {
             self.make_durable(mark, record);
         }
         self.mark
@@ -147,8 +139,8 @@ impl MemoryStore {
 
     /// Records that the real storage has made everything up to `mark` durable.
     pub(crate) fn mark_durable(&mut self, mark: WriteMark) {
-        while self.queued.front().is_some_and(|(sent, _)| *sent <= mark) {
-            if let Some((mark, record)) = self.queued.pop_front() {
+        while self.writes.queued.front().is_some_and(|(sent, _)| *sent <= mark) {
+            if let Some((mark, record)) = self.writes.queued.pop_front() {
                 self.make_durable(mark, record);
             }
         }
@@ -165,7 +157,7 @@ impl MemoryStore {
     pub(crate) fn check_recovered(&mut self, found: &Recovered) {
         assert!(found.mark >= self.mark, "{} was vouched for, not found", self.mark);
         self.mark_durable(found.mark);
-        self.queued.clear();
+        self.writes.queued.clear();
         let covered = |file: &SnapshotFile| file.meta.last.index;
         let before = self.snapshot.take().as_ref().map_or(LogIndex::ZERO, covered);
         if let Some((meta, _)) = &found.snapshot {
@@ -250,8 +242,7 @@ impl MemoryStore {
             return true;
         }
         let When::Durable(mark) = when else { return false };
-        let waiting = self.in_flight.iter().chain(&self.queued);
-        waiting.take_while(|(sent, _)| *sent <= mark).any(|(_, record)| {
+        self.writes.iter().take_while(|(sent, _)| *sent <= mark).any(|(_, record)| {
             let covered = record.base.is_some_and(|base| id.index <= base.index);
             covered || record.entries.iter().any(|entry| entry.id == id)
         })
@@ -325,15 +316,14 @@ impl MemoryStore {
 
     /// Simulates a crash, keeping a random prefix of the in-flight records.
     pub fn crash(&mut self) -> CrashCounts {
-        let kept = self.random.below(self.in_flight.len() as u64 + 1) as usize;
-        let lost = self.in_flight.len() + self.queued.len() - kept;
-        for (mark, record) in std::mem::take(&mut self.in_flight).into_iter().take(kept) {
+        let pending = self.writes.iter().count();
+        let survivors = self.writes.crash(&mut self.random);
+        let kept = survivors.len();
+        for (mark, record) in survivors {
             self.make_durable(mark, record);
         }
-        self.queued.clear();
-        self.writing = false;
         self.unfinished = None;
-        CrashCounts { kept, lost }
+        CrashCounts { kept, lost: pending - kept }
     }
 
     /// Returns the state from which the server restarts.
