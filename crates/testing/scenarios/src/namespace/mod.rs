@@ -19,10 +19,10 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, RequestId, Time};
 use quorate_files::{Config, Master, Request};
 use quorate_raft::Replica;
-use quorate_sim::{MessageFault, World, WorldOptions};
+use quorate_sim::{Damage, MessageFault, World, WorldOptions};
 
 use crate::pages::require;
-use crate::pages::volume::{Damage, Faults};
+use crate::pages::volume::Faults;
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::{Action, Planned, TICK};

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_contracts::{DiskSpace, LogIndex, NodeId};
-use quorate_sim::{LinkProfile, NetworkOptions};
+use quorate_sim::{Damage, LinkProfile, NetworkOptions};
 
 use super::disks::{SMALLEST, pool_of};
 use super::{DIRECTORIES, Load, Run};
 use crate::Failure;
 use crate::pages::require;
-use crate::pages::volume::{Damage, Faults};
+use crate::pages::volume::Faults;
 
 const ALWAYS: u32 = 1_000_000;
 const CONVERTS: &str = "the conversion survives kills";

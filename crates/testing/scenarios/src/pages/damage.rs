@@ -4,10 +4,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_contracts::Random;
 use quorate_raft::panic_message;
+use quorate_sim::Damage;
 use quorate_storage::pages::{Options, Store};
 
 use super::model::{Model, TABLES};
-use super::volume::{Damage, SimVolume};
+use super::volume::SimVolume;
 use super::{open_pool, require};
 use crate::Failure;
 

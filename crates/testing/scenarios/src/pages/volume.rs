@@ -1,22 +1,28 @@
 //! A simulated directory of segments. A crash loses or tears what was not synced, and undoes removals.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_contracts::Random;
+use quorate_sim::{CrashFaults, Damage, Directory, File};
 use quorate_storage::pages::{PageVolume, PendingSync, SegmentId};
 
 /// Older removals are durable even without a sync.
 const UNDOABLE_REMOVALS: usize = 4;
+const CRASH: CrashFaults =
+    CrashFaults { torn_ppm: 200_000, whole_tail_ppm: 850_000, lost_name_ppm: 125_000 };
 
 /// A handle. Clones share the directory.
 #[derive(Clone)]
-pub(crate) struct SimVolume(Arc<Mutex<Directory>>);
+pub(crate) struct SimVolume(Arc<Mutex<State>>);
 
-pub(crate) struct Directory {
-    files: BTreeMap<SegmentId, File>,
-    removed: BTreeMap<SegmentId, File>,
+pub(crate) struct State {
+    directory: Directory<SegmentId>,
+    /// The removals that a crash can undo.
+    removed: BTreeSet<SegmentId>,
+    /// After a failed sync of a segment, later ones succeed without writing anything.
+    failed: BTreeSet<SegmentId>,
     random: Random,
     pub(crate) faults: Faults,
     /// If set, collects what a crash would leave after each operation that changes anything.
@@ -37,61 +43,9 @@ pub(crate) struct Faults {
     pub(crate) reserve_bytes: u64,
 }
 
-/// What can happen to a segment at rest.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Damage {
-    FlippedBit,
-    ZeroedTail,
-    Truncated,
-    Missing,
-    /// Every byte changes.
-    Garbled,
-}
-
-#[derive(Clone, Default)]
-struct File {
-    bytes: Arc<Vec<u8>>,
-    /// The durable length, if the name is durable.
-    synced: Option<usize>,
-    /// After a failed sync, later ones succeed without writing anything.
-    has_failed: bool,
-}
-
-impl Damage {
-    pub(crate) fn draw(random: &mut Random) -> Self {
-        let others = [Self::ZeroedTail, Self::Truncated, Self::Missing, Self::Garbled];
-        others.get(random.below(8) as usize).copied().unwrap_or(Self::FlippedBit)
-    }
-}
-
-impl File {
-    fn damaged(mut self, damage: Damage, from: usize, random: &mut Random) -> Option<Self> {
-        if from < self.bytes.len() {
-            let bytes = Arc::make_mut(&mut self.bytes);
-            let at = from + random.below((bytes.len() - from) as u64) as usize;
-            match damage {
-                Damage::FlippedBit => bytes[at] ^= 1 << random.below(8),
-                Damage::ZeroedTail => bytes[at..].fill(0),
-                Damage::Truncated => bytes.truncate(at),
-                Damage::Missing => return None,
-                Damage::Garbled => bytes[from..].iter_mut().for_each(|it| *it = it.wrapping_add(1)),
-            }
-        }
-        Some(self)
-    }
-
-    fn after_crash(&self, random: &mut Random) -> Option<Self> {
-        let file = match (Damage::draw(random), self.synced) {
-            (Damage::FlippedBit, _) | (Damage::Missing, Some(_)) => self.clone(),
-            (damage, synced) => self.clone().damaged(damage, synced.unwrap_or(0), random)?,
-        };
-        Some(Self { synced: Some(file.bytes.len()), has_failed: false, ..file })
-    }
-}
-
-impl Directory {
+impl State {
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.files.values().map(|file| file.bytes.len() as u64).sum()
+        self.directory.used_bytes()
     }
 
     /// Leaves this much free space, and a reserve beyond it.
@@ -101,30 +55,22 @@ impl Directory {
     }
 
     pub(crate) fn crash(&mut self) {
-        self.files = self.survivors();
+        self.directory.crash(&mut self.random, CRASH);
+        self.failed.clear();
         self.removed.clear();
     }
 
     /// Another volume, without faults, that holds what a crash could leave of this one.
     pub(crate) fn image(&mut self) -> SimVolume {
         let image = SimVolume::new(self.random.next_u64());
-        image.lock().files = self.survivors();
+        image.lock().directory = self.directory.clone();
+        image.lock().crash();
         image
     }
 
     /// Damages each segment with this probability.
     pub(crate) fn damage(&mut self, damage: Damage, ppm: u32) {
-        for (id, file) in std::mem::take(&mut self.files) {
-            let is_hit = self.random.chance_ppm(ppm);
-            let file = if is_hit { file.damaged(damage, 0, &mut self.random) } else { Some(file) };
-            self.files.extend(file.map(|file| (id, file)));
-        }
-    }
-
-    fn survivors(&mut self) -> BTreeMap<SegmentId, File> {
-        let undone = Vec::from_iter(self.removed.iter().filter(|_| self.random.below(2) == 0));
-        let files = undone.into_iter().chain(&self.files);
-        files.filter_map(|(id, file)| Some((*id, file.after_crash(&mut self.random)?))).collect()
+        self.directory.damage(damage, ppm, &mut self.random);
     }
 
     fn finish_operation(&mut self) {
@@ -141,21 +87,24 @@ impl Directory {
     }
 
     /// Returns the lengths that the sync will make durable.
-    fn begin_sync(&mut self, segments: &[SegmentId]) -> Result<Vec<(SegmentId, usize)>, ErrorKind> {
+    fn begin_sync(&mut self, segments: &[SegmentId]) -> Result<Vec<(SegmentId, u64)>, ErrorKind> {
         self.syncs += 1;
         let fails = self.random.chance_ppm(self.faults.sync_failure_ppm);
         let mut lengths = Vec::new();
         for id in segments {
-            let file = self.files.get_mut(id).ok_or(ErrorKind::NotFound)?;
-            file.has_failed |= fails;
-            lengths.extend((!file.has_failed).then_some((*id, file.bytes.len())));
+            let file = self.directory.file_mut(id).map_err(|error| error.kind())?;
+            self.failed.extend(fails.then_some(*id));
+            lengths.extend((!self.failed.contains(id)).then_some((*id, file.bytes())));
         }
         if fails { Err(ErrorKind::Other) } else { Ok(lengths) }
     }
 
-    fn finish_sync(&mut self, lengths: Vec<(SegmentId, usize)>) {
+    fn finish_sync(&mut self, lengths: Vec<(SegmentId, u64)>) {
         for (id, length) in lengths {
-            self.files.entry(id).and_modify(|file| file.synced = Some(length));
+            if let Ok(file) = self.directory.file_mut(&id) {
+                file.sync_prefix(length);
+                self.directory.sync_name(&id);
+            }
         }
         self.finish_operation();
     }
@@ -163,9 +112,10 @@ impl Directory {
 
 impl SimVolume {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(Arc::new(Mutex::new(Directory {
-            files: BTreeMap::new(),
-            removed: BTreeMap::new(),
+        Self(Arc::new(Mutex::new(State {
+            directory: Directory::default(),
+            removed: BTreeSet::new(),
+            failed: BTreeSet::new(),
             random: Random::new(seed),
             faults: Faults::default(),
             images: None,
@@ -174,39 +124,36 @@ impl SimVolume {
         })))
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Directory> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 
 impl PageVolume for SimVolume {
     fn list(&self) -> io::Result<Vec<(SegmentId, u64)>> {
-        Ok(self.lock().files.iter().map(|(id, file)| (*id, file.bytes.len() as u64)).collect())
+        Ok(self.lock().directory.files().map(|(id, file)| (*id, file.bytes())).collect())
     }
 
     fn read(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let directory = self.lock();
-        let file = directory.files.get(&segment).ok_or(ErrorKind::NotFound)?;
-        let bytes = file.bytes.get(offset as usize..offset as usize + buffer.len());
-        buffer.copy_from_slice(bytes.ok_or(ErrorKind::UnexpectedEof)?);
+        let bytes = self.lock().directory.file_mut(&segment)?.read(offset, buffer.len());
+        buffer.copy_from_slice(bytes.get(..buffer.len()).ok_or(ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 
     fn append(&self, segment: SegmentId, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let directory = &mut *self.lock();
-        let length = bytes.len().min(directory.room(directory.faults.reserve_bytes) as usize);
-        if offset == 0 {
-            directory.files.entry(segment).or_default();
+        let state = &mut *self.lock();
+        let length = bytes.len().min(state.room(state.faults.reserve_bytes) as usize);
+        if offset == 0 && state.directory.file_mut(&segment).is_err() {
+            state.directory.create(segment, File::default());
         }
-        let file = directory.files.get_mut(&segment).ok_or(ErrorKind::NotFound)?;
-        let content = Arc::make_mut(&mut file.bytes);
-        assert!(content.len() as u64 <= offset, "nothing is overwritten: segment {segment}");
-        content.resize(offset as usize, 0);
-        content.extend_from_slice(&bytes[..length]);
-        if directory.random.chance_ppm(directory.faults.lost_write_ppm) {
-            content[offset as usize..].fill(0);
+        let file = state.directory.file_mut(&segment)?;
+        assert!(file.bytes() <= offset, "nothing is overwritten: segment {segment}");
+        if state.random.chance_ppm(state.faults.lost_write_ppm) {
+            file.write(offset, &vec![0; length]);
+        } else {
+            file.write(offset, &bytes[..length]);
         }
-        directory.finish_operation();
+        state.finish_operation();
         if length == bytes.len() { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }
 
@@ -214,19 +161,23 @@ impl PageVolume for SimVolume {
         let volume = self.clone();
         let outcome = self.lock().begin_sync(&segments);
         Box::new(move || {
-            let mut directory = volume.lock();
-            let is_done = directory.random.below(3) == 0;
-            is_done.then(|| outcome.clone().map(|it| directory.finish_sync(it)).map_err(Into::into))
+            let mut state = volume.lock();
+            let is_done = state.random.below(3) == 0;
+            is_done.then(|| outcome.clone().map(|it| state.finish_sync(it)).map_err(Into::into))
         })
     }
 
     fn remove(&self, segment: SegmentId) {
-        let directory = &mut *self.lock();
-        if directory.removed.len() == UNDOABLE_REMOVALS {
-            directory.removed.pop_first();
+        let state = &mut *self.lock();
+        if state.removed.len() == UNDOABLE_REMOVALS
+            && let Some(oldest) = state.removed.pop_first()
+        {
+            state.directory.sync_name(&oldest);
         }
-        directory.removed.extend(directory.files.remove_entry(&segment));
-        directory.finish_operation();
+        state.directory.remove(segment);
+        state.removed.insert(segment);
+        state.failed.remove(&segment);
+        state.finish_operation();
     }
 
     fn free_bytes(&self) -> u64 {
