@@ -193,10 +193,15 @@ impl Network {
         self.cut_one_way(b, a);
     }
 
+    /// Restores the link from `from` to `to`.
+    pub fn join_one_way(&mut self, from: NodeId, to: NodeId) {
+        self.link(from, to).cut = false;
+    }
+
     /// Restores the link between two servers.
     pub fn join(&mut self, a: NodeId, b: NodeId) {
-        self.link(a, b).cut = false;
-        self.link(b, a).cut = false;
+        self.join_one_way(a, b);
+        self.join_one_way(b, a);
     }
 
     /// Restores all links.

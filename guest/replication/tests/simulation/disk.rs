@@ -1,7 +1,8 @@
-//! A disk on which writes take time. A write that has not been synced may be lost with its process.
+//! A replica's checkpoint and batches, behind the simulator's queues of unsynced writes.
 
 use quorate_contracts::Random;
 use quorate_replication::{Replica, Stored, Write};
+use quorate_sim::WriteQueue;
 
 use crate::network::Network;
 
@@ -10,8 +11,8 @@ pub(crate) struct Disk {
     pub(crate) synced: Option<Stored>,
     pub(crate) compactions: u64,
     pub(crate) hangs_until_ms: u64,
-    /// Writes with the time at which they complete.
-    pending: Vec<(u64, Write)>,
+    /// The log's write and the compaction, each with the time at which it completes.
+    lanes: [(u64, WriteQueue<Write>); 2],
 }
 
 impl Disk {
@@ -21,12 +22,15 @@ impl Disk {
             Write::Append(_) => 6,
             Write::Replace(_) | Write::Compact(_) => 600,
         };
-        self.pending.push((network.now_ms + network.random.below(longest_ms), write));
+        let (done_ms, lane) = &mut self.lanes[usize::from(matches!(write, Write::Compact(_)))];
+        *done_ms = network.now_ms + network.random.below(longest_ms);
+        lane.queued.push_back(write);
+        assert!(lane.begin(), "One write at a time: the last one has not completed");
     }
 
     pub(crate) fn step(&mut self, now_ms: u64, replica: &mut Replica) {
-        let is_due = |(at, _): &mut (u64, _)| now_ms >= self.hangs_until_ms.max(*at);
-        for (_, write) in self.pending.extract_if(.., is_due).collect::<Vec<_>>() {
+        let due = self.lanes.iter_mut().filter(|(at, _)| now_ms >= self.hangs_until_ms.max(*at));
+        for write in Vec::from_iter(due.flat_map(|(_, lane)| lane.complete())) {
             match write {
                 Write::Compact(_) => replica.compacted(),
                 _ => replica.synced(),
@@ -36,9 +40,8 @@ impl Disk {
     }
 
     pub(crate) fn crash(&mut self, random: &mut Random) {
-        let survivors =
-            std::mem::take(&mut self.pending).into_iter().filter(|_| random.below(4) == 0);
-        survivors.for_each(|(_, write)| self.apply(write));
+        let survivors = self.lanes.each_mut().map(|(_, lane)| lane.crash(random));
+        survivors.into_iter().flatten().for_each(|write| self.apply(write));
     }
 
     fn apply(&mut self, write: Write) {

@@ -40,7 +40,8 @@ fn inject_fault(world: &mut World) {
         0..3 if world.pair().is_some() && world.record().target.is_none() => world.kill(node, coin),
         3 => _ = world.processes.entry(node).and_modify(|it| it.frozen_until_ms = until),
         4 => world.isolate(place, ms),
-        5 => _ = world.network.cuts.insert(if coin { (node, place) } else { (place, node) }, until),
+        5 if coin => world.network.cut_one_way(node, place, ms),
+        5 => world.network.cut_one_way(place, node, ms),
         6 if world.pair().is_some() => world.commit(Action::Move(Some(node))),
         _ => (0..3).for_each(|_| world.network.break_any()),
     }

@@ -1,11 +1,15 @@
-//! Simulates links with delays. A partition delays messages instead of dropping them, as it does
-//! with TCP.
+//! Ordered connections over the simulator's network. A partition delays their messages instead of
+//! dropping them, as it does with TCP.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, WireFormat};
 use quorate_guests::Peer;
 use quorate_replication::{LinkEvent, LinkId, Message};
+use quorate_sim::{LinkProfile, NetworkOptions};
+
+use crate::world::ENDPOINTS;
 
 /// One end of a link. The ids of the two ends differ in their lowest bit.
 struct End {
@@ -18,8 +22,9 @@ struct End {
 pub(crate) struct Network {
     pub(crate) now_ms: u64,
     pub(crate) random: Random,
-    /// For each (sender, receiver) pair, the time until which messages are blocked.
-    pub(crate) cuts: BTreeMap<(NodeId, NodeId), u64>,
+    packets: quorate_sim::Network,
+    /// When each cut from a sender to a receiver ends.
+    heals_at_ms: BTreeMap<(NodeId, NodeId), u64>,
     /// Replicas that are running.
     pub(crate) listening: Vec<NodeId>,
     ends: BTreeMap<u64, End>,
@@ -28,8 +33,24 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(seed: u64) -> Self {
-        let (now_ms, cuts, listening, ends, last) = Default::default();
-        Self { now_ms, random: Random::new(seed), cuts, listening, ends, last }
+        let random = Random::new(seed);
+        let profile = LinkProfile { delay_max: Duration::from_millis(2), ..LinkProfile::INSTANT };
+        let packets = quorate_sim::Network::new(NetworkOptions::both(profile), ENDPOINTS, &random);
+        let (now_ms, heals_at_ms, listening, ends, last) = Default::default();
+        Self { now_ms, random, packets, heals_at_ms, listening, ends, last }
+    }
+
+    /// Lets one millisecond pass.
+    pub(crate) fn tick(&mut self) {
+        self.now_ms += 1;
+        for ((from, to), _) in self.heals_at_ms.extract_if(.., |_, at| *at <= self.now_ms) {
+            self.packets.join_one_way(from, to);
+        }
+    }
+
+    pub(crate) fn cut_one_way(&mut self, from: NodeId, to: NodeId, ms: u64) {
+        self.packets.cut_one_way(from, to);
+        self.heals_at_ms.insert((from, to), self.now_ms + ms);
     }
 
     pub(crate) fn one_in(&mut self, count: u64) -> bool {
@@ -37,7 +58,7 @@ impl Network {
     }
 
     pub(crate) fn reaches(&self, from: NodeId, to: NodeId) -> bool {
-        self.cuts.get(&(from, to)).is_none_or(|until| *until <= self.now_ms)
+        !self.packets.is_cut(from, to)
     }
 
     pub(crate) fn dial(&mut self, from: NodeId, seen_as: Peer, to: NodeId) {
@@ -62,8 +83,11 @@ impl Network {
     }
 
     fn push(&mut self, to: u64, event: LinkEvent) {
-        let at = self.now_ms + self.random.below(2);
-        self.ends.entry(to).and_modify(|end| end.arriving.push_back((at + end.delay_ms, event)));
+        let Some(end) = self.ends.get_mut(&to) else { return };
+        // What a cut drops is retransmitted: `receive` holds it back until the cut ends.
+        let [delay, _] = self.packets.arrivals(end.peer, end.owner, true);
+        let at = self.now_ms + end.delay_ms + delay.unwrap_or_default().as_millis() as u64;
+        end.arriving.push_back((at, event));
     }
 
     pub(crate) fn close(&mut self, link: LinkId) {

@@ -119,8 +119,8 @@ impl World {
     }
 
     pub(crate) fn cut(&mut self, one: NodeId, other: NodeId, ms: u64) {
-        let until = self.network.now_ms + ms;
-        self.network.cuts.extend([((one, other), until), ((other, one), until)]);
+        self.network.cut_one_way(one, other, ms);
+        self.network.cut_one_way(other, one, ms);
     }
 
     pub(crate) fn isolate(&mut self, place: NodeId, ms: u64) {
@@ -160,7 +160,7 @@ impl World {
     }
 
     fn step(&mut self) {
-        self.network.now_ms += 1;
+        self.network.tick();
         NODES.into_iter().for_each(|node| self.step_node(node));
         self.edges.iter_mut().for_each(|edge| edge.step(&mut self.network, &mut self.history));
         let due: Vec<_> =
