@@ -188,67 +188,40 @@ impl Sim {
         campaign::COMMIT.get_or_init(|| commit);
         match self {
             Self::Raft(Members { recorded, nodes }) => {
-                recorded.run(raft::NAME, &|seed, options| raft::run_over(nodes, seed, options))
+                let scenario = |seed, options: &RunOptions| raft::run_over(nodes, seed, options);
+                recorded.storm.run_with(raft::NAME, recorded.history.as_deref(), &scenario)
             }
-            Self::Roster(storm) => storm.run(roster::NAME, None, &roster::run),
-            Self::Replacement(storm) => {
-                storm.run(roster::replacement::NAME, None, &roster::replacement::run)
-            }
-            Self::Management(storm) => storm.run(management::NAME, None, &management::run),
-            Self::Upgrade(storm) => storm.run(roster::UPGRADE, None, &roster::run_upgrade),
-            Self::Zk(recorded) => recorded.run(zk::NAME, &zk::run),
-            Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE, &zk::run_ready_file),
-            Self::Kv(recorded) => recorded.run(kv::NAME, &kv::run),
-            Self::KvLocks(storm) => storm.run(kv::locks::NAME, None, &kv::locks::run),
-            Self::Files(storm) => {
-                storm.run(quorate_scenarios::files::NAME, None, &quorate_scenarios::files::run)
-            }
-            Self::FilesWorkers(storm) => storm.run(
-                quorate_scenarios::files::WORKERS,
-                None,
-                &quorate_scenarios::files::run_with_workers,
-            ),
-            Self::S3(storm) => storm.run(
-                quorate_scenarios::files::OBJECTS,
-                None,
-                &quorate_scenarios::files::run_with_objects,
-            ),
+            Self::Roster(storm) => storm.run(roster::NAME),
+            Self::Replacement(storm) => storm.run(roster::replacement::NAME),
+            Self::Management(storm) => storm.run(management::NAME),
+            Self::Upgrade(storm) => storm.run(roster::UPGRADE),
+            Self::Zk(recorded) => recorded.run(zk::NAME),
+            Self::ReadyFile(recorded) => recorded.run(zk::READY_FILE),
+            Self::Kv(recorded) => recorded.run(kv::NAME),
+            Self::KvLocks(storm) => storm.run(kv::locks::NAME),
+            Self::Files(storm) => storm.run(quorate_scenarios::files::NAME),
+            Self::FilesWorkers(storm) => storm.run(quorate_scenarios::files::WORKERS),
+            Self::S3(storm) => storm.run(quorate_scenarios::files::OBJECTS),
             Self::FilesScale(scale) => scale.run(),
-            Self::Pages(storm) => storm.run(pages::NAME, None, &pages::run),
-            Self::Namespace(storm) => storm.run(namespace::NAME, None, &namespace::run),
-            Self::Views(storm) => storm.run(views::NAME, None, &views::run),
-            Self::Clocks(storm) => storm.run(clocks::NAME, None, &clocks::run),
-            Self::Chain(recorded) => recorded.run(chain::NAME, &chain::run),
-            Self::ChainViews(recorded) => {
-                recorded.run(chain::on_views::NAME, &chain::on_views::run)
-            }
-            Self::ChainPlacement(recorded) => {
-                recorded.run(chain::placed::NAME, &chain::placed::run)
-            }
-            Self::ChainSupervision(recorded) => {
-                recorded.run(chain::supervised::NAME, &chain::supervised::run)
-            }
-            Self::ChainDurability(storm) => {
-                storm.run(chain::durability::NAME, None, &chain::durability::run)
-            }
-            Self::Divergence(storm) => storm.run(divergence::NAME, None, &divergence::run),
-            Self::Isolation(storm) => storm.run(isolation::NAME, None, &isolation::run),
-            Self::ChainDivergence(storm) => {
-                storm.run(chain::divergence::NAME, None, &chain::divergence::run)
-            }
-            Self::ChainInstances(storm) => {
-                storm.run(chain::instances::NAME, None, &chain::instances::run)
-            }
-            Self::ChainSharedLease(storm) => {
-                storm.run(chain::shared_lease::NAME, None, &chain::shared_lease::run)
-            }
-            Self::Redis(recorded) => recorded.run(chain::redis::NAME, &chain::redis::run),
-            Self::RedisGateway(recorded) => {
-                recorded.run(chain::redis::GATEWAY_NAME, &chain::redis::run_with_gateways)
-            }
-            Self::Together(storm) => storm.run(all_services::NAME, None, &all_services::run),
-            Self::Jobs(storm) => storm.run(jobs::NAME, None, &jobs::run),
-            Self::JobsWorkers(storm) => storm.run(jobs::ON_WORKERS, None, &jobs::run_on_workers),
+            Self::Pages(storm) => storm.run(pages::NAME),
+            Self::Namespace(storm) => storm.run(namespace::NAME),
+            Self::Views(storm) => storm.run(views::NAME),
+            Self::Clocks(storm) => storm.run(clocks::NAME),
+            Self::Chain(recorded) => recorded.run(chain::NAME),
+            Self::ChainViews(recorded) => recorded.run(chain::on_views::NAME),
+            Self::ChainPlacement(recorded) => recorded.run(chain::placed::NAME),
+            Self::ChainSupervision(recorded) => recorded.run(chain::supervised::NAME),
+            Self::ChainDurability(storm) => storm.run(chain::durability::NAME),
+            Self::Divergence(storm) => storm.run(divergence::NAME),
+            Self::Isolation(storm) => storm.run(isolation::NAME),
+            Self::ChainDivergence(storm) => storm.run(chain::divergence::NAME),
+            Self::ChainInstances(storm) => storm.run(chain::instances::NAME),
+            Self::ChainSharedLease(storm) => storm.run(chain::shared_lease::NAME),
+            Self::Redis(recorded) => recorded.run(chain::redis::NAME),
+            Self::RedisGateway(recorded) => recorded.run(chain::redis::GATEWAY_NAME),
+            Self::Together(storm) => storm.run(all_services::NAME),
+            Self::Jobs(storm) => storm.run(jobs::NAME),
+            Self::JobsWorkers(storm) => storm.run(jobs::ON_WORKERS),
             Self::JobsLab(tests) => tests.run(jobs::labs::NAME, jobs::labs::CATALOGUE),
             Self::KvLab(tests) => tests.run(kv::labs::NAME, kv::labs::CATALOGUE),
             Self::Lab(tests) => tests.run(labs::NAME, labs::CATALOGUE),
@@ -280,14 +253,22 @@ pub(crate) struct Members {
     nodes: Option<u64>,
 }
 
+fn scenario(name: &str) -> quorate_scenarios::Scenario {
+    quorate_scenarios::by_name(name).expect("every scenario is listed")
+}
+
 impl Recorded {
-    fn run(&self, name: &str, scenario: &Scenario<'_>) -> Result<Done, Failure> {
-        self.storm.run(name, self.history.as_deref(), scenario)
+    fn run(&self, name: &str) -> Result<Done, Failure> {
+        self.storm.run_with(name, self.history.as_deref(), &scenario(name))
     }
 }
 
 impl ScenarioOptions {
-    fn run(
+    fn run(&self, name: &str) -> Result<Done, Failure> {
+        self.run_with(name, None, &scenario(name))
+    }
+
+    fn run_with(
         &self,
         name: &str,
         history: Option<&Path>,

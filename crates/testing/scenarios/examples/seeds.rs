@@ -9,9 +9,7 @@
 use std::process::ExitCode;
 
 use quorate_scenarios::{
-    Coverage, Report, RunOptions, Summary, Test, TraceHash, all_services, chain, clocks,
-    divergence, files, isolation, jobs, kv, labs, lessons, management, namespace, pages, raft,
-    roster, views, zk,
+    Coverage, Report, RunOptions, Summary, Test, TraceHash, by_name, jobs, kv, labs, lessons, raft,
 };
 
 fn main() -> ExitCode {
@@ -71,42 +69,13 @@ fn run(scenario: &str, seed: u64, nodes: Option<u64>) -> Result<Summary, Box<Rep
     if let Some(lab) = kv::labs::CATALOGUE.iter().find(|lab| lab.name() == scenario) {
         return lab.run(seed, &options);
     }
-    match scenario {
-        chain::NAME => chain::run(seed, &options),
-        chain::redis::NAME => chain::redis::run(seed, &options),
-        chain::redis::GATEWAY_NAME => chain::redis::run_with_gateways(seed, &options),
-        chain::on_views::NAME => chain::on_views::run(seed, &options),
-        chain::durability::NAME => chain::durability::run(seed, &options),
-        chain::placed::NAME => chain::placed::run(seed, &options),
-        chain::supervised::NAME => chain::supervised::run(seed, &options),
-        chain::instances::NAME => chain::instances::run(seed, &options),
-        chain::shared_lease::NAME => chain::shared_lease::run(seed, &options),
-        chain::divergence::NAME => chain::divergence::run(seed, &options),
-        clocks::NAME => clocks::run(seed, &options),
-        divergence::NAME => divergence::run(seed, &options),
-        isolation::NAME => isolation::run(seed, &options),
-        files::NAME => files::run(seed, &options),
-        files::WORKERS => files::run_with_workers(seed, &options),
-        files::OBJECTS => files::run_with_objects(seed, &options),
-        pages::NAME => pages::run(seed, &options),
-        namespace::NAME => namespace::run(seed, &options),
-        kv::NAME => kv::run(seed, &options),
-        kv::locks::NAME => kv::locks::run(seed, &options),
-        jobs::NAME => jobs::run(seed, &options),
-        jobs::ON_WORKERS => jobs::run_on_workers(seed, &options),
-        raft::NAME => raft::run_over(nodes, seed, &options),
-        roster::NAME => roster::run(seed, &options),
-        roster::replacement::NAME => roster::replacement::run(seed, &options),
-        management::NAME => management::run(seed, &options),
-        roster::UPGRADE => roster::run_upgrade(seed, &options),
-        all_services::NAME => all_services::run(seed, &options),
-        views::NAME => views::run(seed, &options),
-        zk::NAME => zk::run(seed, &options),
-        zk::READY_FILE => zk::run_ready_file(seed, &options),
-        name => match labs::CATALOGUE.iter().chain(lessons::CATALOGUE).find(|row| row.name == name)
-        {
-            Some(row) => row.run(seed, &options),
-            None => panic!("no scenario {name}"),
-        },
+    if let Some(row) =
+        labs::CATALOGUE.iter().chain(lessons::CATALOGUE).find(|it| it.name == scenario)
+    {
+        return row.run(seed, &options);
     }
+    if scenario == raft::NAME {
+        return raft::run_over(nodes, seed, &options);
+    }
+    by_name(scenario).unwrap_or_else(|| panic!("no scenario {scenario}"))(seed, &options)
 }

@@ -9,7 +9,7 @@
 
 use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_roster::{List, Member};
-use quorate_sim::{Cluster, Groups, MessageFault, World, WorldOptions};
+use quorate_sim::{Cluster, Groups, World, WorldOptions};
 
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
@@ -89,26 +89,8 @@ impl Scripted for Run {
         })
     }
 
-    fn now(&self) -> Time {
-        self.coordination.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.coordination.message_faults()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.coordination.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        let world = &self.coordination.world;
-        Report::of(name.clone(), *seed, profile.to_string(), failure, world)
+    fn cluster(&self) -> &Cluster {
+        &self.coordination.world
     }
 }
 
@@ -125,10 +107,6 @@ mod tests {
     fn invariants_hold_for_groups_that_share_a_log_under_random_faults() {
         // Seed 281 draws a disk error for the reuse of a segment, which must refuse no write here.
         // Seeds 711 and 890 elect a server that is still loading its snapshot.
-        for seed in (1..=10).chain([281, 711, 890]) {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, (1..=10).chain([281, 711, 890]));
     }
 }

@@ -63,3 +63,46 @@ pub use quorate_sim::{Coverage, CoveragePoint, TraceEvent, TraceHash};
 pub use report::{CHECKER_STEPS, Failure, FailureKind, Report, RunOptions, Shrunk, Summary, Test};
 
 pub(crate) use report::guarded;
+#[cfg(test)]
+pub(crate) use report::must_pass;
+
+/// Runs one seed of a scenario.
+pub type Scenario = fn(u64, &RunOptions) -> Result<Summary, Box<Report>>;
+
+/// Finds a scenario by its name on the command line. Catalogues of [`Test`]s are not included.
+pub fn by_name(name: &str) -> Option<Scenario> {
+    Some(match name {
+        all_services::NAME => all_services::run,
+        chain::NAME => chain::run,
+        chain::divergence::NAME => chain::divergence::run,
+        chain::durability::NAME => chain::durability::run,
+        chain::instances::NAME => chain::instances::run,
+        chain::on_views::NAME => chain::on_views::run,
+        chain::placed::NAME => chain::placed::run,
+        chain::redis::GATEWAY_NAME => chain::redis::run_with_gateways,
+        chain::redis::NAME => chain::redis::run,
+        chain::shared_lease::NAME => chain::shared_lease::run,
+        chain::supervised::NAME => chain::supervised::run,
+        clocks::NAME => clocks::run,
+        divergence::NAME => divergence::run,
+        files::NAME => files::run,
+        files::OBJECTS => files::run_with_objects,
+        files::WORKERS => files::run_with_workers,
+        isolation::NAME => isolation::run,
+        jobs::NAME => jobs::run,
+        jobs::ON_WORKERS => jobs::run_on_workers,
+        kv::NAME => kv::run,
+        kv::locks::NAME => kv::locks::run,
+        management::NAME => management::run,
+        namespace::NAME => namespace::run,
+        pages::NAME => pages::run,
+        raft::NAME => raft::run,
+        roster::NAME => roster::run,
+        roster::UPGRADE => roster::run_upgrade,
+        roster::replacement::NAME => roster::replacement::run,
+        views::NAME => views::run,
+        zk::NAME => zk::run,
+        zk::READY_FILE => zk::run_ready_file,
+        _ => return None,
+    })
+}

@@ -41,7 +41,7 @@ pub trait Test: Sync {
 }
 
 /// The summary of a successful run.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
     /// The run's seed.
     pub seed: u64,
@@ -76,6 +76,36 @@ impl Summary {
             situations: world.situations(),
             trace: world.trace().to_vec(),
             history: None,
+        }
+    }
+
+    /// Ends a run without a [`Cluster`] at the time `now`. A failure turns the summary into a report.
+    pub(crate) fn conclude(
+        mut self,
+        scenario: &str,
+        setting: String,
+        outcome: Result<(), Failure>,
+        now: Time,
+    ) -> Result<Self, Box<Report>> {
+        self.virtual_ms = now.as_nanos() / 1_000_000;
+        let Err(failure) = outcome else { return Ok(self) };
+        failure.end_trace(&mut self.trace, now);
+        Err(Box::new(self.into_report(scenario.into(), setting, failure)))
+    }
+
+    fn into_report(self, scenario: String, setting: String, failure: Failure) -> Report {
+        Report {
+            scenario,
+            seed: self.seed,
+            commit: None,
+            failure,
+            setting,
+            at_ms: self.virtual_ms,
+            events: self.events,
+            shrunk: None,
+            trace: self.trace,
+            history: self.history,
+            files: Vec::new(),
         }
     }
 }
@@ -236,23 +266,11 @@ impl Report {
         failure: Failure,
         world: &Cluster,
     ) -> Self {
-        let mut trace = world.trace().to_vec();
+        let mut summary = Summary::of(seed, world);
         if world.keeps_trace() {
-            failure.end_trace(&mut trace, world.now());
+            failure.end_trace(&mut summary.trace, world.now());
         }
-        Self {
-            scenario,
-            seed,
-            commit: None,
-            failure,
-            setting,
-            at_ms: world.now().as_nanos() / 1_000_000,
-            events: world.events(),
-            shrunk: None,
-            trace,
-            history: None,
-            files: Vec::new(),
-        }
+        summary.into_report(scenario, setting, failure)
     }
 
     /// The command that repeats the run.
@@ -303,6 +321,14 @@ impl fmt::Display for Report {
             writeln!(f, "  {event}")?;
         }
         Ok(())
+    }
+}
+
+/// Runs these seeds, and panics with the report of the first that does not pass.
+#[cfg(test)]
+pub(crate) fn must_pass(scenario: crate::Scenario, seeds: impl IntoIterator<Item = u64>) {
+    for seed in seeds {
+        scenario(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
     }
 }
 

@@ -42,6 +42,12 @@ impl Script {
         Self { name, seed, profile, plan, message_faults: None, checker_steps: CHECKER_STEPS }
     }
 
+    /// Builds the report for a failed run of this script.
+    pub(crate) fn report(&self, run: &impl Scripted, failure: Failure) -> Report {
+        let setting = run.setting(self.profile.to_string());
+        Report::of(self.name.clone(), self.seed, setting, failure, run.cluster())
+    }
+
     /// Configures a new world's network to filter and record message faults as requested.
     pub(crate) fn prepare(&self, keep: Keep, world: &mut Cluster) {
         if let Some(message_faults) = &self.message_faults {
@@ -57,16 +63,29 @@ impl Script {
 pub(crate) trait Scripted {
     /// Runs the fault phase, the recovery phase and the final checks.
     fn run(&mut self) -> Result<(), Failure>;
+
+    /// The simulated servers.
+    fn cluster(&self) -> &Cluster;
+
     /// The true simulation time.
-    fn now(&self) -> Time;
-    /// The recorded message faults.
-    fn message_faults(&mut self) -> Vec<MessageFault>;
+    fn now(&self) -> Time {
+        self.cluster().now()
+    }
+
+    /// The recorded message faults. There are none without [`Script::prepare`].
+    fn message_faults(&self) -> Vec<MessageFault> {
+        self.cluster().message_faults().to_vec()
+    }
+
     /// The client history, if the scenario records one.
-    fn history(&self) -> Option<String>;
-    /// Summarizes a successful run.
-    fn summary(&self) -> Summary;
-    /// Builds the report for a failed run.
-    fn report(&self, failure: Failure) -> Report;
+    fn history(&self) -> Option<String> {
+        None
+    }
+
+    /// Adds the scenario's own settings to the description of the fault profile.
+    fn setting(&self, profile: String) -> String {
+        profile
+    }
 }
 
 /// Runs a script, shrinking any violation if `options` allows it. An undecided run is not shrunk,
@@ -81,11 +100,11 @@ pub(crate) fn run<R: Scripted>(
     let outcome = guarded(|| run.run());
     let history = if options.history { run.history() } else { None };
     match outcome {
-        Ok(()) => Ok(Summary { history, ..run.summary() }),
+        Ok(()) => Ok(Summary { history, ..Summary::of(script.seed, run.cluster()) }),
         Err(failure) if options.shrink_runs > 0 && !failure.is_undecided() => {
             let report = shrink(script, &failure, options.shrink_runs, &make);
             Err(Box::new(Report { history, ..report }))
         }
-        Err(failure) => Err(Box::new(Report { history, ..run.report(failure) })),
+        Err(failure) => Err(Box::new(Report { history, ..script.report(&run, failure) })),
     }
 }

@@ -51,7 +51,7 @@ pub(crate) fn shrink<R: Scripted>(
     let mut run = make(shrinking.with(&rest), Keep { trace: true, message_faults: false });
     // The original run is a violation, even if the checker cannot decide the smaller one.
     let again = guarded(|| run.run()).err().filter(|again| !again.is_undecided());
-    let mut report = run.report(again.unwrap_or_else(|| failure.clone()));
+    let mut report = shrinking.script.report(&run, again.unwrap_or_else(|| failure.clone()));
     let actions = rest.iter().map(ToString::to_string).collect();
     report.shrunk = Some(Shrunk { before, runs: runs_max - shrinking.runs, actions });
     report

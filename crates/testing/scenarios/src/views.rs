@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_contracts::{Incarnation, NodeId, Random, RequestId, Time};
-use quorate_sim::{MessageFault, World};
+use quorate_sim::{Cluster, World};
 use quorate_views::{
     Change, Epoch, Holder, LeaseTerms, Member, Nonce, Role, View, ViewServer, ViewServerInput,
     ViewServerRequest, Views,
@@ -18,7 +18,7 @@ use quorate_views::{
 
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Action, Planned};
+use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 
@@ -185,7 +185,7 @@ impl Scripted for Run {
         for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
             // Skip Raft membership changes, because the `roster` scenario covers them.
-            if !matches!(action, Action::Members { .. } | Action::Shrink { .. }) {
+            if !action.changes_members() {
                 action.inject_fault(&mut self.world, &self.script.profile)?;
             }
         }
@@ -193,25 +193,8 @@ impl Scripted for Run {
         self.heal_and_recover()
     }
 
-    fn now(&self) -> Time {
-        self.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.world.network().recorded().to_vec()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        Report::of(name.clone(), *seed, profile.to_string(), failure, &self.world)
+    fn cluster(&self) -> &Cluster {
+        &self.world
     }
 }
 
@@ -222,10 +205,6 @@ mod tests {
     /// CR-5: runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn no_node_acts_on_a_superseded_view() {
-        for seed in 1..=30 {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, 1..=30);
     }
 }

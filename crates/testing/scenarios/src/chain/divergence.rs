@@ -36,10 +36,8 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     if options.trace {
         script.run.start_trace();
     }
-    match guarded(|| script.run()) {
-        Ok(()) => Ok(super::summary(seed, &script.run, options)),
-        Err(failure) => Err(Box::new(super::report(NAME, seed, &script.run, options, failure))),
-    }
+    let outcome = guarded(|| script.run());
+    super::conclude(NAME, seed, &script.run, options, outcome)
 }
 
 /// Clients that write at random nodes, and never retry.
@@ -197,8 +195,6 @@ mod tests {
     #[test]
     fn a_diverged_replica_of_a_chain_is_noticed_and_rebuilt() {
         // In seed 191, a contradicted tail is asked for a copy.
-        for seed in (1..=40).chain([191]) {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, (1..=40).chain([191]));
     }
 }

@@ -184,8 +184,6 @@ mod tests {
 
     #[test]
     fn each_durability_mode_keeps_its_promise() {
-        for seed in 1..=60 {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, 1..=60);
     }
 }

@@ -85,10 +85,8 @@ fn run_in<W: Workload>(
     if options.trace {
         run.start_trace();
     }
-    match guarded(|| run.run(options.checker_steps)) {
-        Ok(()) => Ok(summary(seed, &run, options)),
-        Err(failure) => Err(Box::new(report(name, seed, &run, options, failure))),
-    }
+    let outcome = guarded(|| run.run(options.checker_steps));
+    conclude(name, seed, &run, options, outcome)
 }
 
 /// Runs a script on a healthy chain. The script reports a violation by panicking.
@@ -108,53 +106,29 @@ fn run_script(
         script(&mut fixture);
         Ok(())
     });
-    match outcome {
-        Ok(()) => Ok(Summary { committed: fixture.number, ..summary(seed, &fixture.run, options) }),
-        Err(failure) => Err(Box::new(report(name, seed, &fixture.run, options, failure))),
-    }
+    let summary = conclude(name, seed, &fixture.run, options, outcome)?;
+    Ok(Summary { committed: fixture.number, ..summary })
 }
 
-fn summary<W: Workload>(seed: u64, run: &Run<W>, options: &RunOptions) -> Summary {
-    Summary {
-        seed,
-        events: run.events(),
-        trace_hash: run.trace_hash(),
-        virtual_ms: run.peers.now().as_nanos() / 1_000_000,
-        elections: run.epochs.0,
-        committed: run.clients.writes(),
-        situations: run.group.as_ref().map(|group| group.world.situations()).unwrap_or_default(),
-        trace: if options.trace { run.trace() } else { Vec::new() },
-        history: options.history.then(|| history(run)),
-    }
-}
-
-/// The client history, in the format that `quorate check` reads.
-fn history(run: &Run<impl Workload>) -> String {
-    json_lines::write(&Kv::default(), run.clients.history())
-}
-
-fn report<W: Workload>(
+fn conclude<W: Workload>(
     name: &str,
     seed: u64,
     run: &Run<W>,
     options: &RunOptions,
-    failure: Failure,
-) -> Report {
-    let mut trace = run.trace();
-    failure.end_trace(&mut trace, run.peers.now());
-    Report {
-        scenario: name.to_string(),
+    outcome: Result<(), Failure>,
+) -> Result<Summary, Box<Report>> {
+    let summary = Summary {
         seed,
-        commit: None,
-        failure,
-        setting: run.profile.to_string(),
-        at_ms: run.peers.now().as_nanos() / 1_000_000,
         events: run.events(),
-        shrunk: None,
-        trace,
-        history: options.history.then(|| history(run)),
-        files: Vec::new(),
-    }
+        trace_hash: run.trace_hash(),
+        elections: run.epochs.0,
+        committed: run.clients.writes(),
+        situations: run.group.as_ref().map(|group| group.world.situations()).unwrap_or_default(),
+        trace: if options.trace || outcome.is_err() { run.trace() } else { Vec::new() },
+        history: options.history.then(|| json_lines::write(&Kv::default(), run.clients.history())),
+        ..Summary::default()
+    };
+    summary.conclude(name, run.profile.to_string(), outcome, run.peers.now())
 }
 
 #[cfg(test)]
@@ -167,11 +141,7 @@ mod tests {
     fn chain_invariants_hold_under_random_faults() {
         // Seed 14,677 is included because it restarts a state transfer while a slow disk is still
         // writing the data from the previous transfer.
-        for seed in (1..=200).chain([14_677]) {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, (1..=200).chain([14_677]));
     }
 
     /// The same seed gives the same run.

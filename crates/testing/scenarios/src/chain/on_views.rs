@@ -34,9 +34,7 @@ mod tests {
     /// CR-3, CR-5: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]
     fn chain_invariants_hold_on_the_views_raft_group() {
-        for seed in 1..=40 {
-            passing_run(seed, &RunOptions::default());
-        }
+        crate::must_pass(run, 1..=40);
     }
 
     #[test]

@@ -139,8 +139,6 @@ mod tests {
 
     #[test]
     fn a_replica_stalls_ends_or_is_busy_without_disturbing_the_other_chain() {
-        for seed in 1..=30 {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, 1..=30);
     }
 }

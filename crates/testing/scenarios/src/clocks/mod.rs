@@ -19,7 +19,7 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, WriteMark};
 use quorate_node::clock::{BootId, Reading, Source, Stored, TOLERANCE, Timeline};
 use quorate_sim::{
-    Clock, Coverage, LinkProfile, NetworkOptions, Peers, TraceEvent, TraceEventKind, TraceHash,
+    Clock, LinkProfile, NetworkOptions, Peers, TraceEvent, TraceEventKind, TraceHash,
 };
 
 use crate::{Failure, Report, RunOptions, Summary, guarded};
@@ -43,34 +43,15 @@ const ERROR_MS_MAX: i64 = 2 * TOLERANCE.as_millis() as i64;
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut run = Run::new(seed);
     let outcome = guarded(|| run.play());
-    let at_ms = run.peers.now().as_nanos() / 1_000_000;
-    let Err(failure) = outcome else {
-        return Ok(Summary {
-            seed,
-            events: run.peers.steps(),
-            trace_hash: run.hash,
-            virtual_ms: at_ms,
-            elections: 0,
-            committed: 0,
-            situations: Coverage::default(),
-            trace: if options.trace { run.trace } else { Vec::new() },
-            history: None,
-        });
-    };
-    failure.end_trace(&mut run.trace, run.peers.now());
-    Err(Box::new(Report {
-        scenario: NAME.to_owned(),
+    let setting = format!("{} voters, and the worker {}", run.voters.len(), run.worker());
+    let summary = Summary {
         seed,
-        commit: None,
-        failure,
-        setting: format!("{} voters, and the worker {}", run.voters.len(), run.worker()),
-        at_ms,
         events: run.peers.steps(),
-        shrunk: None,
-        trace: run.trace,
-        history: None,
-        files: Vec::new(),
-    }))
+        trace_hash: run.hash,
+        trace: if options.trace || outcome.is_err() { run.trace } else { Vec::new() },
+        ..Summary::default()
+    };
+    summary.conclude(NAME, setting, outcome, run.peers.now())
 }
 
 /// What outlives a node's process, apart from its disk.
@@ -335,10 +316,6 @@ mod tests {
     /// Runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn wrong_clocks_expire_no_file_early() {
-        for seed in 1..=100 {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, 1..=100);
     }
 }

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use quorate_contracts::{GroupId, NodeId, Random, Time};
 use quorate_raft::Replica;
-use quorate_sim::{MessageFault, World, WorldOptions};
+use quorate_sim::{Cluster, World, WorldOptions};
 use quorate_storage::{Disk, diverged_name};
 
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Action, Planned};
+use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use tally::{INTERVAL, Request, Tally, TallyServer, Witness};
@@ -250,14 +250,9 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        use Action::{Fill, LoseSegment, LoseSnapshot, Members, Rot, Shrink};
         for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.run_until(at)?;
-            let harms_disk = matches!(
-                action,
-                Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. }
-            );
-            if !harms_disk && !matches!(action, Members { .. } | Shrink { .. }) {
+            if !action.harms_disk() && !action.changes_members() {
                 action.inject_fault(&mut self.world, &self.script.profile)?;
             }
         }
@@ -269,25 +264,8 @@ impl Scripted for Run {
         self.check_idleness()
     }
 
-    fn now(&self) -> Time {
-        self.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.world.network().recorded().to_vec()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        Report::of(name.clone(), *seed, profile.to_string(), failure, &self.world)
+    fn cluster(&self) -> &Cluster {
+        &self.world
     }
 }
 
@@ -299,8 +277,6 @@ mod tests {
     #[test]
     fn a_diverged_replica_of_a_group_is_noticed_and_rebuilt() {
         // With seed 420, the majority diverges before it has rebuilt a stopped replica.
-        for seed in (1..=30).chain([420]) {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, (1..=30).chain([420]));
     }
 }

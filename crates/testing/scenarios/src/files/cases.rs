@@ -18,7 +18,6 @@ use super::faults::reboot;
 use super::host::Host;
 use super::model::noise;
 use super::operation::{Ending, Operation, create};
-use crate::RunOptions;
 
 pub(super) const DONE: Ending = Ending::Written(Ok(Done::Bool(true)));
 pub(super) const N1: NodeId = NodeId(1);
@@ -138,9 +137,7 @@ impl Case {
 /// GFS-2, GFS-6, GFS-9, GFS-11: runs a sample of seeds. Use `quorate sim` to run thousands.
 #[test]
 fn files_stay_consistent_and_durable_under_random_faults() {
-    for seed in [1, 2, 3, 4, 12, 33] {
-        super::run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-    }
+    crate::must_pass(super::run, [1, 2, 3, 4, 12, 33]);
 }
 
 /// GFS-1

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_checker::models::Kv;
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_files::{Config, Knowledge, Liveness};
-use quorate_sim::{CoveragePoint, MessageFault};
+use quorate_sim::{Cluster, CoveragePoint};
 
 use super::audit;
 use super::clients::Clients;
@@ -19,7 +19,7 @@ use crate::namespace::disks::{Disks, allow_checkpoints};
 use crate::raft::STORM;
 use crate::raft::plan::{Action, Planned, TICK};
 use crate::script::{Keep, Script, Scripted};
-use crate::{Failure, Report, Summary, check_history};
+use crate::{Failure, check_history};
 
 /// How long each step of recovery may take.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
@@ -145,7 +145,7 @@ impl Run {
             host.paused_until = host.paused_until.max(end);
         }
         // Skip Raft membership changes, which the `roster` scenario tests.
-        if !matches!(action, Action::Members { .. } | Action::Shrink { .. }) {
+        if !action.changes_members() {
             action.inject_fault(&mut self.site.world, &self.script.profile)?;
         }
         self.site.follow_masters();
@@ -244,24 +244,7 @@ impl Scripted for Run {
         check_history::linearizable(&Kv::default(), history, self.script.checker_steps)
     }
 
-    fn now(&self) -> Time {
-        self.site.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.site.world.network().recorded().to_vec()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.site.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        Report::of(name.clone(), *seed, profile.to_string(), failure, &self.site.world)
+    fn cluster(&self) -> &Cluster {
+        &self.site.world
     }
 }

@@ -13,7 +13,6 @@ use super::deployment::{describe, quick_config};
 use super::host::Host;
 use super::model::noise;
 use super::operation::{Ending, Operation, create};
-use crate::RunOptions;
 
 const N4: NodeId = NodeId(4);
 
@@ -41,10 +40,7 @@ impl Case {
 
 #[test]
 fn workers_keep_files_consistent_and_durable_under_random_faults() {
-    for seed in 1..=3 {
-        super::run_with_workers(seed, &RunOptions::default())
-            .unwrap_or_else(|report| panic!("\n{report}"));
-    }
+    crate::must_pass(super::run_with_workers, 1..=3);
 }
 
 /// The links break, or the leader crashes, at each stage of an append that has no id of its own.

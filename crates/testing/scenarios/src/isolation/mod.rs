@@ -20,7 +20,7 @@ use quorate_sim::{Cluster, Groups, Handle, MessageFault, WorldOptions};
 use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Action, Planned, TICK};
+use crate::raft::plan::{Planned, TICK};
 use crate::roster::member;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
@@ -195,14 +195,9 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        use Action::{Fill, LoseSegment, LoseSnapshot, Members, Rot, Shrink};
         for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.storm_until(at)?;
-            let harms_disk = matches!(
-                action,
-                Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. }
-            );
-            if !harms_disk && !matches!(action, Members { .. } | Shrink { .. }) {
+            if !action.harms_disk() && !action.changes_members() {
                 action.inject_fault(&mut self.cluster, &self.script.profile)?;
             }
         }
@@ -210,26 +205,13 @@ impl Scripted for Run {
         self.heal_and_recover()
     }
 
-    fn now(&self) -> Time {
-        self.cluster.now()
+    fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 
     /// Message faults are not recorded, because the recording does not distinguish between groups.
-    fn message_faults(&mut self) -> Vec<MessageFault> {
+    fn message_faults(&self) -> Vec<MessageFault> {
         Vec::new()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.cluster)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        Report::of(name.clone(), *seed, profile.to_string(), failure, &self.cluster)
     }
 }
 
@@ -241,8 +223,6 @@ mod tests {
     /// fails twice at a sound entry while the others are parked.
     #[test]
     fn a_group_panics_stalls_and_parks_alone() {
-        for seed in (1..=12).chain([966]) {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, (1..=12).chain([966]));
     }
 }

@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use quorate_contracts::{Random, Time};
-use quorate_sim::MessageFault;
+use quorate_sim::Cluster;
 
 use super::harness::Harness;
 use super::program::{Program, RECORDS};
 use super::worker_faults::WorkerFaults;
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Action, Planned};
+use crate::raft::plan::Planned;
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 
@@ -98,8 +98,7 @@ impl RandomFaults {
 
 impl Scripted for RandomFaults {
     fn run(&mut self) -> Result<(), Failure> {
-        let is_fault =
-            |it: &Planned| !matches!(it.action, Action::Members { .. } | Action::Shrink { .. });
+        let is_fault = |it: &Planned| !it.action.changes_members();
         for planned in self.script.plan.drain(..).filter(is_fault) {
             self.worker_faults.run_until(&mut self.harness, planned.at)?;
             planned.action.inject_fault(&mut self.harness.world, &self.script.profile)?;
@@ -115,31 +114,8 @@ impl Scripted for RandomFaults {
         self.harness.finish().map(drop)
     }
 
-    fn now(&self) -> Time {
-        self.harness.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.harness.world.network().recorded().to_vec()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.harness.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let setting = self.script.profile.to_string();
-        Report::of(
-            self.script.name.clone(),
-            self.script.seed,
-            setting,
-            failure,
-            &self.harness.world,
-        )
+    fn cluster(&self) -> &Cluster {
+        &self.harness.world
     }
 }
 
@@ -150,15 +126,11 @@ mod tests {
     /// MR-3, MR-4, MR-5, MR-7: runs a few seeds. Use `quorate sim` to run thousands.
     #[test]
     fn every_job_ends_with_exact_output_or_none() {
-        for seed in 1..=10 {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, 1..=10);
     }
 
     #[test]
     fn the_same_holds_on_workers() {
-        for seed in 1..=10 {
-            run_on_workers(seed, &RunOptions::default()).unwrap_or_else(|it| panic!("\n{it}"));
-        }
+        crate::must_pass(run_on_workers, 1..=10);
     }
 }

@@ -16,10 +16,11 @@ use quorate_etcd::clerk::{Answer, ClerkRequest, ClerkRequestId};
 use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::server::{Request, Response, Server, ServerConfig};
 use quorate_etcd::store::Store;
-use quorate_raft::{Limits as RaftLimits, Timing};
-use quorate_sim::{NetworkOptions, StoreOptions, World, WorldOptions};
+use quorate_raft::Limits as RaftLimits;
+use quorate_sim::{NetworkOptions, World, WorldOptions};
 
 use super::clients::{ClerkIndex, Clients};
+use crate::labs::{INSTANT_STORE, TIMING};
 use crate::{Failure, Report, RunOptions, Summary, Test, check_history, guarded};
 
 /// The catalogue's name.
@@ -150,11 +151,6 @@ impl Row {
         } else {
             NetworkOptions::LABRPC
         };
-        let store = StoreOptions {
-            sync_min: Duration::ZERO,
-            sync_max: Duration::ZERO,
-            tail_entries: usize::MAX,
-        };
         let limits = RaftLimits {
             snapshot_log_bytes: self.log_bytes.unwrap_or(u64::MAX),
             trailing_entries: 0,
@@ -163,7 +159,7 @@ impl Row {
         WorldOptions {
             nodes: self.servers,
             network,
-            store,
+            store: INSTANT_STORE,
             timing: TIMING,
             limits,
             trace,
@@ -172,17 +168,6 @@ impl Row {
     }
 }
 
-/// The same timer settings as in the Raft labs. They elect a leader within five seconds and send no
-/// more than a few dozen heartbeats per second.
-const TIMING: Timing = Timing {
-    heartbeat: Duration::from_millis(100),
-    election_min: Duration::from_millis(400),
-    election_max: Duration::from_millis(800),
-    campaign: Duration::from_millis(150),
-    stagger: Duration::from_millis(20),
-    snapshot_retry: Duration::from_millis(300),
-    hibernate_after: None,
-};
 /// The clients' tick interval.
 const CLIENT_TICK: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(10_000);

@@ -87,17 +87,13 @@ mod tests {
     /// Use the command line to run thousands of seeds.
     #[test]
     fn kv_invariants_hold_under_random_faults() {
-        for seed in 1..=30 {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, 1..=30);
     }
 
     /// This seed crashes a server while it begins a segment, and then deletes an older one.
     #[test]
     fn a_lost_segment_never_holds_the_only_copy_of_a_vote() {
-        run(480, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        crate::must_pass(run, [480]);
     }
 
     /// KV-10: each deliberately injected bug is reported as a violation of the expected property.

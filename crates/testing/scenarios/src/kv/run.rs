@@ -12,7 +12,7 @@ use quorate_etcd::messages::etcdserverpb as pb;
 use quorate_etcd::prefix_end;
 use quorate_etcd::server::{Server, ServerConfig};
 use quorate_etcd::store::{EagerArchive, Store};
-use quorate_sim::{MessageFault, World};
+use quorate_sim::{Cluster, World};
 
 use super::Planted;
 use super::clients::Clients;
@@ -25,7 +25,7 @@ use super::writers::Writers;
 use crate::raft::STORM;
 use crate::raft::plan::{self, Action, Planned};
 use crate::script::{Keep, Script, Scripted};
-use crate::{Failure, Report, Summary, check_history};
+use crate::{Failure, check_history};
 
 /// How long recovery may take once faults have stopped.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(200);
@@ -339,12 +339,8 @@ impl Scripted for Run {
         self.check()
     }
 
-    fn now(&self) -> Time {
-        self.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.world.network().recorded().to_vec()
+    fn cluster(&self) -> &Cluster {
+        &self.world
     }
 
     /// The history of register operations.
@@ -352,14 +348,8 @@ impl Scripted for Run {
         Some(json_lines::write(&Kv::default(), &self.work.history))
     }
 
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        let setting = format!("{profile}; {} clerks", self.clients.count());
-        Report::of(name.clone(), *seed, setting, failure, &self.world)
+    fn setting(&self, profile: String) -> String {
+        format!("{profile}; {} clerks", self.clients.count())
     }
 }
 

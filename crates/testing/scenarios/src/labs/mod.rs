@@ -98,7 +98,7 @@ pub const CATALOGUE: &[Row] = &[
 /// Timer settings that meet the labs' requirements. A new leader must be elected within five
 /// seconds, and it may send no more than a few dozen heartbeats per second. Elections are retried
 /// often enough to succeed even when two thirds of the replies are late.
-const TIMING: Timing = Timing {
+pub(crate) const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
     election_min: Duration::from_millis(400),
     election_max: Duration::from_millis(800),
@@ -107,6 +107,9 @@ const TIMING: Timing = Timing {
     snapshot_retry: Duration::from_millis(300),
     hibernate_after: None,
 };
+
+pub(crate) const INSTANT_STORE: StoreOptions =
+    StoreOptions { sync_min: Duration::ZERO, sync_max: Duration::ZERO, tail_entries: usize::MAX };
 
 impl Test for Row {
     fn name(&self) -> &'static str {
@@ -131,15 +134,10 @@ impl Test for Row {
 
 impl Row {
     fn world(&self, trace: bool) -> WorldOptions {
-        let instant = StoreOptions {
-            sync_min: Duration::ZERO,
-            sync_max: Duration::ZERO,
-            tail_entries: usize::MAX,
-        };
         let mut options = WorldOptions {
             nodes: self.servers,
             network: self.network,
-            store: instant,
+            store: INSTANT_STORE,
             timing: TIMING,
             limits: Limits { trailing_entries: 0, ..Limits::default() },
             trace,

@@ -26,7 +26,6 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_controller::joining::Replaces;
-use quorate_sim::MessageFault;
 
 use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::fault_profile::FaultProfile;
@@ -275,27 +274,12 @@ impl Scripted for Run {
         self.heal_and_recover()
     }
 
-    fn now(&self) -> Time {
-        self.site.now()
+    fn cluster(&self) -> &quorate_sim::Cluster {
+        &self.site.cluster.servers
     }
 
-    /// Message faults are not recorded, because the recording does not distinguish between groups.
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        Vec::new()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        self.site.cluster.summary(self.script.seed)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        let setting = format!("{profile}; wishes: {:?}; builds: {:?}", self.kinds, self.builds);
-        self.site.cluster.report(name, *seed, setting, failure)
+    fn setting(&self, profile: String) -> String {
+        format!("{profile}; wishes: {:?}; builds: {:?}", self.kinds, self.builds)
     }
 }
 
@@ -305,21 +289,17 @@ mod tests {
 
     #[test]
     fn a_host_that_was_admitted_by_a_wrong_clock_loses_its_place_after_a_day() {
-        run(906, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        crate::must_pass(run, [906]);
     }
 
     #[test]
     fn a_worker_that_was_revoked_as_it_started_replaces_no_voter() {
-        run(917, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
+        crate::must_pass(run, [917]);
     }
 
     /// Runs a few seeds. Use `quorate sim management` to run thousands.
     #[test]
     fn operations_overlap_safely_and_end_once_the_faults_do() {
-        for seed in 1..=6 {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, 1..=6);
     }
 }

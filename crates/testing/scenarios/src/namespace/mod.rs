@@ -19,13 +19,13 @@ use std::time::Duration;
 use quorate_contracts::{NodeId, Random, RequestId, Time};
 use quorate_files::{Config, Master, Request};
 use quorate_raft::Replica;
-use quorate_sim::{Damage, MessageFault, World, WorldOptions};
+use quorate_sim::{Cluster, Damage, World, WorldOptions};
 
 use crate::pages::require;
 use crate::pages::volume::Faults;
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
-use crate::raft::plan::{Action, Planned, TICK};
+use crate::raft::plan::{Planned, TICK};
 use crate::script::{self, Keep, Script, Scripted};
 use crate::{Failure, Report, RunOptions, Summary};
 use clients::{Clients, Counts};
@@ -227,14 +227,11 @@ impl Run {
 
 impl Scripted for Run {
     fn run(&mut self) -> Result<(), Failure> {
-        use Action::{Fill, LoseSegment, LoseSnapshot, Members, Rot, Shrink};
         for Planned { at, action } in std::mem::take(&mut self.script.plan) {
             self.storm_until(at)?;
-            match action {
-                // With the victim, a majority could be damaged. The `files` scenarios have these faults.
-                Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. } => {}
-                Members { .. } | Shrink { .. } => {}
-                _ => action.inject_fault(&mut self.world, &self.script.profile)?,
+            // With the victim, a majority could be damaged. The `files` scenarios have these faults.
+            if !action.harms_disk() && !action.changes_members() {
+                action.inject_fault(&mut self.world, &self.script.profile)?;
             }
         }
         self.storm_until(Time::ZERO + STORM)?;
@@ -246,25 +243,8 @@ impl Scripted for Run {
         self.trials()
     }
 
-    fn now(&self) -> Time {
-        self.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.world.network().recorded().to_vec()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        Report::of(name.clone(), *seed, profile.to_string(), failure, &self.world)
+    fn cluster(&self) -> &Cluster {
+        &self.world
     }
 }
 
@@ -274,8 +254,6 @@ mod tests {
 
     #[test]
     fn replicas_with_different_caches_agree_and_repair_each_other() {
-        for seed in 1..=3 {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, 1..=3);
     }
 }

@@ -63,8 +63,6 @@ mod tests {
 
     #[test]
     fn a_store_survives_a_crash_after_every_disk_operation() {
-        for seed in 1..=4 {
-            run(seed, &RunOptions::default()).unwrap_or_else(|report| panic!("\n{report}"));
-        }
+        crate::must_pass(run, 1..=4);
     }
 }

@@ -69,6 +69,15 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    pub(crate) fn changes_members(&self) -> bool {
+        matches!(self, Self::Members { .. } | Self::Shrink { .. })
+    }
+
+    pub(crate) fn harms_disk(&self) -> bool {
+        use Action::{Fill, LoseSegment, LoseSnapshot, Rot};
+        matches!(self, Rot { .. } | LoseSnapshot { .. } | LoseSegment { .. } | Fill { .. })
+    }
+
     /// Injects a fault. The scenario must perform client reads and writes itself.
     pub(crate) fn inject_fault(
         &self,

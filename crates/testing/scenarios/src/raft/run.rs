@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, StateMachine, Time};
-use quorate_sim::{MessageFault, World};
+use quorate_sim::{Cluster, World};
 
 use super::STORM;
 use super::plan::{self, Action, Planned, TICK};
 use super::recorder::Recorder;
+use crate::Failure;
 use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::script::{Keep, Script, Scripted};
-use crate::{Failure, Report, Summary};
 
 /// How long recovery may take once faults have stopped.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
@@ -228,24 +228,11 @@ impl Scripted for Run {
         self.seen.judge(self.script.checker_steps)
     }
 
-    fn now(&self) -> Time {
-        self.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.world.network().recorded().to_vec()
+    fn cluster(&self) -> &Cluster {
+        &self.world
     }
 
     fn history(&self) -> Option<String> {
         Some(self.seen.lines())
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let setting = self.script.profile.to_string();
-        Report::of(self.script.name.clone(), self.script.seed, setting, failure, &self.world)
     }
 }

@@ -15,10 +15,10 @@ use quorate_sim::{Groups, Handle, Violation, WorldOptions};
 use quorate_views::{LeaseTerms, ViewServer, Views};
 
 use super::{FOUNDERS, member};
+use crate::Failure;
 use crate::ledger::{Clerk, Ledger, LedgerReply, LedgerRequest};
 use crate::raft::fault_profile::FaultProfile;
 use crate::raft::plan::Action;
-use crate::{Failure, Report, Summary};
 
 type Checked = Result<(), Violation>;
 
@@ -311,20 +311,6 @@ impl Cluster {
                 Err(Failure::safety("nothing acknowledged is lost", what))
             }
         }
-    }
-
-    pub(crate) fn summary(&self, seed: u64) -> Summary {
-        Summary::of(seed, &self.servers)
-    }
-
-    pub(crate) fn report(
-        &self,
-        name: &str,
-        seed: u64,
-        setting: String,
-        failure: Failure,
-    ) -> Report {
-        Report::of(name.to_string(), seed, setting, failure, &self.servers)
     }
 }
 

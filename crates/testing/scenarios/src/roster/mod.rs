@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
 use quorate_roster::{Change, Convergence, Edit, List, Member, Roster, RosterVersion};
-use quorate_sim::MessageFault;
 
 use crate::ledger::{LedgerReply, LedgerRequest};
 use crate::raft::STORM;
@@ -332,26 +331,8 @@ impl Scripted for Run {
         self.heal_and_recover()
     }
 
-    fn now(&self) -> Time {
-        self.cluster.now()
-    }
-
-    /// Message faults are not recorded, because the recording does not distinguish between groups.
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        Vec::new()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        self.cluster.summary(self.script.seed)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        self.cluster.report(name, *seed, profile.to_string(), failure)
+    fn cluster(&self) -> &quorate_sim::Cluster {
+        &self.cluster.servers
     }
 }
 
@@ -372,11 +353,7 @@ mod tests {
     /// thousands.
     #[test]
     fn every_group_converges_to_the_member_list_under_random_faults() {
-        for seed in (1..=30).chain(FOUND) {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, (1..=30).chain(FOUND));
     }
 
     /// RAFT-22: a group introduced by a new build starts once all current members have that build.
@@ -384,10 +361,6 @@ mod tests {
     fn a_new_group_starts_after_a_rolling_upgrade() {
         // Regression seeds: with 645, the leader never stopped replicating to a removed server.
         // With the next two, hibernating learners were not admitted. With 75, a waiting group stalls.
-        for seed in (1..=20).chain([645, 2708, 2966, 75]) {
-            if let Err(report) = run_upgrade(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run_upgrade, (1..=20).chain([645, 2708, 2966, 75]));
     }
 }

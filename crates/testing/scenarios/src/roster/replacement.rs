@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, Time};
-use quorate_sim::MessageFault;
 
 use super::cluster::Cluster;
 use super::{FOUNDERS, LEDGERS, RECOVERY_TIMEOUT, SERVERS, draw};
@@ -205,26 +204,8 @@ impl Scripted for Run {
         self.site.remove_beside_silent_voter()
     }
 
-    fn now(&self) -> Time {
-        self.site.cluster.now()
-    }
-
-    /// Message faults are not recorded, because the recording does not distinguish between groups.
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        Vec::new()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        self.site.cluster.summary(self.script.seed)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        self.site.cluster.report(name, *seed, profile.to_string(), failure)
+    fn cluster(&self) -> &quorate_sim::Cluster {
+        &self.site.cluster.servers
     }
 }
 
@@ -236,10 +217,6 @@ mod tests {
     #[test]
     fn dead_voters_are_replaced_under_random_faults() {
         // With seed 929, a server gets a new disk after the faults have stopped.
-        for seed in (1..=10).chain([929]) {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, (1..=10).chain([929]));
     }
 }

@@ -17,7 +17,7 @@ mod recorder;
 use std::time::Duration;
 
 use quorate_contracts::{NodeId, Random, RequestId, StateMachine, Time};
-use quorate_sim::{MessageFault, World, WorldOptions};
+use quorate_sim::{Cluster, World, WorldOptions};
 use quorate_zk::server::{Server, ServerConfig};
 use quorate_zk::tree::Tree;
 
@@ -311,26 +311,16 @@ impl Scripted for Run {
         self.judge()
     }
 
-    fn now(&self) -> Time {
-        self.world.now()
-    }
-
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.world.network().recorded().to_vec()
+    fn cluster(&self) -> &Cluster {
+        &self.world
     }
 
     fn history(&self) -> Option<String> {
         Some(self.history.seen.lines())
     }
 
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
-        let setting = format!("{CLIENTS} clients; {profile}");
-        Report::of(name.clone(), *seed, setting, failure, &self.world)
+    fn setting(&self, profile: String) -> String {
+        format!("{CLIENTS} clients; {profile}")
     }
 }
 

@@ -3,9 +3,7 @@
 use quorate_checker::formats::{self, Guess};
 use quorate_checker::models::{HistoryFormat, Kv, Register};
 use quorate_checker::{Answer, Limits, Verdict, check};
-use quorate_scenarios::{CHECKER_STEPS, Report, RunOptions, Summary, kv, raft, zk};
-
-type Scenario = fn(u64, &RunOptions) -> Result<Summary, Box<Report>>;
+use quorate_scenarios::{CHECKER_STEPS, RunOptions, Scenario, kv, raft, zk};
 
 const SCENARIOS: [(&str, Scenario); 3] = [("raft", raft::run), ("zk", zk::run), ("kv", kv::run)];
 

@@ -461,6 +461,11 @@ impl Cluster {
         &mut self.env.network
     }
 
+    /// The message faults that the network has recorded.
+    pub fn message_faults(&self) -> &[crate::MessageFault] {
+        self.env.network.recorded()
+    }
+
     /// Cuts the link from `from` to `to`, leaving the reverse direction unchanged.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         self.env.note(|| TraceEventKind::Link { from, to, cut: true });

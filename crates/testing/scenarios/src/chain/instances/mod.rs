@@ -41,37 +41,16 @@ const OUTAGE: Duration = Duration::from_secs(3);
 pub fn run(seed: u64, options: &RunOptions) -> Result<Summary, Box<Report>> {
     let mut world = World::new(seed, options.trace);
     let outcome = guarded(|| script(&mut world, options.checker_steps));
-    let mut trace = world.peers.trace().to_vec();
-    let now = world.peers.now();
-    let events = world.peers.steps();
-    let at_ms = now.as_nanos() / 1_000_000;
-    let Err(failure) = outcome else {
-        return Ok(Summary {
-            seed,
-            events,
-            trace_hash: world.hash,
-            virtual_ms: at_ms,
-            elections: world.views.values().map(|view| view.epoch.0).sum(),
-            committed: world.clients.iter().map(Workload::writes).sum(),
-            situations: Default::default(),
-            trace,
-            history: None,
-        });
-    };
-    failure.end_trace(&mut trace, now);
-    Err(Box::new(Report {
-        scenario: NAME.into(),
+    let summary = Summary {
         seed,
-        commit: None,
-        failure,
-        setting: world.profile.to_string(),
-        at_ms,
-        events,
-        shrunk: None,
-        trace,
-        history: None,
-        files: Vec::new(),
-    }))
+        events: world.peers.steps(),
+        trace_hash: world.hash,
+        elections: world.views.values().map(|view| view.epoch.0).sum(),
+        committed: world.clients.iter().map(Workload::writes).sum(),
+        trace: world.peers.trace().to_vec(),
+        ..Summary::default()
+    };
+    summary.conclude(NAME, world.profile.to_string(), outcome, world.peers.now())
 }
 
 fn script(world: &mut World, checker_steps: u64) -> Result<(), Failure> {

@@ -334,21 +334,13 @@ mod tests {
     /// CR-8, CR-9: runs a sample of seeds. Use `quorate sim` to run thousands.
     #[test]
     fn redis_invariants_hold_under_random_faults() {
-        for seed in 1..=40 {
-            if let Err(report) = run(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run, 1..=40);
     }
 
     /// CR-11.
     #[test]
     fn redis_invariants_hold_for_clients_at_gateways() {
-        for seed in 1..=20 {
-            if let Err(report) = run_with_gateways(seed, &RunOptions::default()) {
-                panic!("\n{report}");
-            }
-        }
+        crate::must_pass(run_with_gateways, 1..=20);
     }
 
     #[test]

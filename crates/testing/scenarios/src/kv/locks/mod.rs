@@ -25,7 +25,7 @@ use quorate_contracts::{Random, Time};
 use quorate_etcd::locks::LockRequest;
 use quorate_etcd::messages::{etcdserverpb as pb, v3electionpb as election};
 use quorate_etcd::server::{Context, Request, Server};
-use quorate_sim::{MessageFault, World};
+use quorate_sim::{Cluster, World};
 
 use crate::raft::STORM;
 use crate::raft::fault_profile::FaultProfile;
@@ -215,27 +215,13 @@ impl Scripted for Run {
         self.heal_and_recover()
     }
 
-    fn now(&self) -> Time {
-        self.world.now()
+    fn cluster(&self) -> &Cluster {
+        &self.world
     }
 
-    fn message_faults(&mut self) -> Vec<MessageFault> {
-        self.world.network().recorded().to_vec()
-    }
-
-    fn history(&self) -> Option<String> {
-        None
-    }
-
-    fn summary(&self) -> Summary {
-        Summary::of(self.script.seed, &self.world)
-    }
-
-    fn report(&self, failure: Failure) -> Report {
-        let Script { name, seed, profile, .. } = &self.script;
+    fn setting(&self, profile: String) -> String {
         let grants: u64 = self.contenders.iter().map(|contender| contender.grants).sum();
-        let setting = format!("{profile}; {} clients, {grants} grants", self.contenders.len());
-        Report::of(name.clone(), *seed, setting, failure, &self.world)
+        format!("{profile}; {} clients, {grants} grants", self.contenders.len())
     }
 }
 
@@ -250,7 +236,7 @@ mod tests {
         let mut gone = 0;
         for seed in 1..=5 {
             let mut run = Run::new(script_of(seed), Keep::default());
-            run.run().unwrap_or_else(|failure| panic!("\n{}", run.report(failure)));
+            run.run().unwrap_or_else(|it| panic!("\n{}", run.script.report(&run, it)));
             grants += run.contenders.iter().map(|contender| contender.grants).sum::<u64>();
             gone += run.gone.len();
         }
